@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import signal
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import pytest
-from django.apps import apps
+from django.core.management import call_command
 from django.db import connections
 from django.urls import clear_script_prefix
 from hypothesis import settings
-from pytest_django import DjangoDbBlocker
 
 try:
     from celery import _state as celery_state
@@ -23,13 +23,15 @@ except ImportError:
 from tests import services
 from tests.own_redis import PROGRAM, OwnRedis
 
-# No deadlines: the first example of a database test pays for the connection. "quick" is for
-# CI's other Pythons and Djangos, after "ci" has looked for the hard examples.
-settings.register_profile("quick", deadline=None, max_examples=20, print_blob=True)
-settings.register_profile("dev", deadline=None, max_examples=50)
-settings.register_profile("ci", deadline=None, max_examples=200, derandomize=False, print_blob=True)
-settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if services.in_ci() else "dev"))
+pytest_plugins = ["tests.store_fixtures"]
 
+# There is no deadline because the first example of a database test pays for the connection.
+# pytest-randomly doesn't seed Hypothesis, so the quick profile always tries the same examples.
+settings.register_profile("quick", deadline=None, max_examples=20, derandomize=True)
+settings.register_profile(
+    "long", deadline=None, max_examples=200, derandomize=False, print_blob=True
+)
+settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or "quick")
 
 # A shell that starts a run in the background has it ignore Ctrl-C, which the processes that
 # tests start, and stop that way, would inherit.
@@ -69,6 +71,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: not item.nodeid.startswith(LONG))
 
 
+def pytest_collection_finish():
+    """Stop the garbage collector from scanning the imported modules and collected tests."""
+    gc.freeze()
+
+
 def pytest_report_header() -> list[str]:
     missing = [services.why_missing(alias) for alias in services.SERVICES]
     return [
@@ -84,15 +91,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.fixture(scope="session")
-def _names_before() -> dict[str, str]:
+def _names_before():
     """The databases that settings name, before those of this run stand in for them."""
     return {alias: str(connections[alias].settings_dict["NAME"]) for alias in connections}
 
 
 @pytest.fixture(scope="session")
-def django_db_setup(
-    request: pytest.FixtureRequest, _names_before: dict[str, str], django_db_setup: None
-) -> Iterator[None]:
+def django_db_setup(request, _names_before, django_db_setup):
     """Let the processes that tests start work in the databases of this run."""
     names = {alias: str(connections[alias].settings_dict["NAME"]) for alias in connections}
     with pytest.MonkeyPatch.context() as patch:
@@ -105,26 +110,23 @@ def django_db_setup(
 
 
 @pytest.fixture(autouse=True, scope="module")
-def _no_rows_left(
-    request: pytest.FixtureRequest, django_db_blocker: DjangoDbBlocker
-) -> Iterator[None]:
+def _no_rows_left(request, django_db_blocker):
     """Leave no rows: what other processes have written is undone by no test's rollback."""
     yield
     with django_db_blocker.unblock():
         for alias in request.config.stash.get(DATABASES, []):
-            for model in apps.get_app_config("vtrr_django").get_models():
-                model._default_manager.using(alias).all().delete()
+            call_command("flush", database=alias, interactive=False, verbosity=0)
 
 
 @pytest.fixture(autouse=True)
-def _no_script_prefix() -> Iterator[None]:
+def _no_script_prefix():
     """Leave no prefix: a request by WSGI lets all addresses of its thread begin with its own."""
     yield
     clear_script_prefix()
 
 
 @pytest.fixture(autouse=True)
-def _current_celery_app() -> Iterator[None]:
+def _current_celery_app():
     """Leave the Celery app that was current: a closed one stays it, with all its settings."""
     if celery_state is None:
         yield
@@ -135,7 +137,7 @@ def _current_celery_app() -> Iterator[None]:
 
 
 @pytest.fixture
-def own_redis() -> Iterator[Callable[..., OwnRedis]]:
+def own_redis():
     """Return what starts Redis servers, to be stopped and killed; they end with the test."""
     services.need_program(PROGRAM)
     servers: list[OwnRedis] = []

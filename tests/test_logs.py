@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 import uuid
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -13,22 +12,21 @@ from django.test import override_settings
 
 from vtrr_django import Discard, Queue, Snooze, get_queue, logs, signals
 from vtrr_django.engines.sql.models import Job
-from vtrr_django.tasks import Task
 
-pytestmark = pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"])
+pytestmark = pytest.mark.django_db(transaction=True)
 
 EVERY_JOB = (signals.job_enqueued, signals.job_started, signals.job_finished)
 
 
 @pytest.fixture
-def queue() -> Iterator[Queue]:
+def queue():
     name = f"logs-{os.getpid()}-{uuid.uuid4().hex[:8]}"
     with override_settings(VTRR={"QUEUES": {name: {"MAX_TIMEOUTS": 2, "RETRY": None}}}):
         yield get_queue(name)
 
 
 @pytest.fixture
-def task(queue: Queue) -> Task:
+def task(queue):
     @queue.task
     def work(self: Any, raises: str = "") -> None:
         if raises:
@@ -38,7 +36,7 @@ def task(queue: Queue) -> Task:
 
 
 @pytest.fixture
-def records(caplog: pytest.LogCaptureFixture) -> Iterator[pytest.LogCaptureFixture]:
+def records(caplog):
     """All records, at DEBUG; the receivers of every job are connected."""
     with caplog.at_level(logging.DEBUG, logger="vtrr_django"):
         logs.connect()
@@ -58,12 +56,12 @@ def expire(queue: Queue) -> None:
     Job.objects.filter(queue=queue.name).exclude(lease_expires_at=None).update(lease_expires_at=1)
 
 
-def test_by_default_nothing_listens_to_what_happens_to_every_job(queue: Queue) -> None:
+def test_by_default_nothing_listens_to_what_happens_to_every_job(queue):
     assert not any(signal.has_listeners(queue) for signal in EVERY_JOB)
     assert signals.job_reclaimed.has_listeners(queue)
 
 
-def test_what_listens_follows_the_level(queue: Queue, caplog: pytest.LogCaptureFixture) -> None:
+def test_what_listens_follows_the_level(queue, caplog):
     with caplog.at_level(logging.DEBUG, logger="vtrr_django.jobs"):
         logs.connect()
         logs.connect()
@@ -72,7 +70,7 @@ def test_what_listens_follows_the_level(queue: Queue, caplog: pytest.LogCaptureF
     assert not any(signal.has_listeners(queue) for signal in EVERY_JOB)
 
 
-def test_leases_that_ran_out(queue: Queue, task: Task, caplog: pytest.LogCaptureFixture) -> None:
+def test_leases_that_ran_out(queue, task, caplog):
     job_id = task.enqueue(partition_key="acme")
     for _ in range(2):
         assert queue.lease()
@@ -94,9 +92,7 @@ def test_leases_that_ran_out(queue: Queue, task: Task, caplog: pytest.LogCapture
     }
 
 
-def test_what_other_code_leases_and_ends(
-    queue: Queue, task: Task, records: pytest.LogCaptureFixture
-) -> None:
+def test_what_other_code_leases_and_ends(queue, task, records):
     done, dead, again, later, back = task.queue(partition_key="acme", tasks=[{}] * 5)
     jobs = queue.lease(5)
     records.clear()
@@ -116,9 +112,7 @@ def test_what_other_code_leases_and_ends(
     assert [record.job_id for record in records.records] == [done, dead, again, later, back]  # type: ignore[attr-defined]
 
 
-def test_what_a_worker_runs_is_said_once(
-    queue: Queue, task: Task, records: pytest.LogCaptureFixture
-) -> None:
+def test_what_a_worker_runs_is_said_once(queue, task, records):
     for raises in ("", "discard", "snooze"):
         job_id = task.enqueue(raises, partition_key="acme")
         records.clear()
@@ -131,7 +125,7 @@ def test_what_a_worker_runs_is_said_once(
         assert len({r.getMessage() for r in about}) == len(about)
 
 
-def test_what_comes_in(queue: Queue, task: Task, records: pytest.LogCaptureFixture) -> None:
+def test_what_comes_in(queue, task, records):
     records.clear()
     first, second = task.queue(partition_key="Acme & Co", tasks=[{}, {}])
     where = f"was enqueued to queue {queue.name} for partition 'Acme & Co'"
@@ -140,9 +134,7 @@ def test_what_comes_in(queue: Queue, task: Task, records: pytest.LogCaptureFixtu
     ]
 
 
-def test_payloads_are_never_said(
-    queue: Queue, task: Task, records: pytest.LogCaptureFixture
-) -> None:
+def test_payloads_are_never_said(queue, task, records):
     task.enqueue("", partition_key="acme")
     task.enqueue("secret", partition_key="acme")
     queue.worker().run_burst()

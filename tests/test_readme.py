@@ -9,7 +9,6 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +16,6 @@ import pytest
 from django.core.management import get_commands, load_command_class
 
 import vtrr_django
-from tests.own_redis import OwnRedis
 from vtrr_django import conf
 
 ROOT = Path(__file__).parent.parent
@@ -35,7 +33,7 @@ def section(title: str) -> str:
 
 
 @pytest.mark.parametrize("code", [code for *_, kind, code in BLOCKS if kind == "python"])
-def test_every_python_block_compiles(code: str) -> None:
+def test_every_python_block_compiles(code):
     compile(code, "README.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
 
 
@@ -76,7 +74,7 @@ def _make_project(base: Path, *, on_redis: bool) -> Path:
 
 
 @pytest.fixture(scope="module")
-def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def project(tmp_path_factory):
     return _make_project(tmp_path_factory.mktemp("readme"), on_redis=False)
 
 
@@ -90,7 +88,7 @@ def _upload(directory: Path) -> str:
     )
 
 
-def test_the_quick_start_works_as_written(project: Path) -> None:
+def test_the_quick_start_works_as_written(project):
     quick_start = section("Quick start")
     _run(project, sys.executable, "manage.py", "migrate")
     answer = _upload(project)
@@ -104,9 +102,7 @@ def test_the_quick_start_works_as_written(project: Path) -> None:
     assert not re.search(r"\b3 ready\b", stats)
 
 
-def test_redis_and_celery_work_as_written(
-    tmp_path: Path, own_redis: Callable[..., OwnRedis]
-) -> None:
+def test_redis_and_celery_work_as_written(tmp_path, own_redis):
     server = own_redis()
     base = _make_project(tmp_path, on_redis=True)
     settings = base / "mysite/settings.py"
@@ -150,11 +146,11 @@ def _completed(directory: Path) -> str:
     return _run(directory, sys.executable, "-c", code)
 
 
-def test_the_test_case_of_the_readme_passes(project: Path) -> None:
+def test_the_test_case_of_the_readme_passes(project):
     assert "Ran 1 test" in _run(project, sys.executable, "manage.py", "test", "uploads")
 
 
-def test_the_sqlite_settings_of_the_readme_satisfy_the_checks(project: Path) -> None:
+def test_the_sqlite_settings_of_the_readme_satisfy_the_checks(project):
     [sqlite] = [code for *_, code in BLOCKS if "init_command" in code]
     before = _run(project, sys.executable, "manage.py", "check")
     assert "vtrr." in before
@@ -169,7 +165,7 @@ def _documented(text: str) -> list[str]:
     return [name for cell in cells for name in re.findall(r"`([^`]+)`", cell)]
 
 
-def test_the_settings_table_names_every_setting() -> None:
+def test_the_settings_table_names_every_setting():
     text = section("Settings")
     known = {*conf._QUEUE_KEYS, *conf._ENGINE_OPTIONS}
     said = set(re.findall(r"`([A-Z_]{3,})`", text))
@@ -178,7 +174,7 @@ def test_the_settings_table_names_every_setting() -> None:
     assert tabled <= known
 
 
-def test_the_commands_table_names_every_command_and_only_options_they_have() -> None:
+def test_the_commands_table_names_every_command_and_only_options_they_have():
     text = section("Operations")
     ours = {name for name, app in get_commands().items() if app == "vtrr_django"}
     rows = re.findall(r"^\| (`vtrr_.*?) \| ", text, re.MULTILINE)
@@ -193,7 +189,7 @@ def test_the_commands_table_names_every_command_and_only_options_they_have() -> 
     assert said == ours
 
 
-def test_the_checks_table_names_every_check() -> None:
+def test_the_checks_table_names_every_check():
     home = Path(vtrr_django.__file__).parent
     files = [*(home / "checks").glob("*.py"), *home.rglob("checks.py")]
     source = "".join(path.read_text() for path in files)
@@ -202,12 +198,12 @@ def test_the_checks_table_names_every_check() -> None:
     assert ids == set(re.findall(r"`(vtrr\.[EW]\d{3})`", section("Checks")))
 
 
-def test_no_part_of_the_readme_is_left_to_be_filled_in() -> None:
+def test_no_part_of_the_readme_is_left_to_be_filled_in():
     assert not re.findall(r"<!-- (?!file:).*?-->\n(?:```\n```)?\n", README)
     assert "TODO" not in README
 
 
-def test_the_make_targets_exist() -> None:
+def test_the_make_targets_exist():
     makefile = (ROOT / "Makefile").read_text()
     targets: set[Any] = set(re.findall(r"^make (\w+)", README, re.MULTILINE))
     assert targets >= {"demo", "test", "lint", "bench"}

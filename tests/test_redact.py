@@ -35,9 +35,7 @@ def gives(answer: Any) -> Any:
         lambda kwargs: kwargs,
     ],
 )
-def test_nothing_is_shown_where_it_fails(
-    settings: Any, redact: Any, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_nothing_is_shown_where_it_fails(settings, redact, caplog):
     settings.VTRR = {"QUEUES": {"default": {}}, "REDACT": redact}
     assert arguments_for_people("app.tasks.job", PAYLOAD) == HIDDEN
     assert "a job of task app.tasks.job; its arguments are hidden" in caplog.text
@@ -45,12 +43,12 @@ def test_nothing_is_shown_where_it_fails(
 
 
 @pytest.mark.parametrize("payload", ["no JSON", "{}", "[]", '{"args": []}'])
-def test_a_payload_it_cannot_be_asked_about_is_hidden(settings: Any, payload: str) -> None:
+def test_a_payload_it_cannot_be_asked_about_is_hidden(settings, payload):
     settings.VTRR = {"QUEUES": {"default": {}}, "REDACT": lambda task, args, kwargs: (args, kwargs)}
     assert arguments_for_people("app.tasks.job", payload) == HIDDEN
 
 
-def test_it_may_change_what_it_is_given(settings: Any) -> None:
+def test_it_may_change_what_it_is_given(settings):
     def redact(task_name: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
         kwargs["password"] = "***"
         return args, kwargs
@@ -60,7 +58,7 @@ def test_it_may_change_what_it_is_given(settings: Any) -> None:
     assert shown == {"args": [1], "kwargs": {"password": "***", "name": "Köln"}}
 
 
-def test_without_it_all_is_shown_as_people_read_it(settings: Any) -> None:
+def test_without_it_all_is_shown_as_people_read_it(settings):
     settings.VTRR = {"QUEUES": {"default": {}}}
     assert '"name": "Köln"' in arguments_for_people("app.tasks.job", PAYLOAD)
     assert arguments_for_people("app.tasks.job", "no JSON") == "no JSON"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from pathlib import Path
 
 import pytest
 from django.contrib.auth.models import User
@@ -30,7 +29,7 @@ def row(model: type[models.Model], database: str) -> models.Model:
     return made
 
 
-def test_the_databases_of_the_queues() -> None:
+def test_the_databases_of_the_queues():
     with NONE:
         assert queue_databases() == {"default"}
     with ONE:
@@ -39,7 +38,7 @@ def test_the_databases_of_the_queues() -> None:
         assert queue_databases() == {"one", "two"}
 
 
-def test_tables_are_created_where_queues_are_and_nowhere_else() -> None:
+def test_tables_are_created_where_queues_are_and_nowhere_else():
     router = VTRRRouter()
     with TWO:
         assert router.allow_migrate("one", "vtrr_django") is True
@@ -50,7 +49,7 @@ def test_tables_are_created_where_queues_are_and_nowhere_else() -> None:
         assert router.allow_migrate("one", "vtrr_django") is False
 
 
-def test_it_has_no_opinion_on_other_apps() -> None:
+def test_it_has_no_opinion_on_other_apps():
     router = VTRRRouter()
     with ONE:
         assert router.allow_migrate("default", "auth") is None
@@ -61,27 +60,27 @@ def test_it_has_no_opinion_on_other_apps() -> None:
         assert router.allow_relation(row(Job, "one"), User()) is None
 
 
-def test_rows_are_read_from_and_written_to_the_only_database() -> None:
+def test_rows_are_read_from_and_written_to_the_only_database():
     router = ConnectionRouter([PATH])
     with ONE:
         assert router.db_for_read(Job) == "one"
         assert router.db_for_write(FailedJob) == "one"
 
 
-def test_with_several_databases_a_row_stays_where_it_came_from() -> None:
+def test_with_several_databases_a_row_stays_where_it_came_from():
     router = ConnectionRouter([PATH])
     with TWO:
         assert router.db_for_read(Job) == "default"
         assert router.db_for_write(Job, instance=row(Job, "two")) == "two"
 
 
-def test_rows_are_related_inside_one_database() -> None:
+def test_rows_are_related_inside_one_database():
     router = VTRRRouter()
     assert router.allow_relation(row(Job, "one"), row(FailedJob, "one")) is True
     assert router.allow_relation(row(Job, "one"), row(CompletedJob, "two")) is False
 
 
-def test_wrong_settings_move_no_table() -> None:
+def test_wrong_settings_move_no_table():
     router = VTRRRouter()
     with override_settings(VTRR={"QUEUE": {}}):
         with pytest.raises(ConfigurationError, match="did you mean 'QUEUES'"):
@@ -90,13 +89,13 @@ def test_wrong_settings_move_no_table() -> None:
 
 
 @pytest.mark.django_db
-def test_it_loads_as_a_setting() -> None:
+def test_it_loads_as_a_setting():
     with override_settings(DATABASE_ROUTERS=[PATH]):
         assert Job.objects.count() == 0
         call_command("check", "--tag=vtrr", "--fail-level=WARNING")
 
 
-def test_a_sqlite_file_per_queue(tmp_path: Path) -> None:
+def test_a_sqlite_file_per_queue(tmp_path):
     """What the module's docstring promises, with the tables of each file looked at."""
     default, first, second = (
         str(tmp_path / f"{name}.sqlite3") for name in ("d", "first", "second")

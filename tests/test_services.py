@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 import pytest
 
 from tests import services
@@ -26,14 +23,14 @@ def server() -> None:
 
 
 @pytest.fixture(autouse=True)
-def _nothing_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+def _nothing_answers(monkeypatch):
     monkeypatch.setattr(services, "why_missing", lambda alias: f"no {alias}")
     monkeypatch.delenv("CI", raising=False)
     monkeypatch.delenv("VTRR_TEST_WITHOUT", raising=False)
 
 
 @pytest.mark.parametrize("need", [package, program, server])
-def test_what_is_missing(need: Callable[[], None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_is_missing(need, monkeypatch):
     with pytest.raises(pytest.skip.Exception, match="no "):
         need()
     monkeypatch.setenv("CI", "true")
@@ -41,24 +38,22 @@ def test_what_is_missing(need: Callable[[], None], monkeypatch: pytest.MonkeyPat
         need()
 
 
-def test_a_package_that_may_be_missing_in_ci_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_package_that_may_be_missing_in_ci_too(monkeypatch):
     monkeypatch.setenv("CI", "true")
     monkeypatch.setenv("VTRR_TEST_WITHOUT", f"another {MISSING}")
     with pytest.raises(pytest.skip.Exception):
         package()
 
 
-def test_tests_of_all_stores_leave_none_out_in_ci(
-    settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_tests_of_all_stores_leave_none_out_in_ci(settings, monkeypatch):
     found = [name for name, _ in on_each_store(settings)]
-    assert found == ["sqlite", "fakeredis"]
+    assert found == ["sqlite", "redis"]
     monkeypatch.setenv("CI", "true")
     with pytest.raises(pytest.fail.Exception, match="no postgres"):
         list(on_each_store(settings))
 
 
-def test_no_test_has_a_way_of_its_own_to_be_skipped(request: pytest.FixtureRequest) -> None:
+def test_no_test_has_a_way_of_its_own_to_be_skipped(request):
     """``importorskip`` would leave tests out in CI, and nobody would notice."""
     own = "pytest.import" + "orskip("
     home = request.config.rootpath / "tests"

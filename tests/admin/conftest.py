@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -22,7 +21,7 @@ def declare(settings: Any, store: str, **more: Any) -> Queue:
 
 
 @pytest.fixture(autouse=True)
-def _urls(settings: Any) -> None:
+def _urls(settings):
     settings.ROOT_URLCONF = "tests.admin.urls"
 
 
@@ -30,16 +29,16 @@ def _urls(settings: Any) -> None:
     params=[
         pytest.param("sqlite", marks=pytest.mark.django_db),
         # In a test's own transaction nothing would leave the outbox.
-        pytest.param("fakeredis", marks=pytest.mark.django_db(transaction=True)),
+        pytest.param("redis", marks=pytest.mark.django_db(transaction=True)),
     ]
 )
-def queue(request: pytest.FixtureRequest, settings: Any, db: None) -> Queue:
+def queue(request, settings, db):
     """A queue in each store."""
     return declare(settings, request.param)
 
 
 @pytest.fixture
-def staff(db: None) -> Callable[..., Client]:
+def staff(db):
     """Return a browser of a member of staff who has these permissions of this app."""
 
     def signed_in(*permissions: str, **user: Any) -> Client:
@@ -57,7 +56,7 @@ def staff(db: None) -> Callable[..., Client]:
 
 
 @pytest.fixture
-def root(db: None) -> Client:
+def root(db):
     """A superuser's browser."""
     client = Client()
     client.force_login(User.objects.create_superuser("root"))

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import pytest
-from django.test import Client
 
 from tests.admin.ended import page_of
 from tests.admin.looking import address, look
@@ -26,7 +23,7 @@ def go_wrong(queue: Queue, *reasons: str) -> str:
     return job_id
 
 
-def test_a_job_that_waits_for_its_next_attempt_says_why(queue: Queue, root: Client) -> None:
+def test_a_job_that_waits_for_its_next_attempt_says_why(queue, root):
     job_id = go_wrong(queue, "no route", "no answer")
 
     page = look(root, address("job", queue.name, job_id))
@@ -40,9 +37,7 @@ def test_a_job_that_waits_for_its_next_attempt_says_why(queue: Queue, root: Clie
 
 
 @pytest.mark.parametrize("model", [FailedJob, CompletedJob])
-def test_a_job_that_has_ended_says_what_came_before(
-    queue: Queue, root: Client, model: type[FailedJob | CompletedJob]
-) -> None:
+def test_a_job_that_has_ended_says_what_came_before(queue, root, model):
     job_id = go_wrong(queue, "no route")
     [job] = queue.lease()
     assert queue.ack(job) if model is CompletedJob else queue.fail(job, "dead")
@@ -54,9 +49,7 @@ def test_a_job_that_has_ended_says_what_came_before(
         assert "no route" in page.text
 
 
-def test_who_may_not_see_error_texts_sees_when_who_and_of_what_class(
-    queue: Queue, staff: Callable[..., Client]
-) -> None:
+def test_who_may_not_see_error_texts_sees_when_who_and_of_what_class(queue, staff):
     job_id = go_wrong(queue, "CANARY")
     watcher = staff("view_queuestate")
 
@@ -68,6 +61,6 @@ def test_who_may_not_see_error_texts_sees_when_who_and_of_what_class(
     assert "CANARY" not in watcher.get(path).content.decode()
 
 
-def test_a_job_that_went_well_says_nothing(queue: Queue, root: Client) -> None:
+def test_a_job_that_went_well_says_nothing(queue, root):
     [job_id] = put(queue.engine, "acme")
     assert HEADING not in look(root, address("job", queue.name, job_id)).text

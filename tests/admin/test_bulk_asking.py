@@ -16,7 +16,6 @@ from tests.admin.ended import (
     HOSTILE,
     NOW,
     RUN,
-    Staff,
     ask,
     begin,
     dead,
@@ -32,14 +31,14 @@ from vtrr_django.models import FailedJob
 
 
 @pytest.fixture(params=ALIASES)
-def alias(request: pytest.FixtureRequest, settings: Any) -> str:
+def alias(request, settings):
     name: str = request.param
     settings.VTRR = {"QUEUES": {"one": {"DATABASE": name}, "two": {"DATABASE": name}}}
     return name
 
 
 @pytest.fixture
-def declared(settings: Any, db: None) -> str:
+def declared(settings, db):
     """Return the database of two queues, for what no database has a say in."""
     settings.VTRR = {"QUEUES": {"one": {}, "two": {}}}
     return "default"
@@ -65,9 +64,7 @@ def said(client: Client, response: Any) -> str:
         ("discard", "Discard", "They are deleted"),
     ],
 )
-def test_the_page_names_the_number_and_does_nothing_yet(
-    alias: str, root: Client, action: str, label: str, explained: str
-) -> None:
+def test_the_page_names_the_number_and_does_nothing_yet(alias, root, action, label, explained):
     ids = letters(alias, "one", 60) + letters(alias, "two", 5)
 
     page = shown(ask(root, action))
@@ -80,7 +77,7 @@ def test_the_page_names_the_number_and_does_nothing_yet(
     assert LogEntry.objects.count() == 0
 
 
-def test_it_is_about_the_rows_that_are_chosen(alias: str, root: Client) -> None:
+def test_it_is_about_the_rows_that_are_chosen(alias, root):
     first, second, _ = letters(alias, "one", 3)
 
     page = shown(ask(root, "discard", chosen=[first, second]))
@@ -89,7 +86,7 @@ def test_it_is_about_the_rows_that_are_chosen(alias: str, root: Client) -> None:
     assert "Discard: 2 failed jobs" in page.buttons
 
 
-def test_many_chosen_rows_are_not_all_named(declared: str, root: Client) -> None:
+def test_many_chosen_rows_are_not_all_named(declared, root):
     ids = letters(declared, "one", 30)
 
     page = shown(ask(root, "discard", chosen=ids))
@@ -98,7 +95,7 @@ def test_many_chosen_rows_are_not_all_named(declared: str, root: Client) -> None
     assert ids[20] not in page.text
 
 
-def test_it_is_about_all_that_match_filters_and_search(alias: str, root: Client) -> None:
+def test_it_is_about_all_that_match_filters_and_search(alias, root):
     letters(alias, "one", 2)
     wanted = letters(alias, "one", 70, partition_key="globex", task_name="shop.tasks.resize")
     letters(alias, "two", 3, partition_key="globex", task_name="shop.tasks.resize")
@@ -130,9 +127,7 @@ def test_it_is_about_all_that_match_filters_and_search(alias: str, root: Client)
         ("?q=upload-17&queue=one", {"msg_id": "upload-17"}),
     ],
 )
-def test_no_other_letters_are_touched(
-    alias: str, root: Client, query: str, fields: dict[str, Any]
-) -> None:
+def test_no_other_letters_are_touched(alias, root, query, fields):
     others = letters(alias, "one", 3) + letters(alias, "two", 3)
     wanted = letters(alias, "one", 2, **({"msg_id": None} | fields))
     others += letters(alias, "one", 1)
@@ -144,7 +139,7 @@ def test_no_other_letters_are_touched(
     assert dead(alias) == set(others)
 
 
-def test_chosen_rows_that_do_not_match_any_more_are_left_out(alias: str, root: Client) -> None:
+def test_chosen_rows_that_do_not_match_any_more_are_left_out(alias, root):
     [kept] = letters(alias, "two")
     [gone] = letters(alias, "one")
     seqs = dict(FailedJob.objects.using(alias).values_list("id", "seq"))
@@ -156,13 +151,13 @@ def test_chosen_rows_that_do_not_match_any_more_are_left_out(alias: str, root: C
 
 
 @pytest.mark.parametrize("chosen", [None, [], ["nothing"]])
-def test_with_nothing_chosen_nothing_is_asked(alias: str, root: Client, chosen: Any) -> None:
+def test_with_nothing_chosen_nothing_is_asked(alias, root, chosen):
     response = ask(root, "requeue", "?queue=one", chosen)
 
     assert "No failed job matches any more: there was nothing to do." in said(root, response)
 
 
-def test_without_an_action_django_says_so(declared: str, root: Client) -> None:
+def test_without_an_action_django_says_so(declared, root):
     [letter] = letters(declared, "one")
     seq = FailedJob.objects.using(declared).get(id=letter).seq
 
@@ -172,7 +167,7 @@ def test_without_an_action_django_says_so(declared: str, root: Client) -> None:
 
 
 @pytest.mark.parametrize("seq", ["x", "-1", "1.5", "9" * 30, "²", ""])
-def test_row_numbers_that_are_none_are_refused(declared: str, root: Client, seq: str) -> None:
+def test_row_numbers_that_are_none_are_refused(declared, root, seq):
     letters(declared, "one")
 
     sent = {"action": "discard", "_selected_action": seq, "index": "0"}
@@ -183,7 +178,7 @@ def test_row_numbers_that_are_none_are_refused(declared: str, root: Client, seq:
 
 
 @pytest.mark.parametrize("index", ["7", "x", "-1", ""])
-def test_a_button_that_is_not_there_does_nothing(declared: str, root: Client, index: str) -> None:
+def test_a_button_that_is_not_there_does_nothing(declared, root, index):
     letters(declared, "one")
 
     root.post(FAILED, {"action": ["", ""], "_selected_action": "1", "index": index})
@@ -210,9 +205,7 @@ def test_a_button_that_is_not_there_does_nothing(declared: str, root: Client, in
     ],
 )
 @pytest.mark.parametrize("across", ["0", "1"])
-def test_an_address_that_cannot_be_read_is_not_taken_for_everything(
-    declared: str, root: Client, query: str, across: str
-) -> None:
+def test_an_address_that_cannot_be_read_is_not_taken_for_everything(declared, root, query, across):
     letters(declared, "one", 3)
     seqs = [*FailedJob.objects.using(declared).values_list("seq", flat=True)]
 
@@ -222,7 +215,7 @@ def test_an_address_that_cannot_be_read_is_not_taken_for_everything(
     assert LogEntry.objects.count() == 0
 
 
-def test_the_list_that_stands_for_an_unreadable_one_says_so(declared: str, root: Client) -> None:
+def test_the_list_that_stands_for_an_unreadable_one_says_so(declared, root):
     [first, _] = letters(declared, "one", 2)
     why = "Something in the address could not be read, so this is the whole list."
 
@@ -235,7 +228,7 @@ def test_the_list_that_stands_for_an_unreadable_one_says_so(declared: str, root:
 
 
 @pytest.mark.parametrize("query", ["?o=1", "?p=2", "?all=", "?_facets=True", "?before=9999"])
-def test_what_only_shapes_a_list_is_no_filter(declared: str, root: Client, query: str) -> None:
+def test_what_only_shapes_a_list_is_no_filter(declared, root, query):
     letters(declared, "one", 2)
 
     assert "Discard: 2 failed jobs" in shown(ask(root, "discard", query)).buttons
@@ -244,7 +237,7 @@ def test_what_only_shapes_a_list_is_no_filter(declared: str, root: Client, query
 # -- queues nothing can be done with -----------------------------------------------
 
 
-def test_letters_of_undeclared_queues_are_left_and_it_is_said_why(alias: str, root: Client) -> None:
+def test_letters_of_undeclared_queues_are_left_and_it_is_said_why(alias, root):
     gone = letters(alias, "gone", 2)
     letters(alias, "one", 3)
 
@@ -262,7 +255,7 @@ def test_letters_of_undeclared_queues_are_left_and_it_is_said_why(alias: str, ro
     assert dead(alias) == set(gone)
 
 
-def test_of_chosen_letters_only_those_are_named_that_will_be_done(alias: str, root: Client) -> None:
+def test_of_chosen_letters_only_those_are_named_that_will_be_done(alias, root):
     [gone], [one] = letters(alias, "gone"), letters(alias, "one")
 
     page = shown(ask(root, "requeue", chosen=[gone, one]))
@@ -276,7 +269,7 @@ def test_of_chosen_letters_only_those_are_named_that_will_be_done(alias: str, ro
 
 
 @pytest.mark.parametrize("action", ["requeue", "copy", "discard"])
-def test_nothing_is_asked_if_nothing_can_be_done(alias: str, root: Client, action: str) -> None:
+def test_nothing_is_asked_if_nothing_can_be_done(alias, root, action):
     gone = letters(alias, "gone", 2)
 
     text = said(root, ask(root, action))
@@ -288,7 +281,7 @@ def test_nothing_is_asked_if_nothing_can_be_done(alias: str, root: Client, actio
 
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(databases=["default", "postgres"])
-def test_letters_that_their_queue_has_moved_away_from_are_left(settings: Any, root: Client) -> None:
+def test_letters_that_their_queue_has_moved_away_from_are_left(settings, root):
     settings.VTRR = {"QUEUES": {"here": {}, "moved": {"DATABASE": "postgres"}}}
     [old] = letters("default", "moved")
 
@@ -299,8 +292,8 @@ def test_letters_that_their_queue_has_moved_away_from_are_left(settings: Any, ro
 
 
 def test_a_queue_that_is_declared_meanwhile_was_not_named_and_keeps_its_letters(
-    alias: str, root: Client, settings: Any
-) -> None:
+    alias, root, settings
+):
     gone = letters(alias, "gone")
     one = letters(alias, "one")
     page = shown(ask(root, "discard"))
@@ -324,7 +317,7 @@ def test_a_queue_that_is_declared_meanwhile_was_not_named_and_keeps_its_letters(
 
 
 @pytest.mark.parametrize("text", HOSTILE)
-def test_names_of_others_are_shown_as_text(declared: str, root: Client, text: str) -> None:
+def test_names_of_others_are_shown_as_text(declared, root, text):
     name = text[:255]
     [letter] = letters(
         declared, "one", partition_key=name, task_name=name, id=f"<b>{name[:40]}"[:64]
@@ -350,9 +343,7 @@ def _query(**values: str) -> str:
     return urlencode(values)
 
 
-def test_the_pages_take_few_queries(
-    alias: str, staff: Staff, django_assert_max_num_queries: Any
-) -> None:
+def test_the_pages_take_few_queries(alias, staff, django_assert_max_num_queries):
     letters(alias, "one", 60)
     client = staff("view_failedjob", "requeue_jobs", "see_payloads")
     sent = {"action": "requeue", "select_across": "1", "_selected_action": "1"}

@@ -7,9 +7,8 @@ import re
 import signal
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -45,7 +44,7 @@ CHUNK = 10
 
 
 @pytest.fixture(autouse=True)
-def _short_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_batches(monkeypatch):
     monkeypatch.setattr(bulk_step, "CHUNK", CHUNK)
     monkeypatch.setattr(bulk_step, "SECONDS", 0.0)
     monkeypatch.setattr(bulk_step, "_LOOK", 0.005)
@@ -61,7 +60,7 @@ def _dead_in(queue: Queue, n: int) -> list[str]:
 
 
 @pytest.fixture(params=["mariadb", "postgres", "redis", "sqlite"])
-def queue(request: pytest.FixtureRequest, settings: Any, transactional_db: None) -> Queue:
+def queue(request, settings, transactional_db):
     """A queue that other processes reach, in each store."""
     return _in_store(request, settings)
 
@@ -109,7 +108,7 @@ def work(part: Part, number: int, moment: str) -> None:
 
 
 @pytest.fixture
-def crew(tmp_path: Path, settings: Any) -> Iterator[Callable[[Queue], Crew]]:
+def crew(tmp_path, settings):
     crews: list[Crew] = []
 
     def make(queue: Queue) -> Crew:
@@ -126,14 +125,7 @@ def crew(tmp_path: Path, settings: Any) -> Iterator[Callable[[Queue], Crew]]:
     ("action", "moment"),
     [("requeue", "after"), ("copy", "after"), ("discard", "after"), ("requeue", "before")],
 )
-def test_a_killed_process_costs_no_letter(
-    queue: Queue,
-    action: str,
-    moment: str,
-    crew: Callable[[Queue], Crew],
-    root: Client,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_killed_process_costs_no_letter(queue, action, moment, crew, root, monkeypatch):
     ids = _dead_in(queue, 65)
     address = begun(root, asked(root, action, f"?queue={queue.name}"))
     here = crew(queue)
@@ -172,9 +164,7 @@ def _replaced(
 
 @pytest.mark.django_db(transaction=True, databases=list(connections))
 @pytest.mark.parametrize("moment", ["before", "after"])
-def test_copies_are_made_once_each_through_outages(
-    queue: Queue, moment: str, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_copies_are_made_once_each_through_outages(queue, moment, root, monkeypatch):
     """Nobody can tell whether a store that did not answer has taken a chunk."""
     ids = _dead_in(queue, 35)
     calls = 0
@@ -204,8 +194,8 @@ def test_copies_are_made_once_each_through_outages(
 
 
 def test_a_letter_that_was_changed_since_its_copy_was_made_holds_up_no_other(
-    settings: Any, root: Client, transactional_db: None, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    settings, root, transactional_db, monkeypatch
+):
     queue = declare(settings, "sqlite")
     ids = _dead_in(queue, 5)
     fails = [True, False, False]
@@ -278,13 +268,8 @@ def _tab_of(root: Client) -> Client:
 @pytest.mark.parametrize("action", ["requeue", "copy", "discard"])
 @pytest.mark.parametrize("alias", LASTING)
 def test_a_second_tab_waits_for_what_the_first_is_doing(
-    alias: str,
-    settings: Any,
-    action: str,
-    after: bool,
-    root: Client,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+    alias, settings, action, after, root, monkeypatch
+):
     settings.VTRR = {"QUEUES": {"one": {"DATABASE": alias}}}
     ids = letters(alias, "one", 30)
     held = Held(monkeypatch, ids[-1], after=after)
@@ -319,13 +304,8 @@ def test_a_second_tab_waits_for_what_the_first_is_doing(
 @pytest.mark.parametrize("action", ["requeue", "copy", "discard"])
 @pytest.mark.parametrize("alias", LASTING)
 def test_one_that_was_taken_for_dead_is_counted_all_the_same(
-    alias: str,
-    settings: Any,
-    action: str,
-    after: bool,
-    root: Client,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+    alias, settings, action, after, root, monkeypatch
+):
     settings.VTRR = {"QUEUES": {"one": {"DATABASE": alias}}}
     ids = letters(alias, "one", 30)
     held = Held(monkeypatch, ids[-1], after=after)
@@ -354,9 +334,7 @@ def test_one_that_was_taken_for_dead_is_counted_all_the_same(
 
 
 @pytest.mark.parametrize("alias", LASTING)
-def test_letters_that_others_hold_are_waited_for(
-    alias: str, settings: Any, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_letters_that_others_hold_are_waited_for(alias, settings, root, monkeypatch):
     """Another run has them in a transaction that then fails."""
     settings.VTRR = {"QUEUES": {"one": {"DATABASE": alias}}}
     ids = letters(alias, "one", 20)
@@ -378,9 +356,7 @@ def test_letters_that_others_hold_are_waited_for(
 
 
 @pytest.mark.parametrize("alias", LASTING)
-def test_letters_that_others_keep_are_told(
-    alias: str, settings: Any, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_letters_that_others_keep_are_told(alias, settings, root, monkeypatch):
     settings.VTRR = {"QUEUES": {"one": {"DATABASE": alias}}}
     ids = letters(alias, "one", 20)
 

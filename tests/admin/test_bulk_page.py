@@ -13,7 +13,6 @@ from django.test import Client
 from tests.admin.ended import (
     FAILED,
     RUN,
-    Staff,
     asked,
     begin,
     begun,
@@ -32,7 +31,7 @@ JSON = {"accept": "application/json"}
 
 
 @pytest.fixture(autouse=True)
-def declared(settings: Any, db: None, monkeypatch: pytest.MonkeyPatch) -> str:
+def declared(settings, db, monkeypatch):
     """Return the database of two queues, of which a run takes ten letters at a time."""
     settings.VTRR = {"QUEUES": {"one": {}, "two": {}}}
     monkeypatch.setattr(bulk_step, "CHUNK", 10)
@@ -45,9 +44,7 @@ def told(client: Client, response: Any) -> str:
     return messages(look(client, response.headers["Location"]))
 
 
-def test_the_confirmation_leads_to_a_page_that_can_be_loaded_again(
-    declared: str, root: Client
-) -> None:
+def test_the_confirmation_leads_to_a_page_that_can_be_loaded_again(declared, root):
     letters(declared, "one", 25)
 
     address = begun(root, asked(root, "discard", "?queue=one"))
@@ -71,9 +68,7 @@ def goes(client: Client, path: str) -> bool:
     return "data-goes" in form
 
 
-def test_only_the_page_after_a_button_has_the_script_go_on_by_itself(
-    declared: str, root: Client
-) -> None:
+def test_only_the_page_after_a_button_has_the_script_go_on_by_itself(declared, root):
     """One that is opened some other day, or from a link, waits until it is told to."""
     letters(declared, "one", 35)
     letters(declared, "two", 35)
@@ -89,9 +84,7 @@ def test_only_the_page_after_a_button_has_the_script_go_on_by_itself(
     assert not goes(root, address)
 
 
-def test_a_page_that_comes_long_after_the_button_waits(
-    declared: str, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_page_that_comes_long_after_the_button_waits(declared, root, monkeypatch):
     """As where a browser was closed in between, and is opened on another day."""
     letters(declared, "one", 35)
     address = begun(root, asked(root, "discard"))
@@ -101,7 +94,7 @@ def test_a_page_that_comes_long_after_the_button_waits(
     assert not goes(root, address)
 
 
-def test_a_link_does_not_set_a_run_of_another_session_going(declared: str, root: Client) -> None:
+def test_a_link_does_not_set_a_run_of_another_session_going(declared, root):
     letters(declared, "one", 25)
     address = begun(root, asked(root, "discard"))
     again = Client()
@@ -111,7 +104,7 @@ def test_a_link_does_not_set_a_run_of_another_session_going(declared: str, root:
     assert goes(root, address)
 
 
-def test_who_logs_in_again_goes_on(declared: str, root: Client) -> None:
+def test_who_logs_in_again_goes_on(declared, root):
     letters(declared, "one", 25)
     address = begun(root, asked(root, "discard", "?queue=one"))
     root.logout()
@@ -132,9 +125,7 @@ def test_who_logs_in_again_goes_on(declared: str, root: Client) -> None:
     assert "25 failed jobs discarded." in told(again, response)
 
 
-def test_a_run_goes_on_however_old_it_is(
-    declared: str, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_run_goes_on_however_old_it_is(declared, root, monkeypatch):
     letters(declared, "one", 25)
     address = begun(root, asked(root, "discard"))
     monkeypatch.setattr(bulk, "LASTS", -1)
@@ -142,7 +133,7 @@ def test_a_run_goes_on_however_old_it_is(
     assert "25 failed jobs discarded." in to_the_end(root, address=address)
 
 
-def test_others_may_look_and_no_more(declared: str, root: Client, staff: Staff) -> None:
+def test_others_may_look_and_no_more(declared, root, staff):
     letters(declared, "one", 25)
     address = begun(root, asked(root, "discard"))
     other = staff("view_failedjob", "requeue_jobs")
@@ -167,9 +158,7 @@ def test_others_may_look_and_no_more(declared: str, root: Client, staff: Staff) 
 
 
 @pytest.mark.parametrize("stopped", [False, True])
-def test_the_page_of_a_run_that_has_ended_says_how(
-    declared: str, root: Client, staff: Staff, stopped: bool
-) -> None:
+def test_the_page_of_a_run_that_has_ended_says_how(declared, root, staff, stopped):
     letters(declared, "gone", 2)
     letters(declared, "one", 15)
     address = begun(root, asked(root, "requeue", "?partition=acme"))
@@ -189,7 +178,7 @@ def test_the_page_of_a_run_that_has_ended_says_how(
         assert not [one for one in page.find("script") if "bulk.js" in one.get("src", "")]
 
 
-def test_the_log_leads_to_the_page_of_a_run(declared: str, root: Client) -> None:
+def test_the_log_leads_to_the_page_of_a_run(declared, root):
     letters(declared, "one", 15)
     begun(root, asked(root, "requeue"))
     entry = runs().get()
@@ -202,13 +191,13 @@ def test_the_log_leads_to_the_page_of_a_run(declared: str, root: Client) -> None
 @pytest.mark.parametrize(
     "name", ["", ":", ":x", "17", "one:17", ":²", ":-1", f":{'9' * 19}", ":1:2"]
 )
-def test_no_job_is_taken_for_a_run(name: str) -> None:
+def test_no_job_is_taken_for_a_run(name):
     assert number_of(name_of(17)) == 17
     assert number_of(name) is None
 
 
 @pytest.mark.parametrize("number", [0, 1, 9**30])
-def test_what_is_no_run_is_said_to_be_none(declared: str, root: Client, number: int) -> None:
+def test_what_is_no_run_is_said_to_be_none(declared, root, number):
     letters(declared, "one")
     root.post("/admin/auth/group/add/", {"name": "new"})
     assert LogEntry.objects.count() == 1
@@ -222,7 +211,7 @@ def test_what_is_no_run_is_said_to_be_none(declared: str, root: Client, number: 
     assert news == {"location": FAILED}
 
 
-def test_an_entry_that_somebody_has_made_up_is_no_run(declared: str, root: Client) -> None:
+def test_an_entry_that_somebody_has_made_up_is_no_run(declared, root):
     ids = letters(declared, "one", 15)
     address = begun(root, asked(root, "discard"))
     entry = runs().get()
@@ -240,7 +229,7 @@ def test_an_entry_that_somebody_has_made_up_is_no_run(declared: str, root: Clien
     assert dead(declared) == set(ids[10:])
 
 
-def test_a_script_that_loses_its_run_is_led_to_the_list(declared: str, root: Client) -> None:
+def test_a_script_that_loses_its_run_is_led_to_the_list(declared, root):
     letters(declared, "one", 15)
     address = begun(root, asked(root, "discard")).partition("?")[0]
     LogEntry.objects.all().delete()
@@ -248,7 +237,7 @@ def test_a_script_that_loses_its_run_is_led_to_the_list(declared: str, root: Cli
     assert root.post(address, headers=JSON).json() == {"location": FAILED}
 
 
-def test_what_is_confirmed_twice_is_one_run(declared: str, root: Client) -> None:
+def test_what_is_confirmed_twice_is_one_run(declared, root):
     letters(declared, "one", 25)
     signed = asked(root, "copy")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -22,7 +22,6 @@ from tests.admin.ended import (
     FAILED,
     LASTING,
     RUN,
-    Staff,
     add,
     asked,
     begin,
@@ -46,7 +45,7 @@ CHUNK = 10
 
 
 @pytest.fixture(autouse=True)
-def _short_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_batches(monkeypatch):
     monkeypatch.setattr(bulk_step, "CHUNK", CHUNK)
     monkeypatch.setattr(bulk_step, "SECONDS", 0.0)
 
@@ -57,18 +56,18 @@ def _declared(settings: Any, alias: str) -> str:
 
 
 @pytest.fixture(params=ALIASES)
-def alias(request: pytest.FixtureRequest, settings: Any) -> str:
+def alias(request, settings):
     return _declared(settings, request.param)
 
 
 @pytest.fixture
-def declared(settings: Any, db: None) -> str:
+def declared(settings, db):
     """Return the database of two queues, for what no database has a say in."""
     return _declared(settings, "default")
 
 
 @pytest.fixture(params=LASTING)
-def lasting(request: pytest.FixtureRequest, settings: Any) -> str:
+def lasting(request, settings):
     return _declared(settings, request.param)
 
 
@@ -90,7 +89,7 @@ def live(alias: str) -> set[str]:
 # -- to the end --------------------------------------------------------------------
 
 
-def test_each_request_does_one_batch(alias: str, root: Client) -> None:
+def test_each_request_does_one_batch(alias, root):
     ids = letters(alias, "one", 25) + letters(alias, "two", 10)
     signed = asked(root, "requeue")
 
@@ -109,7 +108,7 @@ def test_each_request_does_one_batch(alias: str, root: Client) -> None:
     assert (dead(alias), live(alias)) == (set(), set(ids))
 
 
-def test_requeued_letters_have_all_their_attempts_again(alias: str, root: Client) -> None:
+def test_requeued_letters_have_all_their_attempts_again(alias, root):
     payload = '{"args": [1.5, "ü"], "kwargs": {}}'
     fields = {"weight": 7, "priority": 3, "delivery_count": 4, "timeouts": 2, "msg_id": "m"}
     [letter] = letters(alias, "one", payload=payload, partition_key="globex", **fields)
@@ -121,7 +120,7 @@ def test_requeued_letters_have_all_their_attempts_again(alias: str, root: Client
     assert (job.weight, job.priority, job.delivery_count, job.timeouts) == (7, 3, 0, 0)
 
 
-def test_copies_are_new_jobs_and_the_letters_stay(alias: str, root: Client) -> None:
+def test_copies_are_new_jobs_and_the_letters_stay(alias, root):
     ids = letters(alias, "one", 25, msg_id=None, weight=3)
 
     assert "25 failed jobs copied." in to_the_end(root, asked(root, "copy"))
@@ -131,7 +130,7 @@ def test_copies_are_new_jobs_and_the_letters_stay(alias: str, root: Client) -> N
     assert {job.weight for job in get_queue("one").jobs().jobs} == {3}
 
 
-def test_discarded_letters_are_gone(alias: str, root: Client) -> None:
+def test_discarded_letters_are_gone(alias, root):
     letters(alias, "one", 25)
 
     assert "25 failed jobs discarded." in to_the_end(root, asked(root, "discard"))
@@ -139,11 +138,9 @@ def test_discarded_letters_are_gone(alias: str, root: Client) -> None:
     assert (dead(alias), live(alias)) == (set(), set())
 
 
-@pytest.mark.parametrize("store", ["fakeredis", "redis"])
+@pytest.mark.parametrize("store", ["redis"])
 @pytest.mark.django_db(transaction=True)
-def test_queues_in_redis_have_their_letters_back_too(
-    store: str, settings: Any, root: Client
-) -> None:
+def test_queues_in_redis_have_their_letters_back_too(store, settings, root):
     if store == "redis":
         from tests import services
 
@@ -163,9 +160,7 @@ def test_queues_in_redis_have_their_letters_back_too(
     assert dead("default") == set()
 
 
-def test_letters_that_are_far_apart_are_found_in_many_batches(
-    alias: str, root: Client, monkeypatch: Any
-) -> None:
+def test_letters_that_are_far_apart_are_found_in_many_batches(alias, root, monkeypatch):
     monkeypatch.setattr(bulk_step, "SPAN", 7)
     wanted = []
     for _ in range(6):
@@ -180,7 +175,7 @@ def test_letters_that_are_far_apart_are_found_in_many_batches(
     assert len(dead(alias)) == 54
 
 
-def test_the_progress_is_told_to_a_script_as_numbers(declared: str, root: Client) -> None:
+def test_the_progress_is_told_to_a_script_as_numbers(declared, root):
     letters(declared, "one", 15)
     letters(declared, "one", 10)
     address = begun(root, asked(root, "discard", "?queue=one")).partition("?")[0]
@@ -199,9 +194,7 @@ def test_the_progress_is_told_to_a_script_as_numbers(declared: str, root: Client
 
 
 @pytest.mark.parametrize("action", ["requeue", "copy", "discard"])
-def test_a_page_that_is_sent_again_goes_on_where_the_run_stands(
-    alias: str, root: Client, action: str
-) -> None:
+def test_a_page_that_is_sent_again_goes_on_where_the_run_stands(alias, root, action):
     ids = letters(alias, "one", 35)
     signed = asked(root, action)
     first = begun(root, signed)
@@ -216,7 +209,7 @@ def test_a_page_that_is_sent_again_goes_on_where_the_run_stands(
 
 
 @pytest.mark.parametrize("action", ["requeue", "copy", "discard"])
-def test_a_run_that_has_ended_is_not_run_again(alias: str, root: Client, action: str) -> None:
+def test_a_run_that_has_ended_is_not_run_again(alias, root, action):
     ids = letters(alias, "one", 5)
     signed = asked(root, action)
     to_the_end(root, signed)
@@ -231,7 +224,7 @@ def test_a_run_that_has_ended_is_not_run_again(alias: str, root: Client, action:
     assert runs().count() == 1
 
 
-def test_letters_that_die_again_meanwhile_are_not_taken_twice(alias: str, root: Client) -> None:
+def test_letters_that_die_again_meanwhile_are_not_taken_twice(alias, root):
     ids = letters(alias, "one", 20)
     address = begun(root, asked(root, "requeue"))
     queue = get_queue("one")
@@ -244,9 +237,7 @@ def test_letters_that_die_again_meanwhile_are_not_taken_twice(alias: str, root: 
     assert dead(alias) | live(alias) == set(ids)
 
 
-def test_letters_that_somebody_else_has_requeued_are_counted_as_such(
-    alias: str, root: Client
-) -> None:
+def test_letters_that_somebody_else_has_requeued_are_counted_as_such(alias, root):
     ids = letters(alias, "one", 12)
     signed = asked(root, "discard")
     get_queue("one").requeue(ids[:4])
@@ -260,7 +251,7 @@ def test_letters_that_somebody_else_has_requeued_are_counted_as_such(
     assert live(alias) == set(ids[:4])
 
 
-def test_two_people_at_once_requeue_each_letter_once(alias: str, staff: Staff) -> None:
+def test_two_people_at_once_requeue_each_letter_once(alias, staff):
     ids = letters(alias, "one", 40)
     clients = [staff("view_failedjob", "requeue_jobs") for _ in range(2)]
     signed = [asked(client, "requeue") for client in clients]
@@ -301,7 +292,7 @@ def in_threads(*work: Callable[[], Any]) -> list[Any]:
 
 
 @pytest.mark.parametrize("action", ["requeue", "copy"])
-def test_many_clicks_at_once_are_one_run(lasting: str, root: Client, action: str) -> None:
+def test_many_clicks_at_once_are_one_run(lasting, root, action):
     """Four tabs send the same page at the same moment, from before the run began."""
     ids = letters(lasting, "one", 50)
     signed = asked(root, action)
@@ -340,7 +331,7 @@ def test_many_clicks_at_once_are_one_run(lasting: str, root: Client, action: str
 # -- stopping ----------------------------------------------------------------------
 
 
-def test_a_run_is_stopped(alias: str, root: Client) -> None:
+def test_a_run_is_stopped(alias, root):
     letters(alias, "one", 35)
     signed = asked(root, "requeue", "?queue=one")
     address = begun(root, signed)
@@ -360,7 +351,7 @@ def test_a_run_is_stopped(alias: str, root: Client) -> None:
 
 
 @pytest.fixture
-def failing(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, int]]:
+def failing(monkeypatch):
     """Have a queue's store not answer when asked for the n-th time: ``{"one": 2}``."""
     times: dict[str, int] = {}
 
@@ -380,9 +371,7 @@ def failing(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, int]]:
 
 
 @pytest.mark.parametrize("action", ["requeue", "copy", "discard"])
-def test_a_store_that_does_not_answer_costs_no_letter(
-    alias: str, root: Client, failing: dict[str, int], action: str
-) -> None:
+def test_a_store_that_does_not_answer_costs_no_letter(alias, root, failing, action):
     ids = [one for _ in range(15) for name in ("one", "two") for one in letters(alias, name)]
     signed = asked(root, action)
     failing["two"] = 2
@@ -403,9 +392,7 @@ def test_a_store_that_does_not_answer_costs_no_letter(
         assert live(alias) == (set(ids) if action == "requeue" else set())
 
 
-def test_a_script_is_told_what_is_in_the_way(
-    declared: str, root: Client, failing: dict[str, int]
-) -> None:
+def test_a_script_is_told_what_is_in_the_way(declared, root, failing):
     letters(declared, "one", 30)
     failing["one"] = 2
     address = begun(root, asked(root, "copy")).partition("?")[0]
@@ -419,7 +406,7 @@ def test_a_script_is_told_what_is_in_the_way(
     }
 
 
-def test_a_letter_whose_record_is_spoilt_holds_up_no_other(alias: str, root: Client) -> None:
+def test_a_letter_whose_record_is_spoilt_holds_up_no_other(alias, root):
     ids = letters(alias, "one", 9)
     letters(alias, "one", payload='{"args": [')
 
@@ -433,9 +420,7 @@ def test_a_letter_whose_record_is_spoilt_holds_up_no_other(alias: str, root: Cli
 
 @pytest.mark.parametrize("action", ["copy", "requeue"])
 @pytest.mark.parametrize("wrong", ["seven", float("nan")])
-def test_letters_are_not_blamed_for_a_share_that_is_none(
-    alias: str, root: Client, settings: Any, action: str, wrong: Any
-) -> None:
+def test_letters_are_not_blamed_for_a_share_that_is_none(alias, root, settings, action, wrong):
     answer: list[Any] = [wrong]
     shares = {"DATABASE": alias, "SHARES": lambda partition_key: answer[0]}
     settings.VTRR = {"QUEUES": {"one": shares, "two": {"DATABASE": alias}}}
@@ -463,7 +448,7 @@ def _forged(**changes: Any) -> str:
     )
 
 
-def test_what_was_not_made_here_is_refused(declared: str, root: Client) -> None:
+def test_what_was_not_made_here_is_refused(declared, root):
     letters(declared, "one", 3)
     signed = asked(root, "discard")
     head, _, signature = signed.rpartition(":")
@@ -479,9 +464,7 @@ def test_what_was_not_made_here_is_refused(declared: str, root: Client) -> None:
     assert LogEntry.objects.count() == 0
 
 
-def test_what_somebody_else_has_asked_for_is_refused(
-    declared: str, root: Client, staff: Staff
-) -> None:
+def test_what_somebody_else_has_asked_for_is_refused(declared, root, staff):
     letters(declared, "one", 3)
     signed = asked(root, "discard")
     other = staff("view_failedjob", "requeue_jobs")
@@ -493,7 +476,7 @@ def test_what_somebody_else_has_asked_for_is_refused(
     assert len(dead(declared)) == 3
 
 
-def test_a_page_of_yesterday_is_refused(declared: str, root: Client, monkeypatch: Any) -> None:
+def test_a_page_of_yesterday_is_refused(declared, root, monkeypatch):
     letters(declared, "one", 3)
     signed = asked(root, "discard")
     monkeypatch.setattr(bulk, "LASTS", -1)
@@ -502,9 +485,7 @@ def test_a_page_of_yesterday_is_refused(declared: str, root: Client, monkeypatch
     assert len(dead(declared)) == 3
 
 
-def test_a_run_whose_log_entry_was_deleted_ends(
-    declared: str, root: Client, monkeypatch: Any
-) -> None:
+def test_a_run_whose_log_entry_was_deleted_ends(declared, root, monkeypatch):
     ids = letters(declared, "one", 30)
     signed = asked(root, "copy")
 
@@ -518,14 +499,14 @@ def test_a_run_whose_log_entry_was_deleted_ends(
     assert dead(declared) == set(ids)
 
 
-def test_an_address_that_is_only_opened_does_nothing(declared: str, root: Client) -> None:
+def test_an_address_that_is_only_opened_does_nothing(declared, root):
     letters(declared, "one")
 
     assert root.get(RUN).headers["Location"] == FAILED
     assert len(dead(declared)) == 1
 
 
-def test_batches_are_outside_any_transaction_of_the_request() -> None:
+def test_batches_are_outside_any_transaction_of_the_request():
     for address in (RUN, f"{RUN}1/"):
         view: Any = resolve(address).func
         assert view._non_atomic_requests == set(connections)
@@ -534,7 +515,7 @@ def test_batches_are_outside_any_transaction_of_the_request() -> None:
 # -- the admin's log ---------------------------------------------------------------
 
 
-def test_the_log_tells_of_a_run(alias: str, root: Client) -> None:
+def test_the_log_tells_of_a_run(alias, root):
     letters(alias, "one", 15)
     to_the_end(root, asked(root, "discard", "?queue=one&partition=acme"))
 
@@ -548,7 +529,7 @@ def test_the_log_tells_of_a_run(alias: str, root: Client) -> None:
     look(root, "/admin/")
 
 
-def test_the_log_tells_of_a_run_that_is_under_way(declared: str, root: Client) -> None:
+def test_the_log_tells_of_a_run_that_is_under_way(declared, root):
     letters(declared, "one", 15)
     letters(declared, "gone", 2)
     address = begun(root, asked(root, "requeue"))
@@ -565,12 +546,12 @@ def test_the_log_tells_of_a_run_that_is_under_way(declared: str, root: Client) -
 
 
 @pytest.mark.parametrize("text", ["", "[]", "Paused.", '[{"changed": {"fields": ["x"]}}]'])
-def test_what_others_write_in_the_log_is_left_as_it_is(text: str) -> None:
+def test_what_others_write_in_the_log_is_left_as_it_is(text):
     assert for_people(text) == text
 
 
 @pytest.mark.parametrize("stopped", [False, True])
-def test_a_run_is_told_in_the_log_of_each_queue(alias: str, root: Client, stopped: bool) -> None:
+def test_a_run_is_told_in_the_log_of_each_queue(alias, root, stopped):
     ids = letters(alias, "one", 15)
     letters(alias, "two", 1)
     letters(alias, "gone", 2)
@@ -595,7 +576,7 @@ def test_a_run_is_told_in_the_log_of_each_queue(alias: str, root: Client, stoppe
     assert not LogEntry.objects.filter(object_id="gone").exists()
 
 
-def test_the_log_of_one_letter_is_on_its_history_page(alias: str, root: Client) -> None:
+def test_the_log_of_one_letter_is_on_its_history_page(alias, root):
     [letter] = letters(alias, "one")
     to_the_end(root, asked(root, "copy", "?queue=one", chosen=[letter]))
 
@@ -610,7 +591,7 @@ def test_the_log_of_one_letter_is_on_its_history_page(alias: str, root: Client) 
 # -- fairness ----------------------------------------------------------------------
 
 
-def test_many_requeued_letters_keep_nobody_else_waiting(lasting: str, root: Client) -> None:
+def test_many_requeued_letters_keep_nobody_else_waiting(lasting, root):
     queue = get_queue("one")
     put(queue.engine, *["small"] * 3, *["busy"] * 5)
     letters(lasting, "one", 60, partition_key="busy")
@@ -622,7 +603,7 @@ def test_many_requeued_letters_keep_nobody_else_waiting(lasting: str, root: Clie
     assert queue.depth().ready == 68 - 20
 
 
-def test_requeued_letters_join_the_end_of_the_line(lasting: str, root: Client) -> None:
+def test_requeued_letters_join_the_end_of_the_line(lasting, root):
     queue = get_queue("one")
     waiting = put(queue.engine, *["acme"] * 3)
     back = letters(lasting, "one", 12)
@@ -632,7 +613,7 @@ def test_requeued_letters_join_the_end_of_the_line(lasting: str, root: Client) -
     assert [leased.id for leased in queue.lease(15)] == waiting + back
 
 
-def test_completed_jobs_are_left_alone(declared: str, root: Client) -> None:
+def test_completed_jobs_are_left_alone(declared, root):
     letters(declared, "one", 3)
     add(CompletedJob, declared, "one", 3)
 

@@ -5,31 +5,28 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from django.test import Client
 
 from tests.admin.ended import add, page_of
 from tests.admin.looking import address, look
 from tests.contract.jobs import job, put
 from tests.contract.stores import STORES
-from vtrr_django import Queue, get_queue
+from vtrr_django import get_queue
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob
 
 
 @pytest.fixture
-def other(queue: Queue, settings: Any) -> Queue:
+def other(queue, settings):
     """A second queue in the same store."""
-    made = STORES["sqlite" if queue.config.engine == "orm" else "fakeredis"]()
+    made = STORES["sqlite" if queue.config.engine == "orm" else "redis"]()
     name = made.new_name()
     settings.VTRR = {"QUEUES": {**settings.VTRR["QUEUES"], name: made.settings()}}
     return get_queue(name)
 
 
 @pytest.mark.parametrize("model", [FailedJob, CompletedJob])
-def test_the_parent_of_a_live_job_is_found_in_another_queue(
-    queue: Queue, other: Queue, root: Client, model: Any
-) -> None:
+def test_the_parent_of_a_live_job_is_found_in_another_queue(queue, other, root, model):
     [parent] = add(model, "default", other.name)
     child = job("acme", parent_id=parent.id)
     queue.engine.enqueue([child], {})
@@ -41,7 +38,7 @@ def test_the_parent_of_a_live_job_is_found_in_another_queue(
     look(root, page.links[parent.id])
 
 
-def test_a_live_parent_is_found_in_another_queue(queue: Queue, other: Queue, root: Client) -> None:
+def test_a_live_parent_is_found_in_another_queue(queue, other, root):
     [parent] = put(other.engine, "acme")
     child = job("acme", parent_id=parent)
     queue.engine.enqueue([child], {})
@@ -57,7 +54,7 @@ def test_a_live_parent_is_found_in_another_queue(queue: Queue, other: Queue, roo
         assert f"{parent} {other.name} tests.task ready" in page.text
 
 
-def test_children_are_found_in_other_queues(queue: Queue, other: Queue, root: Client) -> None:
+def test_children_are_found_in_other_queues(queue, other, root):
     [parent] = put(queue.engine, "acme")
     [dead] = add(FailedJob, "default", other.name, parent_id=parent)
     [done] = add(CompletedJob, "default", queue.name, parent_id=parent)
@@ -72,9 +69,7 @@ def test_children_are_found_in_other_queues(queue: Queue, other: Queue, root: Cl
         assert parent in look(root, page_of(type(child), child.queue, child.id)).links
 
 
-def test_a_parent_of_which_nothing_is_kept_is_no_link(
-    queue: Queue, other: Queue, root: Client
-) -> None:
+def test_a_parent_of_which_nothing_is_kept_is_no_link(queue, other, root):
     child = job("acme", parent_id="long-gone")
     queue.engine.enqueue([child], {})
 
@@ -84,9 +79,7 @@ def test_a_parent_of_which_nothing_is_kept_is_no_link(
     assert "long-gone" not in page.links
 
 
-def test_an_id_that_several_queues_have_is_that_of_the_own_queue(
-    queue: Queue, other: Queue, root: Client
-) -> None:
+def test_an_id_that_several_queues_have_is_that_of_the_own_queue(queue, other, root):
     for one in (other, queue):
         one.engine.enqueue([job("acme", id="invoice-1", given_id=True)], {})
     child = job("acme", parent_id="invoice-1")
@@ -100,8 +93,8 @@ def test_an_id_that_several_queues_have_is_that_of_the_own_queue(
 
 
 def test_another_store_that_does_not_answer_hides_no_page_and_is_asked_once(
-    queue: Queue, settings: Any, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    queue, settings, root, monkeypatch
+):
     place = {"ENGINE": "redis", "URL": "redis://127.0.0.1:1/0"}
     absent = {"ENGINE": "orm", "DATABASE": "nowhere"}
     more = {"broken": place, "broken-too": place, "absent": absent}
@@ -126,12 +119,8 @@ def test_another_store_that_does_not_answer_hides_no_page_and_is_asked_once(
 
 @pytest.mark.parametrize("state", ["live", "ended"])
 def test_pages_of_jobs_take_few_queries_however_many_queues_there_are(
-    queue: Queue,
-    settings: Any,
-    staff: Any,
-    django_assert_max_num_queries: Any,
-    state: str,
-) -> None:
+    queue, settings, staff, django_assert_max_num_queries, state
+):
     settings.VTRR = {"QUEUES": {**settings.VTRR["QUEUES"], **{f"q-{n}": {} for n in range(90)}}}
     [parent] = put(get_queue("q-50").engine, "acme")
     child = job("acme", parent_id=parent)

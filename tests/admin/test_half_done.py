@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -42,7 +41,7 @@ def fail_at(
 
 
 @pytest.fixture
-def in_twos(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
+def in_twos(queue, monkeypatch):
     """Have engines work in steps of two jobs; return what lets a verb's second step fail."""
     monkeypatch.setattr(orm, "_CANCEL_CHUNK", 2)
     monkeypatch.setattr(redis, "_CHUNK", 2)
@@ -67,9 +66,7 @@ def press(root: Client, queue: Queue, verb: str, **fields: Any) -> str:
 STOPPED = f"Then it was stopped: {WHY}"
 
 
-def test_all_are_requeued_until_a_store_fails(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_all_are_requeued_until_a_store_fails(queue, root, monkeypatch):
     dead(queue, 5)
     monkeypatch.setattr(queue_actions, "REQUEUE_BATCH", 2)
     fail_at(monkeypatch, Queue, "requeue", 2)
@@ -83,9 +80,7 @@ def test_all_are_requeued_until_a_store_fails(
 
 
 @pytest.mark.parametrize("by_id", [True, False])
-def test_requeueing_tells_the_steps_before_one_that_failed(
-    queue: Queue, root: Client, in_twos: Callable[[str], None], by_id: bool
-) -> None:
+def test_requeueing_tells_the_steps_before_one_that_failed(queue, root, in_twos, by_id):
     dead(queue, 5)
     ids = list(FailedJob.objects.values_list("id", flat=True)) if by_id else []
     in_twos("requeue")
@@ -101,9 +96,7 @@ def test_requeueing_tells_the_steps_before_one_that_failed(
 
 @pytest.mark.parametrize("verb", ["cancel", "purge"])
 @pytest.mark.parametrize("key", ["acme", None])
-def test_removing_tells_the_steps_before_one_that_failed(
-    queue: Queue, root: Client, in_twos: Callable[[str], None], verb: str, key: str | None
-) -> None:
+def test_removing_tells_the_steps_before_one_that_failed(queue, root, in_twos, verb, key):
     ids = put(queue.engine, *["acme"] * 5)
     in_twos(verb)
     of_key = {} if key is None else {"partition": key}
@@ -118,9 +111,7 @@ def test_removing_tells_the_steps_before_one_that_failed(
     assert entry.endswith(", and was then stopped by an error.")
 
 
-def test_an_error_before_the_first_step_did_nothing(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_error_before_the_first_step_did_nothing(queue, root, monkeypatch):
     dead(queue, 2)
     fail_at(monkeypatch, Queue, "requeue", 1)
 
@@ -128,9 +119,7 @@ def test_an_error_before_the_first_step_did_nothing(
     assert logged() == []
 
 
-def test_discarding_counts_the_steps_before_one_that_failed(
-    queue: Queue, in_twos: Callable[[str], None], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_discarding_counts_the_steps_before_one_that_failed(queue, in_twos, monkeypatch):
     dead(queue, 5)
     ids = list(FailedJob.objects.values_list("id", flat=True))
     if queue.config.engine == "orm":
@@ -145,9 +134,7 @@ def test_discarding_counts_the_steps_before_one_that_failed(
     assert FailedJob.objects.count() == 3
 
 
-def test_leases_that_came_back_are_told_though_the_sweep_failed(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_leases_that_came_back_are_told_though_the_sweep_failed(queue, root, monkeypatch):
     put(queue.engine, *["acme"] * 3)
     queue.engine.lease(3, worker_id="w", lease_seconds=0.0)
     if queue.config.engine == "orm":
@@ -166,9 +153,7 @@ def test_leases_that_came_back_are_told_though_the_sweep_failed(
 
 
 @pytest.mark.parametrize("verb", ["pause", "share", "limit"])
-def test_a_setting_holds_though_what_follows_it_failed(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch, verb: str
-) -> None:
+def test_a_setting_holds_though_what_follows_it_failed(queue, root, monkeypatch, verb):
     if queue.config.engine != "orm":
         pytest.skip("there it is one script")
     put(queue.engine, "acme")
@@ -190,9 +175,7 @@ def test_a_setting_holds_though_what_follows_it_failed(
 # -- looks after the act -----------------------------------------------------------
 
 
-def test_a_count_that_fails_afterwards_undoes_no_news(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_count_that_fails_afterwards_undoes_no_news(queue, root, monkeypatch):
     dead(queue, 3)
     counts, calls = queue_actions._failed, []
 
@@ -211,9 +194,7 @@ def test_a_count_that_fails_afterwards_undoes_no_news(
     assert logged() == ["Requeued 3 dead letters."]
 
 
-def test_a_look_that_fails_afterwards_undoes_no_setting(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_look_that_fails_afterwards_undoes_no_setting(queue, root, monkeypatch):
     put(queue.engine, "acme")
     with monkeypatch.context() as patch:
         fail_at(patch, Queue, "partitions", 2)
@@ -228,9 +209,7 @@ def test_a_look_that_fails_afterwards_undoes_no_setting(
 
 
 @pytest.mark.parametrize("action", ["requeue", "discard"])
-def test_a_run_counts_what_was_done_before_an_error(
-    queue: Queue, root: Client, action: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_run_counts_what_was_done_before_an_error(queue, root, action, monkeypatch):
     dead(queue, 3)
     does = getattr(Queue, action)
     calls = []
@@ -253,7 +232,7 @@ def test_a_run_counts_what_was_done_before_an_error(
     assert "Done: 3" in runs().get().change_message
 
 
-def test_errors_add_up_what_was_done() -> None:
+def test_errors_add_up_what_was_done():
     with pytest.raises(VTRRError) as caught, so_far(lambda: 2), so_far(lambda: 1):
         raise VTRRError("no")
     assert caught.value.done == 3

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from django.contrib import admin
 from django.contrib.admin import AdminSite
@@ -13,10 +11,9 @@ from django.test import Client
 from django.urls import path
 
 from tests.admin.conftest import declare
-from tests.admin.ended import COMPLETED, FAILED, RUN, Staff, add, asked, dead, page_of
+from tests.admin.ended import COMPLETED, FAILED, RUN, add, asked, dead, page_of
 from tests.admin.html import Page
 from tests.admin.looking import look
-from vtrr_django import Queue
 from vtrr_django.admin.history import FailedJobAdmin
 from vtrr_django.models import CompletedJob, FailedJob
 
@@ -24,12 +21,12 @@ ACTIONS = ("requeue", "copy", "discard")
 
 
 @pytest.fixture
-def one(settings: Any, db: None) -> Queue:
+def one(settings, db):
     return declare(settings, "sqlite")
 
 
 @pytest.fixture
-def pages(one: Queue) -> list[str]:
+def pages(one):
     [letter] = add(FailedJob, "default", one.name)
     [done] = add(CompletedJob, "default", one.name)
     failed, completed = (
@@ -39,21 +36,21 @@ def pages(one: Queue) -> list[str]:
     return [FAILED, failed, failed.replace("change", "history"), COMPLETED, completed]
 
 
-def test_strangers_are_led_to_the_log_in_page(pages: list[str]) -> None:
+def test_strangers_are_led_to_the_log_in_page(pages):
     for address in [*pages, RUN]:
         for response in (Client().get(address), Client().post(address, {"action": "requeue"})):
             assert response.status_code == 302
             assert response.headers["Location"].startswith("/admin/login/")
 
 
-def test_users_who_are_no_staff_are_led_there_too(pages: list[str], staff: Staff) -> None:
+def test_users_who_are_no_staff_are_led_there_too(pages, staff):
     client = staff("view_failedjob", "view_completedjob", "requeue_jobs", is_staff=False)
 
     for address in [*pages, RUN]:
         assert client.get(address).headers["Location"].startswith("/admin/login/")
 
 
-def test_each_table_needs_its_own_permission(pages: list[str], staff: Staff) -> None:
+def test_each_table_needs_its_own_permission(pages, staff):
     failed, completed = staff("view_failedjob"), staff("view_completedjob", "requeue_jobs")
 
     for address in pages:
@@ -63,7 +60,7 @@ def test_each_table_needs_its_own_permission(pages: list[str], staff: Staff) -> 
         assert staff("view_queuestate", "requeue_jobs").get(address).status_code == 403
 
 
-def test_nobody_adds_changes_or_deletes_rows(pages: list[str], root: Client, one: Queue) -> None:
+def test_nobody_adds_changes_or_deletes_rows(pages, root, one):
     [letter] = FailedJob.objects.all()
     for base, page in ((FAILED, pages[1]), (COMPLETED, pages[4])):
         for address in (f"{base}add/", page.replace("change", "delete")):
@@ -78,7 +75,7 @@ def test_nobody_adds_changes_or_deletes_rows(pages: list[str], root: Client, one
     assert CompletedJob.objects.count() == 1
 
 
-def test_who_may_only_view_is_offered_nothing(pages: list[str], staff: Staff) -> None:
+def test_who_may_only_view_is_offered_nothing(pages, staff):
     client = staff("view_failedjob", "view_completedjob", "see_payloads")
 
     for address in pages:
@@ -92,9 +89,7 @@ def test_who_may_only_view_is_offered_nothing(pages: list[str], staff: Staff) ->
 
 @pytest.mark.parametrize("permissions", [("view_failedjob",), ("requeue_jobs",)])
 @pytest.mark.parametrize("across", ["0", "1"])
-def test_what_is_sent_by_hand_is_refused(
-    pages: list[str], staff: Staff, root: Client, one: Queue, permissions: Any, across: str
-) -> None:
+def test_what_is_sent_by_hand_is_refused(pages, staff, root, one, permissions, across):
     [letter] = FailedJob.objects.all()
     client = staff(*permissions)
     signed = asked(root, "discard")
@@ -112,7 +107,7 @@ def test_what_is_sent_by_hand_is_refused(
     assert LogEntry.objects.count() == 0
 
 
-def test_who_loses_the_permission_loses_the_run(pages: list[str], staff: Staff) -> None:
+def test_who_loses_the_permission_loses_the_run(pages, staff):
     client = staff("view_failedjob", "requeue_jobs")
     signed = asked(client, "discard")
     User.objects.get(pk=client.session["_auth_user_id"]).user_permissions.clear()
@@ -121,7 +116,7 @@ def test_who_loses_the_permission_loses_the_run(pages: list[str], staff: Staff) 
     assert len(dead("default")) == 1
 
 
-def test_requests_from_elsewhere_are_refused(pages: list[str], root: Client, one: Queue) -> None:
+def test_requests_from_elsewhere_are_refused(pages, root, one):
     signed = asked(root, "requeue")
     careful = Client(enforce_csrf_checks=True)
     careful.force_login(User.objects.get(username="root"))
@@ -145,9 +140,7 @@ alone.register(FailedJob, FailedJobAdmin)
 urlpatterns = [path("alone/", alone.urls), path("admin/", admin.site.urls)]
 
 
-def test_a_site_that_has_nothing_but_dead_letters_works(
-    one: Queue, root: Client, settings: Any
-) -> None:
+def test_a_site_that_has_nothing_but_dead_letters_works(one, root, settings):
     settings.ROOT_URLCONF = __name__
     [parent] = add(CompletedJob, "default", one.name)
     [letter] = add(FailedJob, "default", one.name, parent_id=parent.id)

@@ -7,13 +7,12 @@ from typing import Any
 
 import pytest
 from django.contrib.admin.utils import quote
-from django.test import Client
 
 from tests.admin.conftest import declare
 from tests.admin.ended import ALIASES, COMPLETED, FAILED, HOSTILE, add, page_of
 from tests.admin.looking import look, messages
 from tests.contract.jobs import put
-from vtrr_django import Queue, get_queue
+from vtrr_django import get_queue
 from vtrr_django.admin import history_job
 from vtrr_django.models import CompletedJob, FailedJob
 
@@ -21,14 +20,14 @@ CANARY = "CANARY-7f3a"
 
 
 @pytest.fixture(params=ALIASES)
-def alias(request: pytest.FixtureRequest, settings: Any) -> str:
+def alias(request, settings):
     name: str = request.param
     settings.VTRR = {"QUEUES": {"one": {"DATABASE": name}}}
     return name
 
 
 @pytest.fixture
-def declared(settings: Any, db: None) -> str:
+def declared(settings, db):
     """Return the database of two queues, for what no database has a say in."""
     settings.VTRR = {"QUEUES": {"one": {}, "two": {}}}
     return "default"
@@ -42,7 +41,7 @@ def canaries(alias: str) -> FailedJob:
 
 
 @pytest.mark.parametrize("model", [FailedJob, CompletedJob])
-def test_a_page_shows_all_that_is_kept(alias: str, root: Client, model: Any) -> None:
+def test_a_page_shows_all_that_is_kept(alias, root, model):
     [row] = add(
         model,
         alias,
@@ -74,7 +73,7 @@ def test_a_page_shows_all_that_is_kept(alias: str, root: Client, model: Any) -> 
     assert all((text in page.text) == (model is FailedJob) for text in dead)
 
 
-def test_texts_are_hidden_from_those_who_may_not_see_payloads(alias: str, staff: Any) -> None:
+def test_texts_are_hidden_from_those_who_may_not_see_payloads(alias, staff):
     letter = canaries(alias)
     viewer, reader = (
         staff("view_failedjob"),
@@ -92,7 +91,7 @@ def test_texts_are_hidden_from_those_who_may_not_see_payloads(alias: str, staff:
     assert CANARY in look(reader, FAILED).text
 
 
-def test_arguments_are_redacted(alias: str, root: Client, settings: Any) -> None:
+def test_arguments_are_redacted(alias, root, settings):
     def redact(task_name: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
         return args, kwargs | {"password": "***"}
 
@@ -107,9 +106,7 @@ def test_arguments_are_redacted(alias: str, root: Client, settings: Any) -> None
 
 @pytest.mark.parametrize("text", HOSTILE)
 @pytest.mark.parametrize("model", [FailedJob, CompletedJob])
-def test_texts_of_others_are_shown_as_text(
-    declared: str, root: Client, model: Any, text: str
-) -> None:
+def test_texts_of_others_are_shown_as_text(declared, root, model, text):
     short = text[:255]
     fields = {"payload": json.dumps({"args": [text], "kwargs": {}}), "partition_key": short}
     fields |= {"task_name": short, "msg_id": short, "worker_id": short}
@@ -128,7 +125,7 @@ def test_texts_of_others_are_shown_as_text(
         assert opened.startswith((' dir="auto"', " title="))
 
 
-def test_very_long_texts_are_cut(declared: str, root: Client, monkeypatch: Any) -> None:
+def test_very_long_texts_are_cut(declared, root, monkeypatch):
     monkeypatch.setattr(history_job, "LONGEST_TEXT", 50)
     [row] = add(FailedJob, declared, "one", traceback="y" * 1050)
 
@@ -141,7 +138,7 @@ def test_very_long_texts_are_cut(declared: str, root: Client, monkeypatch: Any) 
 # -- family ------------------------------------------------------------------------
 
 
-def test_a_page_leads_to_the_parent_and_the_children(alias: str, root: Client) -> None:
+def test_a_page_leads_to_the_parent_and_the_children(alias, root):
     [parent] = add(CompletedJob, alias, "gone")
     [row] = add(FailedJob, alias, "one", parent_id=parent.id)
     [dead] = add(FailedJob, alias, "one", parent_id=row.id)
@@ -155,7 +152,7 @@ def test_a_page_leads_to_the_parent_and_the_children(alias: str, root: Client) -
     assert row.id in look(root, page.links[done.id]).links
 
 
-def test_family_that_may_not_be_seen_is_named_only(declared: str, staff: Any) -> None:
+def test_family_that_may_not_be_seen_is_named_only(declared, staff):
     [parent] = add(CompletedJob, declared, "one")
     [row] = add(FailedJob, declared, "one", parent_id=parent.id)
 
@@ -166,7 +163,7 @@ def test_family_that_may_not_be_seen_is_named_only(declared: str, staff: Any) ->
     assert "one" not in page.links  # the queue's page
 
 
-def test_a_parent_that_is_live_is_found(queue: Queue, root: Client) -> None:
+def test_a_parent_that_is_live_is_found(queue, root):
     [parent] = put(queue.engine, "acme")
     [row] = add(FailedJob, "default", queue.name, parent_id=parent)
 
@@ -178,7 +175,7 @@ def test_a_parent_that_is_live_is_found(queue: Queue, root: Client) -> None:
 # -- jobs that are elsewhere -------------------------------------------------------
 
 
-def test_a_job_that_is_not_there_any_more_is_looked_for(queue: Queue, root: Client) -> None:
+def test_a_job_that_is_not_there_any_more_is_looked_for(queue, root):
     [live] = put(queue.engine, "acme")
     [done] = add(CompletedJob, "default", queue.name)
     [dead] = add(FailedJob, "default", queue.name)
@@ -204,19 +201,19 @@ def test_a_job_that_is_not_there_any_more_is_looked_for(queue: Queue, root: Clie
 @pytest.mark.parametrize(
     "key", ["", "one", "one:", "one:\0", ":x", "no/queue:x", "9" * 30, "x" * 999]
 )
-def test_keys_that_make_no_sense_lead_to_the_list(declared: str, root: Client, key: str) -> None:
+def test_keys_that_make_no_sense_lead_to_the_list(declared, root, key):
     response = root.get(f"{FAILED}{quote(key) or 'x'}/change/")
 
     assert (response.status_code, response.headers["Location"]) == (302, FAILED)
 
 
-def test_a_job_is_found_by_its_row_number_too(alias: str, root: Client) -> None:
+def test_a_job_is_found_by_its_row_number_too(alias, root):
     [row] = add(FailedJob, alias, "one")
 
     assert row.id in look(root, f"{FAILED}{row.seq}/change/").text
 
 
-def test_a_page_of_an_undeclared_queue_says_what_it_takes(alias: str, root: Client) -> None:
+def test_a_page_of_an_undeclared_queue_says_what_it_takes(alias, root):
     [row] = add(FailedJob, alias, "gone")
 
     page = look(root, page_of(FailedJob, "gone", row.id))
@@ -225,7 +222,7 @@ def test_a_page_of_an_undeclared_queue_says_what_it_takes(alias: str, root: Clie
     assert "Requeue" not in page.buttons
 
 
-def test_a_store_that_does_not_answer_hides_no_page(settings: Any, root: Client) -> None:
+def test_a_store_that_does_not_answer_hides_no_page(settings, root):
     settings.VTRR = {"QUEUES": {"broken": {"ENGINE": "redis", "URL": "redis://127.0.0.1:1/0"}}}
     [row] = add(FailedJob, "default", "broken", parent_id="p-1")
 
@@ -234,9 +231,7 @@ def test_a_store_that_does_not_answer_hides_no_page(settings: Any, root: Client)
     assert get_queue("broken").name == "broken"
 
 
-def test_pages_of_jobs_take_few_queries(
-    settings: Any, staff: Any, django_assert_max_num_queries: Any
-) -> None:
+def test_pages_of_jobs_take_few_queries(settings, staff, django_assert_max_num_queries):
     queue = declare(settings, "sqlite")
     [parent] = add(CompletedJob, "default", queue.name)
     [row] = add(FailedJob, "default", queue.name, parent_id=parent.id)

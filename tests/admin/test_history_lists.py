@@ -21,14 +21,14 @@ PLACES = [(FailedJob, FAILED, "failed_at"), (CompletedJob, COMPLETED, "completed
 
 
 @pytest.fixture(params=ALIASES)
-def alias(request: pytest.FixtureRequest, settings: Any) -> str:
+def alias(request, settings):
     name: str = request.param
     settings.VTRR = {"QUEUES": {"one": {"DATABASE": name}, "two": {"DATABASE": name}}}
     return name
 
 
 @pytest.fixture
-def declared(settings: Any, db: None) -> str:
+def declared(settings, db):
     """Return the database of two queues, for what no database has a say in."""
     settings.VTRR = {"QUEUES": {"one": {}, "two": {}}}
     return "default"
@@ -38,18 +38,14 @@ def declared(settings: Any, db: None) -> str:
 
 
 @pytest.mark.parametrize(("model", "base", "moment"), PLACES)
-def test_the_newest_come_first(
-    alias: str, root: Client, model: Any, base: str, moment: str
-) -> None:
+def test_the_newest_come_first(alias, root, model, base, moment):
     rows = add(model, alias, "one", 3) + add(model, alias, "two", 2)
 
     assert listed(root, base) == [one.id for one in reversed(rows)]
 
 
 @pytest.mark.parametrize(("model", "base", "moment"), PLACES)
-def test_filters_narrow_the_list(
-    alias: str, root: Client, model: Any, base: str, moment: str
-) -> None:
+def test_filters_narrow_the_list(alias, root, model, base, moment):
     [plain] = add(model, alias, "one")
     [queue] = add(model, alias, "two")
     [task] = add(model, alias, "one", task_name="shop.tasks.other")
@@ -79,7 +75,7 @@ def test_filters_narrow_the_list(
     assert found(**october, **{f"{moment}__day": "22"}, queue="one") == []
 
 
-def test_dead_letters_are_filtered_by_error_class(alias: str, root: Client) -> None:
+def test_dead_letters_are_filtered_by_error_class(alias, root):
     letters(alias, "one")
     [other] = letters(alias, "one", error_class="shop.Other")
     [none] = letters(alias, "one", error_class="")
@@ -91,9 +87,7 @@ def test_dead_letters_are_filtered_by_error_class(alias: str, root: Client) -> N
 
 
 @pytest.mark.parametrize(("model", "base", "moment"), PLACES)
-def test_search_finds_ids_partitions_and_tasks(
-    alias: str, root: Client, model: Any, base: str, moment: str
-) -> None:
+def test_search_finds_ids_partitions_and_tasks(alias, root, model, base, moment):
     [plain] = add(model, alias, "one", partition_key="globex")
     [named] = add(model, alias, "two", msg_id="upload 17")
     [tenant] = add(model, alias, "two", partition_key=plain.id)
@@ -116,7 +110,7 @@ def test_search_finds_ids_partitions_and_tasks(
     assert found("\0") == [task.id, tenant.id, named.id, plain.id]
 
 
-def test_tasks_that_only_this_process_knows_are_offered(alias: str, root: Client) -> None:
+def test_tasks_that_only_this_process_knows_are_offered(alias, root):
     @get_queue("one").task
     def known_here(self: Any) -> None:
         """Never run."""
@@ -145,7 +139,7 @@ def test_tasks_that_only_this_process_knows_are_offered(alias: str, root: Client
         "error_class__contains",
     ],
 )
-def test_no_other_lookup_is_allowed(declared: str, root: Client, lookup: str) -> None:
+def test_no_other_lookup_is_allowed(declared, root, lookup):
     letters(declared, "one", payload='{"args": ["CANARY"], "kwargs": {}}', reason="CANARY")
 
     assert root.get(f"{FAILED}?{lookup}=CANARY").status_code == 400
@@ -155,7 +149,7 @@ def test_no_other_lookup_is_allowed(declared: str, root: Client, lookup: str) ->
 
 
 @pytest.mark.parametrize("term", ["CANARY", "canary", "C"])
-def test_search_is_no_oracle_for_what_is_hidden(declared: str, root: Client, term: str) -> None:
+def test_search_is_no_oracle_for_what_is_hidden(declared, root, term):
     hidden = '{"args": ["CANARY"], "kwargs": {}}'
     letters(
         declared, "one", payload=hidden, reason="CANARY", traceback="CANARY", worker_id="CANARY"
@@ -185,9 +179,7 @@ def test_search_is_no_oracle_for_what_is_hidden(declared: str, root: Client, ter
         "p=77",
     ],
 )
-def test_addresses_that_make_no_sense_lead_to_the_whole_list(
-    declared: str, root: Client, query: str
-) -> None:
+def test_addresses_that_make_no_sense_lead_to_the_whole_list(declared, root, query):
     letters(declared, "one")
 
     response = root.get(f"{FAILED}?{query}")
@@ -197,7 +189,7 @@ def test_addresses_that_make_no_sense_lead_to_the_whole_list(
 
 
 @pytest.mark.parametrize("o", ["1", "-2", "9.1", "x"])
-def test_nobody_can_have_a_million_rows_sorted(declared: str, root: Client, o: str) -> None:
+def test_nobody_can_have_a_million_rows_sorted(declared, root, o):
     ids = letters(declared, "one", 2)
 
     assert listed(root, f"{FAILED}?o={o}") == ids[::-1]
@@ -208,7 +200,7 @@ def test_nobody_can_have_a_million_rows_sorted(declared: str, root: Client, o: s
 
 
 @pytest.fixture
-def small(monkeypatch: pytest.MonkeyPatch) -> None:
+def small(monkeypatch):
     """Let lists be long at 120 rows."""
     monkeypatch.setattr(history_window, "MOST_LISTED", 120)
     monkeypatch.setattr(history_window, "MOST_READ", {FailedJob: 40, CompletedJob: 40})
@@ -232,9 +224,7 @@ def all_listed(client: Client, path: str) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("query", ["", "?queue=one", "?failed_at__year=2026", "?q=acme"])
-def test_old_rows_are_reached_step_by_step(
-    alias: str, root: Client, small: None, query: str
-) -> None:
+def test_old_rows_are_reached_step_by_step(alias, root, small, query):
     rows = []
     for n in range(130):
         at = NOW - timedelta(hours=130 - n // 3)  # some ended at the same moment
@@ -254,7 +244,7 @@ def test_old_rows_are_reached_step_by_step(
     assert "and the rest that match" in page.text
 
 
-def test_another_list_begins_at_its_newest(declared: str, root: Client, small: None) -> None:
+def test_another_list_begins_at_its_newest(declared, root, small):
     letters(declared, "one", 130)
     older = FAILED + root.get(FAILED).context["cl"].older
 
@@ -282,9 +272,7 @@ def test_another_list_begins_at_its_newest(declared: str, root: Client, small: N
         "?q=acme&failed_at__year=2024",
     ],
 )
-def test_what_no_index_finds_is_looked_for_bit_by_bit(
-    alias: str, root: Client, small: None, query: str
-) -> None:
+def test_what_no_index_finds_is_looked_for_bit_by_bit(alias, root, small, query):
     rows = []
     for n in range(100):
         at, fields = NOW - timedelta(hours=100 - n), {"parent_id": "order-1"}
@@ -304,9 +292,7 @@ def test_what_no_index_finds_is_looked_for_bit_by_bit(
     )
 
 
-def test_a_list_that_is_all_says_so_by_saying_nothing(
-    alias: str, root: Client, small: None
-) -> None:
+def test_a_list_that_is_all_says_so_by_saying_nothing(alias, root, small):
     letters(alias, "one", 120)
 
     page = look(root, FAILED)
@@ -320,9 +306,7 @@ def test_a_list_that_is_all_says_so_by_saying_nothing(
     "query",
     ["", "?queue=one", "?q=job-1", "?q=upload", "?task=shop.tasks.upload", "?{m}__year=2026"],
 )
-def test_a_list_takes_few_queries(
-    alias: str, staff: Any, model: Any, base: str, moment: str, query: str
-) -> None:
+def test_a_list_takes_few_queries(alias, staff, model, base, moment, query):
     add(model, alias, "one", 60)
     add(model, alias, "two", 5)
     client = staff(f"view_{model._meta.model_name}", "see_payloads", "requeue_jobs")
@@ -344,9 +328,7 @@ def test_a_list_takes_few_queries(
 # -- dates -------------------------------------------------------------------------
 
 
-def test_years_months_and_days_are_offered_without_looking_at_rows(
-    alias: str, root: Client
-) -> None:
+def test_years_months_and_days_are_offered_without_looking_at_rows(alias, root):
     for day in (datetime(2024, 12, 31), datetime(2026, 2, 27), datetime(2026, 3, 2)):  # noqa: DTZ001
         letters(alias, "one", failed_at=day.replace(hour=12, tzinfo=NOW.tzinfo))
     letters(alias, "two", failed_at=datetime(2026, 5, 5, 12, tzinfo=NOW.tzinfo))
@@ -375,7 +357,7 @@ def test_years_months_and_days_are_offered_without_looking_at_rows(
 # -- queues and databases ----------------------------------------------------------
 
 
-def test_queues_that_settings_no_longer_declare_are_offered(alias: str, root: Client) -> None:
+def test_queues_that_settings_no_longer_declare_are_offered(alias, root):
     [gone] = letters(alias, "gone")
     letters(alias, "one")
 
@@ -386,7 +368,7 @@ def test_queues_that_settings_no_longer_declare_are_offered(alias: str, root: Cl
     assert listed(root, f"{FAILED}?queue=gone") == [gone]
 
 
-def test_many_queues_are_found_and_merged(alias: str, root: Client, monkeypatch: Any) -> None:
+def test_many_queues_are_found_and_merged(alias, root, monkeypatch):
     rows = [one for n in range(25) for one in add(FailedJob, alias, f"q{n:02}")]
     names = [f"q{n:02}" for n in range(25)]
     assert history_names.queue_names(FailedJob, alias) == names
@@ -400,7 +382,7 @@ def test_many_queues_are_found_and_merged(alias: str, root: Client, monkeypatch:
 
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(databases=["default", "postgres"])
-def test_each_queue_has_its_history_in_its_own_database(settings: Any, root: Client) -> None:
+def test_each_queue_has_its_history_in_its_own_database(settings, root):
     settings.VTRR = {"QUEUES": {"here": {}, "there": {"DATABASE": "postgres"}}}
     [here] = letters("default", "here")
     [there] = letters("postgres", "there")
@@ -414,7 +396,7 @@ def test_each_queue_has_its_history_in_its_own_database(settings: Any, root: Cli
     assert there in look(root, link).text
 
 
-def test_lists_work_without_time_zones(settings: Any, root: Client, small: None) -> None:
+def test_lists_work_without_time_zones(settings, root, small):
     settings.USE_TZ = False
     settings.VTRR = {"QUEUES": {"one": {}, "two": {}}}
     rows = []
@@ -431,7 +413,7 @@ def test_lists_work_without_time_zones(settings: Any, root: Client, small: None)
     assert len(root.get(f"{FAILED}?failed_at__year=2026").context["cl"].steps["choices"]) == 1
 
 
-def test_settings_that_are_wrong_are_told_not_a_traceback(settings: Any, root: Client) -> None:
+def test_settings_that_are_wrong_are_told_not_a_traceback(settings, root):
     settings.VTRR = {"QUEUES": {"default": {"ENGIN": "orm"}}}
 
     for base in (FAILED, COMPLETED):

@@ -11,11 +11,10 @@ import pytest
 from django.contrib.admin.models import LogEntry
 from django.db import connections
 from django.db.utils import ProgrammingError, load_backend
-from django.test import Client
 from django.urls import resolve
 
 from tests import services
-from tests.admin.ended import COMPLETED, FAILED, Staff, asked, begin, dead, letters
+from tests.admin.ended import COMPLETED, FAILED, asked, begin, dead, letters
 from tests.admin.looking import look
 from vtrr_django.admin import history_outage
 
@@ -45,7 +44,7 @@ def _broken(kind: str, folder: Path) -> dict[str, Any]:
 
 
 @pytest.fixture(params=["folder", "port"])
-def down(request: pytest.FixtureRequest, settings: Any, tmp_path: Path, db: None) -> Iterator[None]:
+def down(request, settings, tmp_path, db):
     """Queue own, whose database does not answer, and queue other, whose does."""
     settings.VTRR = {"QUEUES": {"own": {"DATABASE": "down"}, "other": {}}}
     with _database(**_broken(request.param, tmp_path)):
@@ -53,7 +52,7 @@ def down(request: pytest.FixtureRequest, settings: Any, tmp_path: Path, db: None
 
 
 @pytest.mark.parametrize("base", [FAILED, COMPLETED])
-def test_every_page_says_which_database_is_down(down: None, root: Client, base: str) -> None:
+def test_every_page_says_which_database_is_down(down, root, base):
     [letter] = letters("default", "other")
     for path in (
         f"{base}?queue=own",
@@ -72,7 +71,7 @@ def test_every_page_says_which_database_is_down(down: None, root: Client, base: 
 
 @pytest.mark.parametrize("across", ["0", "1"])
 @pytest.mark.parametrize("action", ["requeue", "copy", "discard", ""])
-def test_an_action_says_it_too(down: None, root: Client, action: str, across: str) -> None:
+def test_an_action_says_it_too(down, root, action, across):
     sent = {"action": action, "_selected_action": "1", "select_across": across, "index": "0"}
 
     response = root.post(f"{FAILED}?queue=own", sent)
@@ -84,9 +83,7 @@ def test_an_action_says_it_too(down: None, root: Client, action: str, across: st
 
 
 @pytest.mark.parametrize("chosen", [False, True])
-def test_a_run_that_is_asked_for_before_waits(
-    settings: Any, root: Client, tmp_path: Path, chosen: bool
-) -> None:
+def test_a_run_that_is_asked_for_before_waits(settings, root, tmp_path, chosen):
     settings.VTRR = {"QUEUES": {"own": {}}}
     ids = letters("default", "own")
     signed = asked(root, "discard", "?queue=own", ids if chosen else None)
@@ -106,9 +103,7 @@ def test_a_run_that_is_asked_for_before_waits(
     assert dead("default") == set()
 
 
-def test_a_database_without_tables_or_of_no_settings(
-    settings: Any, root: Client, tmp_path: Path
-) -> None:
+def test_a_database_without_tables_or_of_no_settings(settings, root, tmp_path):
     settings.VTRR = {"QUEUES": {"own": {"DATABASE": "down"}, "other": {}}}
     with _database(NAME=tmp_path / "db.sqlite3"):
         page = look(root, f"{FAILED}?queue=own", status=503)
@@ -119,19 +114,19 @@ def test_a_database_without_tables_or_of_no_settings(
         assert "settings.DATABASES has no database 'down'" in page.text
 
 
-def test_who_may_not_see_the_jobs_is_told_nothing(down: None, staff: Staff) -> None:
+def test_who_may_not_see_the_jobs_is_told_nothing(down, staff):
     client = staff("view_completedjob")
 
     for path in ("?queue=own", "own_3Ajob-1/change/", "own_3Ajob-1/history/"):
         assert client.get(FAILED + path).status_code == 403
 
 
-def test_an_error_of_ours_is_not_taken_for_an_outage() -> None:
+def test_an_error_of_ours_is_not_taken_for_an_outage():
     with pytest.raises(ProgrammingError), history_outage.answering("default"):
         raise ProgrammingError("syntax error")
 
 
-def test_no_transaction_begins_before_a_page_can_say_it() -> None:
+def test_no_transaction_begins_before_a_page_can_say_it():
     """With ``ATOMIC_REQUESTS`` Django would begin one, in each database."""
     job = f"{FAILED}own_3Ajob-1/"
     pages = (FAILED, f"{job}change/", f"{job}history/", COMPLETED)

@@ -35,19 +35,19 @@ from vtrr_django.admin import markup
         (r"\u200b", r"\u200b"),
     ],
 )
-def test_all_of_a_name_is_to_be_seen(given: str, shown: str) -> None:
+def test_all_of_a_name_is_to_be_seen(given, shown):
     assert markup.visible(given) == shown
     assert markup.spoken(given) == f"\u2068{shown}\u2069"
 
 
-def test_an_escape_is_told_from_a_name_that_looks_like_one() -> None:
+def test_an_escape_is_told_from_a_name_that_looks_like_one():
     assert markup.name("\u200b") == (
         '<bdi dir="auto"><span class="vtrr-escape">\\u200b</span></bdi>'
     )
     assert markup.name(r"\u200b") == r'<bdi dir="auto">\u200b</bdi>'
 
 
-def test_a_name_is_escaped_however_it_is_cut() -> None:
+def test_a_name_is_escaped_however_it_is_cut():
     name = f"<b>{'x' * 60}\u202e"
     assert markup.name(name) == (
         f'<bdi dir="auto" title="&lt;b&gt;{"x" * 60}\\u202e">&lt;b&gt;{"x" * 21}…{"x" * 22}'

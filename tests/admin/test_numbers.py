@@ -6,20 +6,18 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from django.test import Client
 
 from tests.admin.ended import COMPLETED, FAILED, add, ask, asked, begun, page_of
 from tests.admin.html import Page
 from tests.admin.looking import address
 from tests.admin.test_queues_pages import filled, paths, seen
 from tests.contract.jobs import put
-from vtrr_django import Queue
 from vtrr_django.admin import bulk_step, history_window, queue_pages
 from vtrr_django.models import CompletedJob, FailedJob
 
 
 @pytest.fixture(params=["de", "fa"])
-def _grouping(request: pytest.FixtureRequest, settings: Any) -> None:
+def _grouping(request, settings):
     """Every number of more than one digit that Django localizes has a sign in it."""
     settings.FORMAT_MODULE_PATH = "tests.admin.formats"
     settings.LANGUAGE_CODE, settings.USE_THOUSAND_SEPARATOR = request.param, True
@@ -36,9 +34,7 @@ def localized(html: str) -> list[str]:
 
 
 @pytest.mark.usefixtures("_grouping")
-def test_no_attribute_of_a_page_holds_a_localized_number(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_no_attribute_of_a_page_holds_a_localized_number(queue, root, monkeypatch):
     filled(queue)
     put(queue.engine, *["acme"] * 60, priority=42, weight=12345)
     add(FailedJob, "default", queue.name, 120, weight=12345)

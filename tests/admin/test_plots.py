@@ -56,7 +56,7 @@ def row(key: str, seconds: float, total: float, due: float) -> Row:
 # -- drawing -----------------------------------------------------------------------
 
 
-def test_columns_are_stacked_to_scale() -> None:
+def test_columns_are_stacked_to_scale():
     series = [
         Series(label="one", values=[1, 2, None], css="a"),
         Series(label="two", values=[3, 0, None], css="b"),
@@ -73,7 +73,7 @@ def test_columns_are_stacked_to_scale() -> None:
     assert "0:02: nothing" in Page(plot.svg).text
 
 
-def test_few_are_seen_beside_many() -> None:
+def test_few_are_seen_beside_many():
     series = [Series(label="one", values=[1, 1_000_000], css="a")]
 
     plot = plots.columns("p", "Title", "Words", ["0:00", "0:01"], series)
@@ -81,7 +81,7 @@ def test_few_are_seen_beside_many() -> None:
     assert [one[4] for one in rects(plot.svg) if one[0] == "a"] == [1, 120]
 
 
-def test_lying_bars_have_an_inner_part_and_a_mark() -> None:
+def test_lying_bars_have_an_inner_part_and_a_mark():
     bars = [
         Bar(label="one", value=4, inner=1, text="1 / 4", cells=["1", "4"]),
         Bar(label="two", value=2, mark=3, text="2 / 3", cells=["2", "3"]),
@@ -100,7 +100,7 @@ def test_lying_bars_have_an_inner_part_and_a_mark() -> None:
 
 
 @pytest.mark.parametrize("hostile", ["</desc><script>alert(1)</script>", '"><img onerror=x>', "&"])
-def test_a_drawing_says_what_it_is_to_those_who_do_not_see_it(hostile: str) -> None:
+def test_a_drawing_says_what_it_is_to_those_who_do_not_see_it(hostile):
     series = [Series(label=hostile, values=[1], css="a")]
 
     svg = plots.columns("p", f"Title {hostile}", f"Words {hostile}", ["0:00"], series).svg
@@ -116,7 +116,7 @@ def test_a_drawing_says_what_it_is_to_those_who_do_not_see_it(hostile: str) -> N
 
 
 @pytest.mark.parametrize("language", ["en", "de", "fa"])
-def test_coordinates_are_numbers_in_every_language(settings: object, language: str) -> None:
+def test_coordinates_are_numbers_in_every_language(settings, language):
     settings.LANGUAGE_CODE = language  # type: ignore[attr-defined]
     series = [Series(label="a", values=[1.5, 2_000_000.25], css="a")]
 
@@ -127,7 +127,7 @@ def test_coordinates_are_numbers_in_every_language(settings: object, language: s
         assert rects(svg)
 
 
-def test_nothing_is_drawn_where_there_is_nothing() -> None:
+def test_nothing_is_drawn_where_there_is_nothing():
     nothing = [Series(label="a", values=[0, None], css="a")]
     assert plots.columns("p", "T", "D", ["a", "b"], nothing).empty
     assert plots.columns("p", "T", "D", [], []).empty
@@ -142,7 +142,7 @@ def test_nothing_is_drawn_where_there_is_nothing() -> None:
 # -- what is drawn -----------------------------------------------------------------
 
 
-def test_the_longest_lines_have_a_colour_and_the_rest_is_together() -> None:
+def test_the_longest_lines_have_a_colour_and_the_rest_is_together():
     lines = {f"t{n}": 100 - n for n in range(charts.LINES)} | {"small": 1, "-": 5}
 
     plot = charts.waiting(minutes(lines, None, {"t0": 7}))
@@ -155,7 +155,7 @@ def test_the_longest_lines_have_a_colour_and_the_rest_is_together() -> None:
     assert len({css for css, _ in plot.legend}) == charts.LINES + 1
 
 
-def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty() -> None:
+def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
     others = {f"o{n}": 50 for n in range(LONGEST_LINES)}
     known = {"acme": 9_000}
 
@@ -168,7 +168,7 @@ def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty() -> None
     assert f"the {LONGEST_LINES} longest lines are kept" in plot.description
 
 
-def test_those_who_waited_longest_have_the_bars() -> None:
+def test_those_who_waited_longest_have_the_bars():
     past = {f"t{n:02}": Tenant(waits=waits(*[2.0**n / 100] * 9)) for n in range(15)}
     past[REST] = Tenant(waits=waits(1000))
     past["never"] = Tenant()
@@ -180,7 +180,7 @@ def test_those_who_waited_longest_have_the_bars() -> None:
     assert plot.rows[1][3] == "9"
 
 
-def test_worker_time_is_set_against_what_is_due() -> None:
+def test_worker_time_is_set_against_what_is_due():
     rows = [row("a", 60, 100, 0.25), row("b", 30, 100, 0.75)]
     past = {"a": Tenant(worker_seconds=60), "b": Tenant(worker_seconds=30)}
 
@@ -194,7 +194,7 @@ def test_worker_time_is_set_against_what_is_due() -> None:
     assert len(Page(plot.svg).find("line")) == 2, "what all others are due is not known"
 
 
-def test_beyond_the_bars_the_rest_is_together() -> None:
+def test_beyond_the_bars_the_rest_is_together():
     rows = [row(f"t{n:02}", 5, 100, 0.05) for n in range(20)]
 
     plot = charts.work(rows, {one.key: one.past for one in rows})
@@ -203,7 +203,7 @@ def test_beyond_the_bars_the_rest_is_together() -> None:
     assert plot.rows[-1][2] == "50 %"
 
 
-def test_a_small_plot_tells_its_sums() -> None:
+def test_a_small_plot_tells_its_sums():
     ended = [Minute(at=START, completed=3, failed=1), Minute(at=START, completed=2)]
 
     svg = charts.small_throughput("p", ended)

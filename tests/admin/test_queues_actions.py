@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
@@ -40,9 +39,7 @@ def of(queue: Queue, key: str) -> PartitionStats:
     return found
 
 
-def test_what_was_done_stays_to_be_read_without_the_queue(
-    queue: Queue, root: Client, settings: Any
-) -> None:
+def test_what_was_done_stays_to_be_read_without_the_queue(queue, root, settings):
     root.post(address("do", queue.name, "pause"))
     settings.VTRR = {"QUEUES": {"another": {}}}
 
@@ -54,7 +51,7 @@ def test_what_was_done_stays_to_be_read_without_the_queue(
 
 
 @pytest.mark.parametrize("page", ["changelist", "detail"])
-def test_a_queue_is_paused_and_resumed(queue: Queue, root: Client, page: str) -> None:
+def test_a_queue_is_paused_and_resumed(queue, root, page):
     path = address(page, *([] if page == "changelist" else [queue.name]))
 
     told = press(root, path, "Pause")
@@ -68,7 +65,7 @@ def test_a_queue_is_paused_and_resumed(queue: Queue, root: Client, page: str) ->
     assert logged() == ["Paused.", "Resumed."]
 
 
-def test_a_second_click_changes_nothing_and_says_so(queue: Queue, root: Client) -> None:
+def test_a_second_click_changes_nothing_and_says_so(queue, root):
     def click(verb: str, **fields: str) -> str:
         response = root.post(address("do", queue.name, verb), fields)
         return messages(look(root, response.headers["Location"]))
@@ -95,7 +92,7 @@ def test_a_second_click_changes_nothing_and_says_so(queue: Queue, root: Client) 
     assert [text.split()[0] for text in logged()] == ["Paused.", "Paused", *["Gave"] * 4]
 
 
-def test_leases_that_ran_out_are_reclaimed_at_once(settings: Any, root: Client) -> None:
+def test_leases_that_ran_out_are_reclaimed_at_once(settings, root):
     queue = declare(settings, "sqlite")
     put(queue.engine, "acme")
     queue.engine.lease(1, worker_id="w", lease_seconds=0.0)
@@ -107,7 +104,7 @@ def test_leases_that_ran_out_are_reclaimed_at_once(settings: Any, root: Client) 
     assert logged() == ["Reclaimed: 1 lease that had run out came back."]
 
 
-def test_all_dead_letters_are_requeued(queue: Queue, root: Client) -> None:
+def test_all_dead_letters_are_requeued(queue, root):
     dead(queue, 3)
 
     page = press(root, address("changelist"), "Requeue all failed (3)")
@@ -117,9 +114,7 @@ def test_all_dead_letters_are_requeued(queue: Queue, root: Client) -> None:
     assert logged() == ["Requeued 3 dead letters."]
 
 
-def test_requeueing_ends_in_time_and_says_what_is_left(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_requeueing_ends_in_time_and_says_what_is_left(queue, root, monkeypatch):
     dead(queue, 5)
     monkeypatch.setattr(queue_actions, "REQUEUE_BATCH", 2)
     ticks = iter([0.0, 1.0, 2.0, queue_actions.REQUEUE_SECONDS])
@@ -131,9 +126,7 @@ def test_requeueing_ends_in_time_and_says_what_is_left(
     assert FailedJob.objects.count() == 1
 
 
-def test_what_fails_again_meanwhile_is_not_requeued_again(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_fails_again_meanwhile_is_not_requeued_again(queue, root, monkeypatch):
     dead(queue, 3)
     requeue = Queue.requeue
 
@@ -155,9 +148,7 @@ def test_what_fails_again_meanwhile_is_not_requeued_again(
 # -- partitions --------------------------------------------------------------------
 
 
-def test_a_partition_can_be_paused_though_shares_cannot_be_asked(
-    settings: Any, staff: Callable[..., Client]
-) -> None:
+def test_a_partition_can_be_paused_though_shares_cannot_be_asked(settings, staff):
     def share_of(partition_key: str) -> float:
         raise ValueError("CANARY")
 
@@ -176,7 +167,7 @@ def test_a_partition_can_be_paused_though_shares_cannot_be_asked(
 
 
 @pytest.mark.parametrize("share", [123456.75, 0.1234567, 1_000_000, 0.000001, 3])
-def test_a_share_is_shown_as_it_was_set(queue: Queue, root: Client, share: float) -> None:
+def test_a_share_is_shown_as_it_was_set(queue, root, share):
     put(queue.engine, "acme")
     queue.set_partition("acme", share=share)
     path = address("partition", queue.name) + "?key=acme"
@@ -190,7 +181,7 @@ def test_a_share_is_shown_as_it_was_set(queue: Queue, root: Client, share: float
     "entered", ["1_000", "\u0663", "1,5", "1.5.1", "0x1", "\0", "nan", "9" * 500]
 )
 @pytest.mark.parametrize("verb", ["share", "limit"])
-def test_what_is_no_number_is_refused(queue: Queue, root: Client, verb: str, entered: str) -> None:
+def test_what_is_no_number_is_refused(queue, root, verb, entered):
     put(queue.engine, "acme")
     before = queue.partitions("acme")
     sent = root.post(address("do", queue.name, verb), {"partition": "acme", verb: entered})
@@ -203,7 +194,7 @@ KEYS = ["acme", "", "a/b?c&d=%", "🚀", '"><img src=x onerror=alert(1)>', "\u20
 
 
 @pytest.mark.parametrize("key", KEYS)
-def test_a_partition_is_steered_whatever_its_key(queue: Queue, root: Client, key: str) -> None:
+def test_a_partition_is_steered_whatever_its_key(queue, root, key):
     put(queue.engine, key, key, "other")
     path = partition(queue, key)
 
@@ -229,7 +220,7 @@ def test_a_partition_is_steered_whatever_its_key(queue: Queue, root: Client, key
     assert len(logged()) == 7
 
 
-def test_a_partition_is_paused_from_the_table(queue: Queue, root: Client) -> None:
+def test_a_partition_is_paused_from_the_table(queue, root):
     put(queue.engine, "acme")
 
     page = press(root, address("detail", queue.name), "Pause partition")
@@ -252,9 +243,7 @@ def test_a_partition_is_paused_from_the_table(queue: Queue, root: Client) -> Non
         ("limit", "9" * 5000, "limit: expected a whole number, got 9999"),
     ],
 )
-def test_what_cannot_be_set_is_told(
-    settings: Any, root: Client, verb: str, entered: str, told: str
-) -> None:
+def test_what_cannot_be_set_is_told(settings, root, verb, entered, told):
     queue = declare(settings, "sqlite")
     queue.set_partition("acme", share=3, limit=4)
     path = partition(queue, "acme")
@@ -266,7 +255,7 @@ def test_what_cannot_be_set_is_told(
     assert logged() == []
 
 
-def test_a_setting_of_no_partition_is_refused(settings: Any, root: Client) -> None:
+def test_a_setting_of_no_partition_is_refused(settings, root):
     queue = declare(settings, "sqlite")
 
     for fields in ({"share": "3"}, {"share": "3", "partition": "\n"}):
@@ -278,7 +267,7 @@ def test_a_setting_of_no_partition_is_refused(settings: Any, root: Client) -> No
 # -- jobs --------------------------------------------------------------------------
 
 
-def test_chosen_jobs_are_cancelled(queue: Queue, root: Client) -> None:
+def test_chosen_jobs_are_cancelled(queue, root):
     first, second, third = put(queue.engine, "acme", "acme", "acme")
     [leased] = take(queue.engine)
     path = address("jobs", queue.name, "ready")
@@ -291,7 +280,7 @@ def test_chosen_jobs_are_cancelled(queue: Queue, root: Client) -> None:
     assert logged() == [f"Cancelled 1 job: {second}."]
 
 
-def test_one_job_is_cancelled_from_its_page(queue: Queue, root: Client) -> None:
+def test_one_job_is_cancelled_from_its_page(queue, root):
     [job_id] = put(queue.engine, "acme", delay=3600)
 
     look(root, address("job", queue.name, job_id))
@@ -301,7 +290,7 @@ def test_one_job_is_cancelled_from_its_page(queue: Queue, root: Client) -> None:
     assert queue.job(job_id) is None
 
 
-def test_one_dead_letter_is_requeued_from_its_page(queue: Queue, root: Client) -> None:
+def test_one_dead_letter_is_requeued_from_its_page(queue, root):
     dead(queue, 2)
     job_id = FailedJob.objects.values_list("id", flat=True)[0]
 
@@ -332,14 +321,12 @@ def verb_path(queue: Queue, verb: str) -> str:
     return address("purge", queue.name) if verb == "purge" else address("do", queue.name, verb)
 
 
-def test_every_verb_is_tried_here() -> None:
+def test_every_verb_is_tried_here():
     assert set(NEEDED) == {*queue_actions.VERBS, "purge"}
 
 
 @pytest.mark.parametrize("verb", NEEDED)
-def test_each_change_needs_its_permission_and_a_post(
-    settings: Any, staff: Callable[..., Client], verb: str
-) -> None:
+def test_each_change_needs_its_permission_and_a_post(settings, staff, verb):
     queue = declare(settings, "sqlite")
     dead(queue, 1)
     ids = put(queue.engine, "acme")
@@ -365,7 +352,7 @@ def test_each_change_needs_its_permission_and_a_post(
 
 
 @pytest.mark.parametrize("verb", NEEDED)
-def test_a_page_of_another_site_changes_nothing(settings: Any, db: None, verb: str) -> None:
+def test_a_page_of_another_site_changes_nothing(settings, db, verb):
     queue = declare(settings, "sqlite")
     put(queue.engine, "acme")
     client = Client(enforce_csrf_checks=True)
@@ -380,9 +367,7 @@ def test_a_page_of_another_site_changes_nothing(settings: Any, db: None, verb: s
     assert queue.depth().paused
 
 
-def test_buttons_are_for_those_who_may_press_them(
-    queue: Queue, staff: Callable[..., Client]
-) -> None:
+def test_buttons_are_for_those_who_may_press_them(queue, staff):
     dead(queue, 1)
     put(queue.engine, "acme")
 
@@ -398,7 +383,7 @@ def test_buttons_are_for_those_who_may_press_them(
     assert labels("purge_queues") == {"Purge"}
 
 
-def test_nobody_is_led_to_another_site(settings: Any, root: Client) -> None:
+def test_nobody_is_led_to_another_site(settings, root):
     queue = declare(settings, "sqlite")
 
     for elsewhere in ("https://evil.example/", "//evil.example", "javascript:alert(1)", "x" * 3000):
@@ -406,7 +391,7 @@ def test_nobody_is_led_to_another_site(settings: Any, root: Client) -> None:
         assert response.headers["Location"] == address("detail", queue.name)
 
 
-def test_a_store_that_does_not_answer_is_told(settings: Any, root: Client) -> None:
+def test_a_store_that_does_not_answer_is_told(settings, root):
     settings.VTRR = {"QUEUES": {"broken": {"ENGINE": "redis", "URL": "redis://127.0.0.1:1/0"}}}
     FailedJob.objects.create(
         queue="broken",
@@ -422,14 +407,14 @@ def test_a_store_that_does_not_answer_is_told(settings: Any, root: Client) -> No
     assert logged() == []
 
 
-def test_a_verb_that_is_none_is_not_found(settings: Any, root: Client) -> None:
+def test_a_verb_that_is_none_is_not_found(settings, root):
     queue = declare(settings, "sqlite")
 
     assert root.post(address("do", queue.name, "explode")).status_code == 404
     assert root.post(address("do", "no-such-queue", "pause")).status_code == 404
 
 
-def test_the_log_of_a_queue_tells_who_did_what(settings: Any, root: Client) -> None:
+def test_the_log_of_a_queue_tells_who_did_what(settings, root):
     queue = declare(settings, "sqlite")
     put(queue.engine, "acme")
     press(root, address("detail", queue.name), "Pause queue")

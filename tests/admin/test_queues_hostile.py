@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from typing import Any
@@ -11,7 +10,6 @@ from typing import Any
 import pytest
 from django.db import connections
 from django.db.models import F
-from django.test import Client
 from django.test.utils import CaptureQueriesContext
 
 from tests.admin.conftest import declare
@@ -20,7 +18,7 @@ from tests.admin.looking import address, look, press
 from tests.admin.test_queues_pages import paths
 from tests.contract.jobs import job, put
 from tests.contract.stores import STORES
-from vtrr_django import Queue, get_queue
+from vtrr_django import get_queue
 from vtrr_django.admin import queue_pages
 from vtrr_django.admin.markup import visible
 from vtrr_django.models import QueueSample, WorkerSighting
@@ -37,7 +35,7 @@ LONG = "x" * 20_000
 
 
 @pytest.mark.parametrize("text", HOSTILE)
-def test_whatever_tries_to_be_more_is_shown_as_text(queue: Queue, root: Client, text: str) -> None:
+def test_whatever_tries_to_be_more_is_shown_as_text(queue, root, text):
     """Every page goes through ``look``, which knows what a strict policy refuses."""
     payload = json.dumps({"args": [text], "kwargs": {text: LONG}})
     jobs = [job(text, task_name=text, payload=payload, msg_id=f"{text}{n}") for n in range(4)]
@@ -64,7 +62,7 @@ def test_whatever_tries_to_be_more_is_shown_as_text(queue: Queue, root: Client, 
     assert visible(text) in page.text
 
 
-def test_long_names_are_cut_and_whole_where_one_points(queue: Queue, root: Client) -> None:
+def test_long_names_are_cut_and_whole_where_one_points(queue, root):
     key, worker = "k" * 255, "w" * 255
     put(queue.engine, key)
     queue.lease(1, worker_id=worker)
@@ -79,7 +77,7 @@ def test_long_names_are_cut_and_whole_where_one_points(queue: Queue, root: Clien
     assert worker in {bdi.get("title", "") for bdi in job_page.find("bdi")}
 
 
-def test_the_eye_that_looks_sees_what_it_should() -> None:
+def test_the_eye_that_looks_sees_what_it_should():
     """Break the helper, and all tests above pass."""
     for bad in (
         '<p style="x">',
@@ -95,7 +93,7 @@ def test_the_eye_that_looks_sees_what_it_should() -> None:
     assert Page('<script src="/x.js"></script><a href="?p=2">2</a>').refused == []
 
 
-def test_arguments_too_long_for_a_page_are_cut(queue: Queue, root: Client) -> None:
+def test_arguments_too_long_for_a_page_are_cut(queue, root):
     payload = json.dumps({"args": ["y" * 150_000], "kwargs": {}})
     made = job("acme", payload=payload)
     queue.engine.enqueue([made], {})
@@ -121,9 +119,7 @@ MOST_QUERIES = 15
     ],
 )
 @pytest.mark.django_db(transaction=True, databases="__all__")
-def test_every_page_needs_few_queries_however_much_there_is(
-    settings: Any, staff: Callable[..., Client], store: str
-) -> None:
+def test_every_page_needs_few_queries_however_much_there_is(settings, staff, store):
     queue = declare(settings, store)
     everything = ("view_queuestate", "see_payloads", "steer_queues", "requeue_jobs", "purge_queues")
     client = staff(*everything, "view_failedjob", "view_completedjob")
@@ -157,9 +153,7 @@ def test_every_page_needs_few_queries_however_much_there_is(
     ],
 )
 @pytest.mark.django_db(transaction=True, databases="__all__")
-def test_the_list_needs_few_queries_however_many_queues_there_are(
-    settings: Any, staff: Callable[..., Client], store: str
-) -> None:
+def test_the_list_needs_few_queries_however_many_queues_there_are(settings, staff, store):
     made = STORES[store]()
     names = [made.new_name() for _ in range(42)]
     old, *names = names
@@ -186,9 +180,7 @@ def test_the_list_needs_few_queries_however_many_queues_there_are(
 
 
 @pytest.mark.django_db(transaction=True, databases="__all__")
-def test_a_search_beyond_what_a_page_looks_at_needs_few_queries(
-    settings: Any, staff: Callable[..., Client], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_search_beyond_what_a_page_looks_at_needs_few_queries(settings, staff, monkeypatch):
     monkeypatch.setattr(queue_pages, "MOST", 500)  # as many as are counted in one walk, and more
     queue = declare(settings, "sqlite")
     put(queue.engine, *(f"tenant-{n:03}" for n in range(520)))
@@ -203,9 +195,7 @@ def test_a_search_beyond_what_a_page_looks_at_needs_few_queries(
 
 
 @pytest.mark.django_db(transaction=True, databases="__all__")
-def test_a_page_that_finds_workers_idle_needs_few_queries(
-    settings: Any, staff: Callable[..., Client]
-) -> None:
+def test_a_page_that_finds_workers_idle_needs_few_queries(settings, staff):
     made = STORES["sqlite"]()
     names = [made.new_name() for _ in range(10)]
     settings.VTRR = {"QUEUES": {name: made.settings() for name in names}}
@@ -226,9 +216,7 @@ def test_a_page_that_finds_workers_idle_needs_few_queries(
 
 
 @pytest.mark.django_db(transaction=True, databases="__all__")
-def test_the_scheduled_jobs_of_a_tenant_need_few_queries_whatever_their_priorities(
-    settings: Any, staff: Callable[..., Client]
-) -> None:
+def test_the_scheduled_jobs_of_a_tenant_need_few_queries_whatever_their_priorities(settings, staff):
     queue = declare(settings, "sqlite")
     jobs = [job("acme", priority=n % 201 - 100, delay=3600.0 + n) for n in range(400)]
     queue.engine.enqueue(jobs, {})

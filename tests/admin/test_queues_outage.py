@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
-
 import pytest
-from django.test import Client
 
 from tests.admin.conftest import declare
 from tests.admin.looking import address, look, press
 from tests.admin.test_history_outage import DOWN, _broken, _database
 from tests.admin.test_queues_pages import partition
 from tests.contract.jobs import put
-from vtrr_django import Queue
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 
@@ -25,22 +19,20 @@ UNSEEN = f"History and figures are not to be seen: {DOWN}"
 
 
 @pytest.fixture
-def queue(settings: Any, tmp_path: Path, db: None) -> Iterator[Queue]:
+def queue(settings, tmp_path, db):
     """A queue in Redis whose history is in a database that does not answer."""
-    queue = declare(settings, "fakeredis", DATABASE="down")
+    queue = declare(settings, "redis", DATABASE="down")
     put(queue.engine, "acme", "acme")
     with _database(**_broken("folder", tmp_path)):
         yield queue
 
 
 @pytest.fixture
-def paths(queue: Queue) -> list[str]:
+def paths(queue):
     return [address("changelist"), address("detail", queue.name), partition(queue, "acme")]
 
 
-def test_a_history_that_is_away_hides_no_store(
-    queue: Queue, paths: list[str], root: Client
-) -> None:
+def test_a_history_that_is_away_hides_no_store(queue, paths, root):
     for path in paths:
         page = look(root, path)
         assert UNSEEN in page.text, path
@@ -58,9 +50,7 @@ def test_a_history_that_is_away_hides_no_store(
     assert [one.share for one in queue.partitions("acme")] == [3]
 
 
-def test_both_are_named_when_both_are_away(
-    queue: Queue, paths: list[str], root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_both_are_named_when_both_are_away(queue, paths, root, monkeypatch):
     def hang(self: RedisEngine) -> None:
         raise StoreUnavailable(AWAY)
 
@@ -76,9 +66,7 @@ def test_both_are_named_when_both_are_away(
     assert "Not known, as the store does not answer." in look(root, paths[1]).text
 
 
-def test_one_database_that_is_both_is_named_once(
-    settings: Any, root: Client, tmp_path: Path, db: None
-) -> None:
+def test_one_database_that_is_both_is_named_once(settings, root, tmp_path, db):
     queue = declare(settings, "sqlite")
     settings.VTRR = {"QUEUES": {queue.name: {"DATABASE": "down"}}}
 

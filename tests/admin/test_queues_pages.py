@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import urlencode
@@ -66,7 +65,7 @@ def filled(queue: Queue) -> None:
 # -- all queues --------------------------------------------------------------------
 
 
-def test_all_queues_have_a_row_with_their_figures(queue: Queue, root: Client) -> None:
+def test_all_queues_have_a_row_with_their_figures(queue, root):
     filled(queue)
     completed(queue, 41)
     completed(queue, 1, timedelta(minutes=59))
@@ -84,20 +83,20 @@ def test_all_queues_have_a_row_with_their_figures(queue: Queue, root: Client) ->
     ]
 
 
-def test_a_queue_nobody_has_used_has_a_row_too(queue: Queue, root: Client) -> None:
+def test_a_queue_nobody_has_used_has_a_row_too(queue, root):
     page = look(root, address("changelist"))
 
     assert f"{queue.name} {queue.config.engine} running 0 0 0 0 0 – " in page.text
     look(root, address("detail", queue.name))
 
 
-def test_queues_that_settings_do_not_declare_have_no_page(queue: Queue, root: Client) -> None:
+def test_queues_that_settings_do_not_declare_have_no_page(queue, root):
     for page, *more in (("detail",), ("partition",), ("jobs", "ready"), ("job", "x"), ("purge",)):
         look(root, address(page, "no-such-queue", *more), status=404)
     look(root, address("jobs", queue.name, "completed"), status=404)
 
 
-def test_a_store_that_does_not_answer_says_so_in_its_row(settings: Any, root: Client) -> None:
+def test_a_store_that_does_not_answer_says_so_in_its_row(settings, root):
     queue = declare(settings, "sqlite")
     broken = {"ENGINE": "redis", "URL": "redis://127.0.0.1:1/0"}
     absent = {"ENGINE": "orm", "DATABASE": "nowhere"}
@@ -120,13 +119,13 @@ def test_a_store_that_does_not_answer_says_so_in_its_row(settings: Any, root: Cl
             assert "did not answer" in page.text or "expected DATABASE" in page.text
 
 
-def test_settings_that_are_wrong_are_told_not_a_traceback(settings: Any, root: Client) -> None:
+def test_settings_that_are_wrong_are_told_not_a_traceback(settings, root):
     settings.VTRR = {"QUEUES": {"default": {"ENGIN": "orm"}}}
 
     assert "did you mean 'ENGINE'?" in look(root, address("changelist")).text
 
 
-def test_who_waits_for_a_worker_is_told(queue: Queue, root: Client) -> None:
+def test_who_waits_for_a_worker_is_told(queue, root):
     put(queue.engine, "acme")
     seen(queue, "gone", timedelta(minutes=2))
 
@@ -140,9 +139,7 @@ def test_who_waits_for_a_worker_is_told(queue: Queue, root: Client) -> None:
     assert "no worker was seen" not in look(root, address("changelist")).text
 
 
-def test_leases_of_dead_workers_are_told_of_though_nothing_waits(
-    queue: Queue, root: Client
-) -> None:
+def test_leases_of_dead_workers_are_told_of_though_nothing_waits(queue, root):
     put(queue.engine, "acme")
     take(queue.engine)
 
@@ -154,7 +151,7 @@ def test_leases_of_dead_workers_are_told_of_though_nothing_waits(
     assert "no worker was seen" not in look(root, address("detail", queue.name)).text
 
 
-def test_workers_that_are_alive_and_take_nothing_are_told_of(settings: Any, root: Client) -> None:
+def test_workers_that_are_alive_and_take_nothing_are_told_of(settings, root):
     queue = declare(settings, "sqlite")
     put(queue.engine, "acme")
     seen(queue, "idle", timedelta(seconds=90))
@@ -179,7 +176,7 @@ def both(root: Client, queue: Queue) -> list[str]:
 
 
 @pytest.mark.django_db(transaction=True, databases="__all__")
-def test_workers_without_the_task_of_their_jobs_are_told_of(queue: Queue, root: Client) -> None:
+def test_workers_without_the_task_of_their_jobs_are_told_of(queue, root):
     told = "Workers are given jobs whose task they do not have, and put them back."
     queue.publish(Note(), partition_key="acme")
     queue.measure("old")
@@ -198,7 +195,7 @@ def test_workers_without_the_task_of_their_jobs_are_told_of(queue: Queue, root: 
     assert not [text for text in both(root, queue) if told in text], "it is long ago"
 
 
-def test_partitions_that_hold_all_jobs_back_are_told_of(queue: Queue, root: Client) -> None:
+def test_partitions_that_hold_all_jobs_back_are_told_of(queue, root):
     told = "All jobs that are ready are of partitions that are paused or at their limit"
     queue.set_partition("limited", limit=1)
     put(queue.engine, "limited", "limited", "resting")
@@ -218,9 +215,7 @@ def test_partitions_that_hold_all_jobs_back_are_told_of(queue: Queue, root: Clie
 
 
 @pytest.mark.parametrize("settings_say", [{}, {"PARTITION_LIMIT": 9, "RESERVE": 1}])
-def test_no_worker_is_asked_for_jobs_that_partitions_hold_back(
-    queue: Queue, root: Client, settings: Any, settings_say: dict[str, Any]
-) -> None:
+def test_no_worker_is_asked_for_jobs_that_partitions_hold_back(queue, root, settings, settings_say):
     [(name, declared)] = settings.VTRR["QUEUES"].items()
     settings.VTRR = {"QUEUES": {name: declared | settings_say}}
     held = "All jobs that are ready are of partitions that are paused or at their limit"
@@ -252,8 +247,8 @@ def test_no_worker_is_asked_for_jobs_that_partitions_hold_back(
 
 @pytest.mark.parametrize("limited_by", ["partition", "PARTITION_LIMIT", "RESERVE"])
 def test_what_waits_at_a_limit_needs_a_worker_only_for_the_leases(
-    queue: Queue, root: Client, settings: Any, limited_by: str
-) -> None:
+    queue, root, settings, limited_by
+):
     limits = {"RESERVE": {"MAX_CONCURRENCY": 3, "RESERVE": 2}, "PARTITION_LIMIT": {limited_by: 1}}
     [(name, declared)] = settings.VTRR["QUEUES"].items()
     settings.VTRR = {"QUEUES": {name: declared | limits.get(limited_by, {})}}
@@ -267,9 +262,7 @@ def test_what_waits_at_a_limit_needs_a_worker_only_for_the_leases(
         assert "All jobs that are ready are of partitions that are paused or at their" in text
 
 
-def test_partitions_beyond_those_looked_at_are_asked_about(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_partitions_beyond_those_looked_at_are_asked_about(queue, root, monkeypatch):
     monkeypatch.setattr("vtrr_django.admin.queue_pages.MOST", 2)
     put(queue.engine, *["a"] * 3, *["b"] * 2, "c")
     for key in "ab":
@@ -282,9 +275,7 @@ def test_partitions_beyond_those_looked_at_are_asked_about(
         assert "Start one" not in text
 
 
-def test_a_store_that_goes_away_in_the_midst_is_told_of(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_store_that_goes_away_in_the_midst_is_told_of(queue, root, monkeypatch):
     put(queue.engine, "acme")
 
     def away(*args: Any) -> Any:
@@ -297,7 +288,7 @@ def test_a_store_that_goes_away_in_the_midst_is_told_of(
     assert "it went away" in page.text
 
 
-def test_the_state_of_a_queue_says_what_keeps_it_from_running(queue: Queue, root: Client) -> None:
+def test_the_state_of_a_queue_says_what_keeps_it_from_running(queue, root):
     def is_told(state: str) -> bool:
         listed, own = both(root, queue)
         engine = queue.config.engine
@@ -318,7 +309,7 @@ def test_the_state_of_a_queue_says_what_keeps_it_from_running(queue: Queue, root
     assert is_told("running")
 
 
-def test_partitions_that_are_paused_while_others_run_are_named(queue: Queue, root: Client) -> None:
+def test_partitions_that_are_paused_while_others_run_are_named(queue, root):
     def told() -> str:
         # Keys are elements of their own.
         return messages(look(root, address("detail", queue.name))).replace(" ,", ",")
@@ -336,7 +327,7 @@ def test_partitions_that_are_paused_while_others_run_are_named(queue: Queue, roo
     assert f"{often}acme, a, b and 2 more." in told()
 
 
-def test_jobs_of_a_partition_the_store_has_no_row_of_may_run(settings: Any, root: Client) -> None:
+def test_jobs_of_a_partition_the_store_has_no_row_of_may_run(settings, root):
     """Whoever enqueued them died just after, and no worker has looked since."""
     queue = declare(settings, "sqlite")
     put(queue.engine, "resting", "stranded")
@@ -347,7 +338,7 @@ def test_jobs_of_a_partition_the_store_has_no_row_of_may_run(settings: Any, root
         assert "Start one" in text
 
 
-def test_no_worker_is_asked_for_before_one_is_needed(queue: Queue, root: Client) -> None:
+def test_no_worker_is_asked_for_before_one_is_needed(queue, root):
     put(queue.engine, "acme", delay=36_000)
 
     assert check_health([queue]).status == "ok"
@@ -362,7 +353,7 @@ def test_no_worker_is_asked_for_before_one_is_needed(queue: Queue, root: Client)
         assert "Start one: manage.py vtrr_worker" in text
 
 
-def test_a_worker_is_asked_for_where_a_scheduled_job_is_due(queue: Queue, root: Client) -> None:
+def test_a_worker_is_asked_for_where_a_scheduled_job_is_due(queue, root):
     put(queue.engine, "acme", delay=0.01)
 
     def asked() -> bool:
@@ -371,7 +362,7 @@ def test_a_worker_is_asked_for_where_a_scheduled_job_is_due(queue: Queue, root: 
     until(asked, "the job to be due")
 
 
-def test_no_worker_is_missed_where_jobs_may_wait(settings: Any, root: Client) -> None:
+def test_no_worker_is_missed_where_jobs_may_wait(settings, root):
     queue = declare(settings, "sqlite", HEALTH_MAX_WAIT=600)
     put(queue.engine, "acme")
 
@@ -380,9 +371,7 @@ def test_no_worker_is_missed_where_jobs_may_wait(settings: Any, root: Client) ->
         assert "no worker was seen" not in text
 
 
-def test_a_store_that_hangs_is_waited_for_once(
-    settings: Any, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_store_that_hangs_is_waited_for_once(settings, root, monkeypatch):
     asked = []
 
     def hang(self: RedisEngine) -> None:
@@ -399,13 +388,11 @@ def test_a_store_that_hangs_is_waited_for_once(
     assert asked == ["a", "c"]
 
 
-def test_the_address_of_a_queue_that_cannot_be_is_not_found(root: Client) -> None:
+def test_the_address_of_a_queue_that_cannot_be_is_not_found(root):
     assert root.get("/admin/vtrr_django/queuestate/default_2F/change/").status_code == 404
 
 
-def test_who_may_not_view_queues_is_not_told_which_there_are(
-    settings: Any, staff: Callable[..., Client]
-) -> None:
+def test_who_may_not_view_queues_is_not_told_which_there_are(settings, staff):
     queue = declare(settings, "sqlite")
     client = staff("see_payloads")
     for name in (queue.name, "no-such-queue"):
@@ -413,7 +400,7 @@ def test_who_may_not_view_queues_is_not_told_which_there_are(
         assert client.get(path).status_code == 403
 
 
-def test_a_paused_queue_says_why_its_jobs_wait(queue: Queue, root: Client) -> None:
+def test_a_paused_queue_says_why_its_jobs_wait(queue, root):
     put(queue.engine, "acme")
     queue.pause()
 
@@ -425,7 +412,7 @@ def test_a_paused_queue_says_why_its_jobs_wait(queue: Queue, root: Client) -> No
 # -- one queue ---------------------------------------------------------------------
 
 
-def test_a_queue_shows_its_partitions_workers_and_plots(queue: Queue, root: Client) -> None:
+def test_a_queue_shows_its_partitions_workers_and_plots(queue, root):
     filled(queue)
     queue.set_partition("acme", share=3, limit=2)
     queue.pause("globex")
@@ -443,7 +430,7 @@ def test_a_queue_shows_its_partitions_workers_and_plots(queue: Queue, root: Clie
     assert "2 partitions" in page.text
 
 
-def test_partitions_link_to_their_jobs_whatever_their_keys(queue: Queue, root: Client) -> None:
+def test_partitions_link_to_their_jobs_whatever_their_keys(queue, root):
     keys = ["a/b?c&d=%", "🚀", "", " spaces ", "%2F..", "x" * 255]
     for key in keys:
         put(queue.engine, key)
@@ -461,12 +448,12 @@ def test_partitions_link_to_their_jobs_whatever_their_keys(queue: Queue, root: C
         assert len([label for label in shown.links if len(label) == 36]) == 1
 
 
-def test_a_key_that_cannot_be_one_is_not_found(queue: Queue, root: Client) -> None:
+def test_a_key_that_cannot_be_one_is_not_found(queue, root):
     for key in ("\n", "x" * 256, "\0"):
         look(root, partition(queue, key), status=404)
 
 
-def test_partitions_are_found_by_how_they_begin(queue: Queue, root: Client) -> None:
+def test_partitions_are_found_by_how_they_begin(queue, root):
     put(queue.engine, "acme", "acme", "acme 2", "globex")
 
     page = look(root, address("detail", queue.name) + "?q=acme")
@@ -479,7 +466,7 @@ def test_partitions_are_found_by_how_they_begin(queue: Queue, root: Client) -> N
 
 
 @pytest.mark.parametrize("sort", ["key", "-key", "-leased", "share", "oldest", "-p95", "x", "-"])
-def test_partitions_can_be_sorted(queue: Queue, root: Client, sort: str) -> None:
+def test_partitions_can_be_sorted(queue, root, sort):
     put(queue.engine, "acme", "acme")
     put(queue.engine, "globex")
 
@@ -491,7 +478,7 @@ def test_partitions_can_be_sorted(queue: Queue, root: Client, sort: str) -> None
     assert keys == (["globex", "acme"] if sort in ("-key", "oldest") else ["acme", "globex"])
 
 
-def test_partitions_come_in_pages_of_fifty(queue: Queue, root: Client) -> None:
+def test_partitions_come_in_pages_of_fifty(queue, root):
     put(queue.engine, *(f"tenant-{n:03}" for n in range(120)))
 
     path = address("detail", queue.name)
@@ -505,9 +492,7 @@ def test_partitions_come_in_pages_of_fifty(queue: Queue, root: Client) -> None:
     assert "tenant-000" in look(root, path + "?o=key&p=none").links
 
 
-def test_beyond_the_most_that_are_looked_at_a_whole_key_is_found(
-    queue: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_beyond_the_most_that_are_looked_at_a_whole_key_is_found(queue, root, monkeypatch):
     monkeypatch.setattr("vtrr_django.admin.queue_pages.MOST", 2)
     put(queue.engine, "a", "a", "a", "b", "b", "c")
 
@@ -520,9 +505,7 @@ def test_beyond_the_most_that_are_looked_at_a_whole_key_is_found(
     assert "No partition's key begins so." in look(root, path + "?q=%0a").text
 
 
-def test_what_has_ended_is_one_link_away_for_those_who_may_see_it(
-    queue: Queue, root: Client, staff: Callable[..., Client]
-) -> None:
+def test_what_has_ended_is_one_link_away_for_those_who_may_see_it(queue, root, staff):
     filled(queue)
 
     ended = {f"/admin/vtrr_django/{one}job/" for one in ("failed", "completed")}
@@ -543,7 +526,7 @@ def test_what_has_ended_is_one_link_away_for_those_who_may_see_it(
     )
 
 
-def test_numbers_in_forms_are_plain_whatever_the_language(settings: Any, root: Client) -> None:
+def test_numbers_in_forms_are_plain_whatever_the_language(settings, root):
     settings.LANGUAGE_CODE, settings.USE_THOUSAND_SEPARATOR = "de", True
     queue = declare(settings, "sqlite")
     queue.set_partition("acme", share=1234.5, limit=12345)
@@ -565,9 +548,7 @@ def test_numbers_in_forms_are_plain_whatever_the_language(settings: Any, root: C
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_page_is_no_transaction(
-    settings: Any, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_page_is_no_transaction(settings, root, monkeypatch):
     """In one, a store that does not answer would break the page that is to say so."""
     queue = declare(settings, "sqlite")
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
@@ -591,7 +572,7 @@ def test_a_page_is_no_transaction(
 # -- jobs --------------------------------------------------------------------------
 
 
-def test_jobs_are_browsed_page_by_page(queue: Queue, root: Client) -> None:
+def test_jobs_are_browsed_page_by_page(queue, root):
     ids = put(queue.engine, *["acme"] * 70)
     put(queue.engine, *["globex"] * 3)
 
@@ -605,7 +586,7 @@ def test_jobs_are_browsed_page_by_page(queue: Queue, root: Client) -> None:
 
 
 @pytest.mark.parametrize("state", ["ready", "scheduled", "leased"])
-def test_jobs_of_each_state_are_listed(queue: Queue, root: Client, state: str) -> None:
+def test_jobs_of_each_state_are_listed(queue, root, state):
     filled(queue)
     [*known] = queue.jobs(state).jobs
 
@@ -617,14 +598,14 @@ def test_jobs_of_each_state_are_listed(queue: Queue, root: Client, state: str) -
     assert f"No {state} jobs." in other.text
 
 
-def test_a_cursor_that_is_none_is_told(queue: Queue, root: Client) -> None:
+def test_a_cursor_that_is_none_is_told(queue, root):
     page = look(root, f"{address('jobs', queue.name, 'ready')}?after=nonsense")
 
     assert "after" in page.text
     assert "First page" in page.links
 
 
-def test_a_live_job_shows_everything(queue: Queue, root: Client) -> None:
+def test_a_live_job_shows_everything(queue, root):
     parent, child = put(queue.engine, "acme", "acme")
     payload = json.dumps({"args": ["a <b>"], "kwargs": {"n": 1}})
     made = job("acme", parent_id=parent, payload=payload, priority=7, weight=3, msg_id="m-1")
@@ -645,7 +626,7 @@ def test_a_live_job_shows_everything(queue: Queue, root: Client) -> None:
     assert "Cancel" not in page.buttons
 
 
-def test_an_ended_job_is_shown_from_the_history(queue: Queue, root: Client) -> None:
+def test_an_ended_job_is_shown_from_the_history(queue, root):
     [parent] = put(queue.engine, "acme")
     [leased] = take(queue.engine)
     end(queue.engine, leased)
@@ -666,7 +647,7 @@ def test_an_ended_job_is_shown_from_the_history(queue: Queue, root: Client) -> N
     assert page.links[made.id] == address("job", queue.name, made.id)
 
 
-def test_a_job_that_is_nowhere_is_said_to_be_gone(queue: Queue, root: Client) -> None:
+def test_a_job_that_is_nowhere_is_said_to_be_gone(queue, root):
     page = look(root, address("job", queue.name, "no-such-job"), status=404)
 
     assert "has no job no-such-job" in page.text
@@ -674,7 +655,7 @@ def test_a_job_that_is_nowhere_is_said_to_be_gone(queue: Queue, root: Client) ->
 
 
 @pytest.mark.parametrize("job_id", [".", "..", "a/b?c#d", "%2F", "a_2Eb", '"><img', "'&'"])
-def test_job_ids_may_be_any_printable_text(queue: Queue, root: Client, job_id: str) -> None:
+def test_job_ids_may_be_any_printable_text(queue, root, job_id):
     queue.engine.enqueue([job("acme", id=job_id, given_id=True)], {})
 
     page = look(root, look(root, address("jobs", queue.name, "ready")).links[job_id])
@@ -704,7 +685,7 @@ def paths(queue: Queue) -> list[str]:
     ]
 
 
-def test_only_who_may_view_sees_the_pages(queue: Queue, staff: Callable[..., Client]) -> None:
+def test_only_who_may_view_sees_the_pages(queue, staff):
     filled(queue)
     viewer, other, nobody = staff(VIEW), staff("steer_queues"), staff(VIEW, is_staff=False)
 
@@ -717,9 +698,7 @@ def test_only_who_may_view_sees_the_pages(queue: Queue, staff: Callable[..., Cli
             assert response.headers["Location"].startswith(reverse("admin:login"))
 
 
-def test_who_may_only_view_finds_nothing_to_press(
-    queue: Queue, staff: Callable[..., Client]
-) -> None:
+def test_who_may_only_view_finds_nothing_to_press(queue, staff):
     filled(queue)
     queue.set_partition("acme", share=2)
     viewer = staff(VIEW)
@@ -731,9 +710,7 @@ def test_who_may_only_view_finds_nothing_to_press(
         assert not [url for url in page.links.values() if "purge" in url]
 
 
-def test_arguments_and_reasons_need_their_permission(
-    queue: Queue, staff: Callable[..., Client]
-) -> None:
+def test_arguments_and_reasons_need_their_permission(queue, staff):
     for reason in (OutcomeKind.ACK, OutcomeKind.FAIL):
         queue.engine.enqueue([job("acme", payload='{"args": ["CANARY"], "kwargs": {}}')], {})
         [leased] = take(queue.engine)
@@ -750,7 +727,7 @@ def test_arguments_and_reasons_need_their_permission(
     assert "Hidden: seeing arguments" in look(viewer, shown[0]).text
 
 
-def test_arguments_are_redacted(settings: Any, root: Client) -> None:
+def test_arguments_are_redacted(settings, root):
     queue = declare(settings, "sqlite")
     settings.VTRR = {**settings.VTRR, "REDACT": lambda task, args, kwargs: (["***"], kwargs)}
     made = job("acme", payload='{"args": ["CANARY"], "kwargs": {"n": 5}}')
@@ -762,14 +739,14 @@ def test_arguments_are_redacted(settings: Any, root: Client) -> None:
     assert "CANARY" not in page.text
 
 
-def test_the_index_of_the_admin_leads_to_the_queues(queue: Queue, root: Client) -> None:
+def test_the_index_of_the_admin_leads_to_the_queues(queue, root):
     page = look(root, reverse("admin:index"))
 
     assert page.links["Queues"] == address("changelist")
     assert not [url for url in page.links.values() if url.endswith("queuestate/add/")]
 
 
-def test_a_site_of_a_projects_own_has_the_pages_too(queue: Queue, root: Client) -> None:
+def test_a_site_of_a_projects_own_has_the_pages_too(queue, root):
     filled(queue)
 
     page = look(root, "/own/vtrr_django/queuestate/")

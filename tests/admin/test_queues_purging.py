@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from django.test import Client
 
 from tests.admin.html import Page
 from tests.admin.looking import address, look, messages, press
 from tests.admin.test_queues_actions import logged
 from tests.contract.jobs import put, take
-from vtrr_django import Queue
 
 
-def test_purging_asks_first_and_names_the_number(queue: Queue, root: Client) -> None:
+def test_purging_asks_first_and_names_the_number(queue, root):
     put(queue.engine, "acme", "acme", "globex")
     put(queue.engine, "acme", delay=3600)
     take(queue.engine)
@@ -32,9 +30,7 @@ def test_purging_asks_first_and_names_the_number(queue: Queue, root: Client) -> 
 
 
 @pytest.mark.parametrize("seen", [None, "", "x", "-1", "²", "1"])
-def test_nothing_is_purged_that_nobody_was_asked_about(
-    queue: Queue, root: Client, seen: str | None
-) -> None:
+def test_nothing_is_purged_that_nobody_was_asked_about(queue, root, seen):
     put(queue.engine, "acme", "acme")
 
     again = root.post(address("purge", queue.name), {} if seen is None else {"seen": seen})
@@ -44,7 +40,7 @@ def test_nothing_is_purged_that_nobody_was_asked_about(
     assert "2 jobs" in again.content.decode()
 
 
-def test_more_than_one_was_asked_about_is_not_purged(queue: Queue, root: Client) -> None:
+def test_more_than_one_was_asked_about_is_not_purged(queue, root):
     put(queue.engine, "acme", "globex")
     ask = address("purge", queue.name)
     form = look(root, ask).buttons["Purge 2 jobs"]
@@ -59,9 +55,7 @@ def test_more_than_one_was_asked_about_is_not_purged(queue: Queue, root: Client)
 
 
 @pytest.mark.parametrize("key", ["acme", None])
-def test_a_queue_that_grows_is_purged_when_somebody_agrees_to_that(
-    queue: Queue, root: Client, key: str | None
-) -> None:
+def test_a_queue_that_grows_is_purged_when_somebody_agrees_to_that(queue, root, key):
     put(queue.engine, "acme")
     ask = address("purge", queue.name) + ("?key=acme" if key else "")
     first = look(root, ask)
@@ -83,7 +77,7 @@ def test_a_queue_that_grows_is_purged_when_somebody_agrees_to_that(
     assert entry.startswith("Purged 4 waiting jobs")
 
 
-def test_who_was_named_no_number_has_agreed_to_nothing(queue: Queue, root: Client) -> None:
+def test_who_was_named_no_number_has_agreed_to_nothing(queue, root):
     put(queue.engine, "acme")
 
     again = root.post(address("purge", queue.name), {"since": "1"})

@@ -25,7 +25,7 @@ def by_key(rows: list[Row]) -> dict[str, Row]:
     return {row.key: row for row in rows}
 
 
-def test_due_is_what_a_share_is_among_those_that_were_active(settings: Any) -> None:
+def test_due_is_what_a_share_is_among_those_that_were_active(settings):
     queue = declare(settings, "sqlite", SHARES={"gone": 4}, PARTITION_LIMIT=9)
     found = [stats("a", share=3), stats("b", share=1), stats("idle", share=100)]
     past = {
@@ -54,7 +54,7 @@ def test_due_is_what_a_share_is_among_those_that_were_active(settings: Any) -> N
     assert rows["gone"].state == "idle"
 
 
-def test_the_projects_code_is_not_asked_for_the_share_of_each(settings: Any) -> None:
+def test_the_projects_code_is_not_asked_for_the_share_of_each(settings):
     def ask(key: str) -> float:
         raise AssertionError("it may need a query for each of a thousand partitions")
 
@@ -77,11 +77,11 @@ def test_the_projects_code_is_not_asked_for_the_share_of_each(settings: Any) -> 
         ({}, "idle"),
     ],
 )
-def test_a_state_says_why_a_partition_waits(fields: dict[str, Any], state: str) -> None:
+def test_a_state_says_why_a_partition_waits(fields, state):
     assert Row(stats=stats("a", **fields), past=Tenant(), now=NOW).state == state
 
 
-def test_the_unknown_comes_last_whichever_way_one_sorts() -> None:
+def test_the_unknown_comes_last_whichever_way_one_sorts():
     def at(key: str, ago: int | None) -> Row:
         since = None if ago is None else NOW - timedelta(seconds=ago)
         return Row(stats=stats(key, oldest_ready_at=since), past=Tenant(), now=NOW)
@@ -96,7 +96,7 @@ def test_the_unknown_comes_last_whichever_way_one_sorts() -> None:
     ("sort", "keys"),
     [("-p95", ["slow", "fast"]), ("-seconds", ["slow", "fast"]), ("-lag", ["fast", "slow"])],
 )
-def test_figures_of_the_hour_can_be_sorted_by(sort: str, keys: list[str]) -> None:
+def test_figures_of_the_hour_can_be_sorted_by(sort, keys):
     slow, fast = Histogram(), Histogram()
     slow.add(60)
     fast.add(0.1)
@@ -108,7 +108,7 @@ def test_figures_of_the_hour_can_be_sorted_by(sort: str, keys: list[str]) -> Non
     assert [row.key for row in ordered(rows, sort)] == keys
 
 
-def test_a_whole_key_comes_before_those_that_begin_so() -> None:
+def test_a_whole_key_comes_before_those_that_begin_so():
     rows = [Row(stats=stats(key), past=Tenant(), now=NOW) for key in ("ab", "a", "b")]
 
     assert [row.key for row in matching(rows, "a")] == ["a", "ab"]
@@ -122,11 +122,11 @@ def test_a_whole_key_comes_before_those_that_begin_so() -> None:
         *((7500, "2 h 5 min"), (350_000, "4 d 1 h")),
     ],
 )
-def test_durations_are_short(seconds: float | None, told: str) -> None:
+def test_durations_are_short(seconds, told):
     assert markup.duration(seconds) == told
 
 
-def test_numbers_are_grouped_and_parts_are_percents() -> None:
+def test_numbers_are_grouped_and_parts_are_percents():
     assert markup.number(1234567) == "1,234,567"
     assert markup.number(0.25) == "0.25"
     assert markup.number(0.1234567) == "0.1234567"
@@ -140,7 +140,7 @@ def test_numbers_are_grouped_and_parts_are_percents() -> None:
     assert markup.count(0, "job") == "0 jobs"
 
 
-def test_moments_are_those_of_the_readers_clock(settings: Any) -> None:
+def test_moments_are_those_of_the_readers_clock(settings):
     settings.TIME_ZONE = "Europe/Berlin"
 
     assert markup.stamp(NOW) == "2026-11-30 18:00:00"
@@ -151,7 +151,7 @@ def test_moments_are_those_of_the_readers_clock(settings: Any) -> None:
     assert ">3 min ago<" in markup.relative(NOW - timedelta(minutes=3), NOW)
 
 
-def test_without_time_zones_the_history_is_of_the_projects_zone(settings: Any) -> None:
+def test_without_time_zones_the_history_is_of_the_projects_zone(settings):
     settings.USE_TZ = False
     settings.TIME_ZONE = "Europe/Berlin"
 
@@ -160,7 +160,7 @@ def test_without_time_zones_the_history_is_of_the_projects_zone(settings: Any) -
     assert markup.aware(None) is None
 
 
-def test_names_stand_for_themselves() -> None:
+def test_names_stand_for_themselves():
     assert markup.name("") == markup.NOTHING
     assert markup.name("<b>") == '<bdi dir="auto">&lt;b&gt;</bdi>'
     long = "a" * 60 + "z" * 60

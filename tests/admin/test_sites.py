@@ -15,7 +15,7 @@ from django.test import Client
 from django.urls import path
 
 from tests.admin.conftest import declare
-from tests.admin.ended import Staff, add
+from tests.admin.ended import add
 from tests.admin.looking import look
 from tests.admin.test_queues_actions import ALL, NEEDED, VIEW, dead, logged
 from tests.contract.jobs import job, put
@@ -62,7 +62,7 @@ urlpatterns = [path("entered/", entered.urls), path("marked/", marked.urls)]
 
 
 @pytest.fixture
-def one(settings: Any, db: None) -> Queue:
+def one(settings, db):
     settings.ROOT_URLCONF = __name__
     queue = declare(settings, "sqlite")
     dead(queue, 2)
@@ -87,7 +87,7 @@ def paths(site: str, queue: Queue) -> list[str]:
     ]
 
 
-def test_who_may_enter_is_for_the_site_to_say(one: Queue, staff: Staff) -> None:
+def test_who_may_enter_is_for_the_site_to_say(one, staff):
     client, powerless = staff(*EVERYTHING, is_staff=False), staff(is_staff=False)
 
     for address in [*paths("entered", one), "/entered/vtrr_django/completedjob/"]:
@@ -99,9 +99,7 @@ def test_who_may_enter_is_for_the_site_to_say(one: Queue, staff: Staff) -> None:
 
 
 @pytest.mark.parametrize("verb", NEEDED)
-def test_who_may_enter_may_press_what_permissions_allow(
-    one: Queue, staff: Staff, verb: str
-) -> None:
+def test_who_may_enter_may_press_what_permissions_allow(one, staff, verb):
     begin = f"/entered/vtrr_django/queuestate/{one.name}/"
     address = f"{begin}purge/" if verb == "purge" else f"{begin}do/{verb}/"
     [waiting] = one.jobs("ready").jobs
@@ -112,7 +110,7 @@ def test_who_may_enter_may_press_what_permissions_allow(
     assert Client().post(address, sent).headers["Location"].startswith("/entered/login/")
 
 
-def test_dead_letters_are_requeued_by_who_may_enter(one: Queue, staff: Staff) -> None:
+def test_dead_letters_are_requeued_by_who_may_enter(one, staff):
     client = staff("view_failedjob", "requeue_jobs", is_staff=False)
     [letter, _] = FailedJob.objects.all()
 
@@ -121,7 +119,7 @@ def test_dead_letters_are_requeued_by_who_may_enter(one: Queue, staff: Staff) ->
     assert "Requeue" in page.buttons
 
 
-def test_who_may_view_is_for_the_model_admin_to_say(one: Queue, staff: Staff) -> None:
+def test_who_may_view_is_for_the_model_admin_to_say(one, staff):
     may, may_not = staff(first_name="may"), staff(*EVERYTHING)
 
     for address in paths("marked", one):
@@ -130,7 +128,7 @@ def test_who_may_view_is_for_the_model_admin_to_say(one: Queue, staff: Staff) ->
     assert "Queues" not in look(may_not, "/marked/").links
 
 
-def test_links_lead_where_the_model_admins_let_one_in(one: Queue, staff: Staff) -> None:
+def test_links_lead_where_the_model_admins_let_one_in(one, staff):
     [letter, _] = FailedJob.objects.all()
     child = job("acme", parent_id=letter.id)
     one.engine.enqueue([child], {})
@@ -158,9 +156,7 @@ def test_links_lead_where_the_model_admins_let_one_in(one: Queue, staff: Staff) 
 README = Path(__file__).parents[2].joinpath("README.md").read_text()
 
 
-def test_the_site_of_the_readme_has_every_page_and_link(
-    one: Queue, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_site_of_the_readme_has_every_page_and_link(one, root, monkeypatch):
     [code] = re.findall(r"```python\n([^`]*site\.register\([^`]*)```", README)
     names: dict[str, Any] = {}
     exec(code, names)  # noqa: S102 - what the README tells people to write

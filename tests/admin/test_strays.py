@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from django.test import Client
 
 from tests.admin.conftest import declare
 from tests.admin.looking import address, look
@@ -17,7 +16,7 @@ from vtrr_django.models import Job
 
 
 @pytest.fixture(autouse=True)
-def _alone() -> None:
+def _alone():
     forget_all()
 
 
@@ -28,7 +27,7 @@ def rename(settings: Any, queue: Queue, **more: Any) -> str:
     return new
 
 
-def test_jobs_of_a_renamed_queue_are_told_of(settings: Any, queue: Queue, root: Client) -> None:
+def test_jobs_of_a_renamed_queue_are_told_of(settings, queue, root):
     put(queue.engine, "acme", "acme", "globex")
     put(queue.engine, "acme", delay=3600)
     take(queue.engine)
@@ -49,7 +48,7 @@ def test_jobs_of_a_renamed_queue_are_told_of(settings: Any, queue: Queue, root: 
     assert "1 leased. Settings declare" in look(root, address("changelist")).text
 
 
-def test_an_empty_queue_leaves_nothing_behind(settings: Any, queue: Queue, root: Client) -> None:
+def test_an_empty_queue_leaves_nothing_behind(settings, queue, root):
     put(queue.engine, "acme")
     queue.pause("globex")
     queue.purge()
@@ -58,7 +57,7 @@ def test_an_empty_queue_leaves_nothing_behind(settings: Any, queue: Queue, root:
     assert f"in queue {queue.name}," not in look(root, address("changelist")).text
 
 
-def test_a_queue_that_moved_to_another_store_has_left_its_jobs(settings: Any, root: Client) -> None:
+def test_a_queue_that_moved_to_another_store_has_left_its_jobs(settings, root):
     queue = declare(settings, "sqlite")
     put(queue.engine, "acme")
     path = "tests.contract.redis_store.FakeRedisEngine"
@@ -70,7 +69,7 @@ def test_a_queue_that_moved_to_another_store_has_left_its_jobs(settings: Any, ro
     assert f"Have VTRR['QUEUES']['{queue.name}'] lead back there" in text
 
 
-def test_of_many_such_queues_some_are_named(settings: Any, root: Client) -> None:
+def test_of_many_such_queues_some_are_named(settings, root):
     queue = declare(settings, "sqlite")
     [job_id] = put(queue.engine, "acme")
     row = Job.objects.get(id=job_id)
@@ -85,10 +84,8 @@ def test_of_many_such_queues_some_are_named(settings: Any, root: Client) -> None
 
 
 @pytest.mark.django_db(transaction=True)
-def test_of_a_redis_only_so_many_keys_are_looked_through(
-    settings: Any, root: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    queue = declare(settings, "fakeredis")
+def test_of_a_redis_only_so_many_keys_are_looked_through(settings, root, monkeypatch):
+    queue = declare(settings, "redis")
     put(queue.engine, "acme")
     client = queue.engine.commands.client  # type: ignore[attr-defined]
     rename(settings, queue)

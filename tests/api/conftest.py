@@ -3,26 +3,19 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 
 from tests.api.asking import Api
 from tests.api.signing import SECRET, SignedClient
-from tests.contract.conftest import pytest_collection_modifyitems, store
-from tests.contract.stores import Store
 from vtrr_django import get_queue
 from vtrr_django.api import auth
 from vtrr_django.queue import Queue
 
-__all__ = ["pytest_collection_modifyitems", "store"]
-
-MakeQueue = Callable[..., Queue]
-
 
 @pytest.fixture(autouse=True)
-def machine(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+def machine(monkeypatch):
     """Whether this machine gets in without a secret: it does, as where ``vtrr_serve`` serves it."""
     event = threading.Event()
     event.set()
@@ -32,7 +25,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
 
 
 @pytest.fixture
-def make_queue(store: Store, settings: Any) -> MakeQueue:
+def make_queue(store, settings):
     """Declare a queue in the store, and return it; the API of the project serves it."""
     settings.ROOT_URLCONF = "vtrr_django.api.urls"
     settings.MIDDLEWARE = []  # a store's tests do without the apps of sessions and users
@@ -46,12 +39,12 @@ def make_queue(store: Store, settings: Any) -> MakeQueue:
 
 
 @pytest.fixture
-def queue(make_queue: MakeQueue) -> Queue:
+def queue(make_queue):
     return make_queue(LEASE_SECONDS=30)
 
 
 @pytest.fixture
-def api(queue: Queue) -> Iterator[Api]:
+def api(queue):
     """Somebody on this machine, where no secret is set."""
     return Api(queue.name)
 
@@ -60,7 +53,7 @@ def api(queue: Queue) -> Iterator[Api]:
 
 
 @pytest.fixture
-def echoes(settings: Any) -> Any:
+def echoes(settings):
     """Settings of a project that serves ``tests.api.urls``, to whoever has the secret."""
     settings.ROOT_URLCONF = "tests.api.urls"
     settings.ALLOWED_HOSTS = ["*"]
@@ -73,6 +66,6 @@ def echoes(settings: Any) -> Any:
 
 
 @pytest.fixture
-def signed(echoes: Any) -> SignedClient:
+def signed(echoes):
     """Somebody who has the secret."""
     return SignedClient()

@@ -49,6 +49,5 @@ def same_everywhere(
 every_store = pytest.mark.django_db(
     transaction=True,
     databases=[alias for alias in ALIASES if alias == "default" or not services.why_missing(alias)],
-    available_apps=["vtrr_django"],
 )
 """Tests in which all stores take part."""

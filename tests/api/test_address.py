@@ -12,7 +12,7 @@ from django.core.handlers.asgi import ASGIRequest
 from django.test import Client
 from django.urls import resolve
 
-from tests.api.signing import SECRET, SignedClient
+from tests.api.signing import SECRET
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
 
@@ -23,7 +23,7 @@ BAD_TEXT = ["%ff", "%FF", "%c3", "%C3%28", "%ED%A0%80", "%ed%bf%bf", "%C0%AF", "
 
 
 @pytest.mark.parametrize("bad", BAD_TEXT)
-def test_what_is_no_utf8_in_an_address_is_refused(signed: SignedClient, bad: str) -> None:
+def test_what_is_no_utf8_in_an_address_is_refused(signed, bad):
     for where, address in [
         ("query", f"/who?text=a{bad}"),
         ("query", f"/who?{bad}=1"),
@@ -42,9 +42,7 @@ def test_what_is_no_utf8_in_an_address_is_refused(signed: SignedClient, bad: str
 
 
 @pytest.mark.parametrize("name", ["RAW_URI", "REQUEST_URI"])
-def test_where_the_address_is_known_as_it_was_sent_a_percent_sign_is_one(
-    signed: SignedClient, name: str
-) -> None:
+def test_where_the_address_is_known_as_it_was_sent_a_percent_sign_is_one(signed, name):
     def ask(address: str) -> Any:
         return Client(headers=BASIC, **{name: address}).get(address)
 
@@ -62,9 +60,7 @@ def test_where_the_address_is_known_as_it_was_sent_a_percent_sign_is_one(
         (b"/jobs/x", b"text=%FF", 400),
     ],
 )
-def test_addresses_by_way_of_asgi(
-    signed: SignedClient, path: bytes, query: bytes, status: int
-) -> None:
+def test_addresses_by_way_of_asgi(signed, path, query, status):
     scope = {
         "type": "http",
         "method": "GET",

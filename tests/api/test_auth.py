@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import base64
-import threading
 import time
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -38,22 +36,22 @@ def refused(response: Any) -> bool:
 # -- signatures --------------------------------------------------------------------
 
 
-def test_a_signed_request_gets_in(signed: SignedClient) -> None:
+def test_a_signed_request_gets_in(signed):
     response = signed.post("/echo", BODY)
     assert (response.status_code, response.json()) == (200, {"body": BODY, "user": "vtrr"})
     assert Nonce.objects.count() == 1
 
 
-def test_a_read_may_be_signed_too(signed: SignedClient) -> None:
+def test_a_read_may_be_signed_too(signed):
     assert signed.get("/who", query="text=%C3%A9&n=1").json()["user"] == "vtrr"
 
 
 @pytest.mark.parametrize("job_id", ["a/b", "100%", "%2F", "what?x=1&y", "a%2Fb/%", "~!@#$^*()"])
-def test_what_is_signed_is_the_decoded_path(signed: SignedClient, job_id: str) -> None:
+def test_what_is_signed_is_the_decoded_path(signed, job_id):
     assert signed.get(f"/jobs/{job_id}").json() == {"user": "vtrr", "query": {}, "id": job_id}
 
 
-def test_the_path_that_is_signed_begins_where_the_client_sees_it(echoes: Any) -> None:
+def test_the_path_that_is_signed_begins_where_the_client_sees_it(echoes):
     client = Client(SCRIPT_NAME="/vtrr", HTTP_HOST="localhost")
     good = headers("POST", "/vtrr/echo", body=encoded(BODY))
     assert send(client, "POST", "/echo", encoded(BODY), headers=good).status_code == 200
@@ -62,14 +60,14 @@ def test_the_path_that_is_signed_begins_where_the_client_sees_it(echoes: Any) ->
 
 
 @pytest.mark.parametrize("secret", ["old", "new"])
-def test_two_secrets_may_be_active(echoes: Any, secret: str) -> None:
+def test_two_secrets_may_be_active(echoes, secret):
     echoes.VTRR = {"SECRET": ["new", "old"]}
     assert SignedClient(secret).post("/echo").status_code == 200
     assert refused(SignedClient("older").post("/echo"))
     assert send(Client(), "GET", "/who", headers=basic(password=secret.encode())).json()["user"]
 
 
-def test_a_captured_request_works_once() -> None:
+def test_a_captured_request_works_once():
     captured = headers("POST", "/default/named", body=b"{}")
     moved = headers("POST", "/default/named", body=b"{}")
     client = Client()
@@ -87,7 +85,7 @@ def test_a_captured_request_works_once() -> None:
     assert send(client, "POST", "/default/named", b"{}", headers=moved).status_code == 200
 
 
-def test_another_verb_needs_another_signature() -> None:
+def test_another_verb_needs_another_signature():
     captured = headers("POST", "/echo", body=b"{}")
     assert refused(send(Client(), "PATCH", "/echo", b"{}", headers=captured))
     captured = headers("GET", "/jobs/x")
@@ -99,9 +97,7 @@ def test_another_verb_needs_another_signature() -> None:
 @pytest.mark.parametrize(
     ("drift", "status"), [(-299, 200), (299, 200), (-360, 401), (360, 401), (-(10**11), 401)]
 )
-def test_clocks_may_differ_by_five_minutes(
-    monkeypatch: pytest.MonkeyPatch, drift: int, status: int
-) -> None:
+def test_clocks_may_differ_by_five_minutes(monkeypatch, drift, status):
     now = time.time()
     monkeypatch.setattr(auth.time, "time", lambda: now)
     told = headers("POST", "/echo", body=b"{}", timestamp=str(int(now) + drift))
@@ -111,8 +107,8 @@ def test_clocks_may_differ_by_five_minutes(
 
 
 def test_a_captured_request_does_not_work_after_six_minutes_though_its_nonce_is_forgotten(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+    monkeypatch,
+):
     captured = headers("POST", "/echo", body=b"{}")
     assert send(Client(), "POST", "/echo", b"{}", headers=captured).status_code == 200
     Nonce.objects.all().delete()
@@ -124,26 +120,24 @@ def test_a_captured_request_does_not_work_after_six_minutes_though_its_nonce_is_
 @pytest.mark.parametrize(
     "timestamp", ["", "x", "1e9", "-1", " 1", "١٢٣", "1.5", "99999999999999999999", "0x10"]
 )
-def test_a_timestamp_is_a_number(timestamp: str) -> None:
+def test_a_timestamp_is_a_number(timestamp):
     told = headers("POST", "/echo", body=b"{}", timestamp=timestamp)
     assert refused(send(Client(), "POST", "/echo", b"{}", headers=told))
 
 
 @pytest.mark.parametrize("nonce", ["", "short", "n" * 65, "é" * 20, "a b" * 8, "n" * 5000])
-def test_a_nonce_is_16_to_64_characters(nonce: str) -> None:
+def test_a_nonce_is_16_to_64_characters(nonce):
     told = headers("POST", "/echo", body=b"{}", nonce=nonce)
     assert refused(send(Client(), "POST", "/echo", b"{}", headers=told))
     assert not Nonce.objects.exists()
 
 
-def test_a_signature_that_is_refused_uses_up_no_nonce() -> None:
+def test_a_signature_that_is_refused_uses_up_no_nonce():
     assert refused(SignedClient("wrong").post("/echo"))
     assert not Nonce.objects.exists()
 
 
-def test_whether_a_nonce_was_used_is_known_or_nobody_gets_in(
-    signed: SignedClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_whether_a_nonce_was_used_is_known_or_nobody_gets_in(signed, monkeypatch):
     monkeypatch.setattr(nonces, "TABLE", "no_such_table")
     response = signed.post("/echo")
     assert response.status_code == 503
@@ -153,7 +147,7 @@ def test_whether_a_nonce_was_used_is_known_or_nobody_gets_in(
     assert send(Client(), "GET", "/who", headers=basic()).status_code == 200
 
 
-def test_who_signs_wrongly_gets_in_by_no_other_way(staff: Callable[..., Client]) -> None:
+def test_who_signs_wrongly_gets_in_by_no_other_way(staff):
     client = staff("view_queuestate")
     assert client.get("/who").status_code == 200
     told = headers("GET", "/who", secret="wrong")
@@ -164,7 +158,7 @@ def test_who_signs_wrongly_gets_in_by_no_other_way(staff: Callable[..., Client])
 # -- the secret as a password ------------------------------------------------------
 
 
-def test_the_secret_is_a_password() -> None:
+def test_the_secret_is_a_password():
     for method in ("GET", "HEAD"):
         assert send(Client(), method, "/who", headers=basic()).status_code == 200
     assert send(Client(), "POST", "/echo", b"{}", headers=basic()).json()["user"] == "vtrr"
@@ -172,7 +166,7 @@ def test_the_secret_is_a_password() -> None:
     assert send(Client(), "GET", "/who", headers=lower).status_code == 200
 
 
-def test_a_secret_may_hold_a_colon_and_accents(echoes: Any) -> None:
+def test_a_secret_may_hold_a_colon_and_accents(echoes):
     echoes.VTRR = {"SECRET": "a:b:é"}
     password = "a:b:é".encode()
     assert send(Client(), "GET", "/who", headers=basic(password=password)).status_code == 200
@@ -221,9 +215,7 @@ NOBODY: dict[str, dict[str, str]] = {
 
 
 @pytest.mark.parametrize("secrets", [SECRET, [SECRET, "another"]], ids=["one", "two"])
-def test_who_is_refused_gets_the_same_answer_after_the_same_work(
-    echoes: Any, monkeypatch: pytest.MonkeyPatch, secrets: Any
-) -> None:
+def test_who_is_refused_gets_the_same_answer_after_the_same_work(echoes, monkeypatch, secrets):
     echoes.VTRR = {"SECRET": secrets}
     computed: list[int] = []
     compared: list[int] = []
@@ -254,12 +246,12 @@ def test_who_is_refused_gets_the_same_answer_after_the_same_work(
 
 
 @pytest.mark.parametrize("told", NOBODY.values(), ids=list(NOBODY))
-def test_none_of_them_costs_a_query(told: dict[str, str], django_assert_num_queries: Any) -> None:
+def test_none_of_them_costs_a_query(told, django_assert_num_queries):
     with django_assert_num_queries(0, connection=connection):
         assert refused(send(Client(), "POST", "/echo", b"{}", headers=told))
 
 
-def test_who_is_refused_does_not_learn_which_queues_there_are(signed: SignedClient) -> None:
+def test_who_is_refused_does_not_learn_which_queues_there_are(signed):
     assert signed.post("/nothere/named").status_code == 404
     for path in ("/nothere/named", "/default/named"):
         assert refused(send(Client(), "POST", path, b"{}"))
@@ -270,7 +262,7 @@ def test_who_is_refused_does_not_learn_which_queues_there_are(signed: SignedClie
 
 
 @pytest.fixture
-def staff() -> Callable[..., Client]:
+def staff():
     """Return a browser of a member of staff who has these permissions."""
 
     def sign_in(*permissions: str, csrf: bool = False, **user: Any) -> Client:
@@ -287,7 +279,7 @@ def write(client: Client, path: str = "/echo", **told: str) -> Any:
     return send(client, "POST", path, b"{}", headers=told)
 
 
-def test_staff_may_do_what_they_have_a_permission_for(staff: Callable[..., Client]) -> None:
+def test_staff_may_do_what_they_have_a_permission_for(staff):
     client = staff("view_queuestate")
     assert client.get("/who").json() == {"user": "p0", "query": {}}
     answer = write(client)
@@ -304,13 +296,11 @@ def test_staff_may_do_what_they_have_a_permission_for(staff: Callable[..., Clien
 
 
 @pytest.mark.parametrize("user", [{"is_staff": False}, {"is_active": False}])
-def test_others_who_are_signed_in_are_nobody(
-    staff: Callable[..., Client], user: dict[str, Any]
-) -> None:
+def test_others_who_are_signed_in_are_nobody(staff, user):
     assert refused(staff("view_queuestate", **user).get("/who"))
 
 
-def test_what_staff_write_needs_a_csrf_token(staff: Callable[..., Client]) -> None:
+def test_what_staff_write_needs_a_csrf_token(staff):
     client = staff("view_queuestate", "steer_queues", csrf=True)
     assert client.get("/who").status_code == 200
     answer = write(client)
@@ -323,19 +313,19 @@ def test_what_staff_write_needs_a_csrf_token(staff: Callable[..., Client]) -> No
     assert write(client, **evil).status_code == 403
 
 
-def test_who_has_the_secret_needs_no_csrf_token(signed: SignedClient) -> None:
+def test_who_has_the_secret_needs_no_csrf_token(signed):
     signed.django = Client(enforce_csrf_checks=True)
     assert signed.post("/echo").status_code == 200
     assert send(signed.django, "POST", "/echo", b"{}", headers=basic()).status_code == 200
 
 
-def test_a_project_without_sessions(echoes: Any, signed: SignedClient) -> None:
+def test_a_project_without_sessions(echoes, signed):
     echoes.MIDDLEWARE = []
     assert signed.get("/who").status_code == 200
     assert refused(Client().get("/who"))
 
 
-def test_a_project_that_demands_a_login_everywhere(echoes: Any, signed: SignedClient) -> None:
+def test_a_project_that_demands_a_login_everywhere(echoes, signed):
     echoes.MIDDLEWARE = [
         *echoes.MIDDLEWARE,
         "django.contrib.auth.middleware.LoginRequiredMiddleware",
@@ -349,7 +339,7 @@ def test_a_project_that_demands_a_login_everywhere(echoes: Any, signed: SignedCl
 
 
 @pytest.fixture
-def open_house(echoes: Any) -> None:
+def open_house(echoes):
     echoes.VTRR = {}
 
 
@@ -364,7 +354,7 @@ def open_house(echoes: Any) -> None:
         ("::ffff:127.0.0.1", "[::1]"),
     ],
 )
-def test_without_a_secret_this_machine_gets_in(address: str, host: str) -> None:
+def test_without_a_secret_this_machine_gets_in(address, host):
     client = Client(REMOTE_ADDR=address, HTTP_HOST=host)
     assert client.get("/who").json()["user"] == "loopback"
     assert send(client, "POST", "/echo", b"{}").json()["user"] == "loopback"
@@ -402,7 +392,7 @@ def test_without_a_secret_this_machine_gets_in(address: str, host: str) -> None:
     ],
     ids=lambda more: " ".join(map(str, *more.items())),
 )
-def test_without_a_secret_nobody_else_does(more: dict[str, str]) -> None:
+def test_without_a_secret_nobody_else_does(more):
     client = Client(**LOCAL | more)
     assert refused(client.get("/who"))
     assert refused(send(client, "POST", "/echo", b"{}"))
@@ -414,13 +404,13 @@ def test_without_a_secret_nobody_else_does(more: dict[str, str]) -> None:
 @pytest.mark.parametrize(
     "kind", ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x"]
 )
-def test_no_form_of_another_site_gets_in(kind: str) -> None:
+def test_no_form_of_another_site_gets_in(kind):
     client = Client(**LOCAL)
     assert client.generic("POST", "/echo", b'{"a": 1}', content_type=kind).status_code == 415
 
 
 @pytest.mark.usefixtures("open_house")
-def test_without_a_secret_staff_get_in_from_anywhere(staff: Callable[..., Client]) -> None:
+def test_without_a_secret_staff_get_in_from_anywhere(staff):
     client = staff("view_queuestate")
     assert client.get("/who", REMOTE_ADDR="192.0.2.1").json()["user"] == "p0"
     assert client.get("/who", REMOTE_ADDR="192.0.2.1").status_code == 200
@@ -428,11 +418,8 @@ def test_without_a_secret_staff_get_in_from_anywhere(staff: Callable[..., Client
 
 @pytest.mark.usefixtures("open_house")
 def test_without_a_secret_a_project_lets_in_staff_only_unless_it_says_otherwise(
-    echoes: Any,
-    machine: threading.Event,
-    staff: Callable[..., Client],
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+    echoes, machine, staff, caplog
+):
     machine.clear()
     here = Client(**LOCAL)
     for _ in range(3):
@@ -452,11 +439,11 @@ def test_without_a_secret_a_project_lets_in_staff_only_unless_it_says_otherwise(
 
 
 @pytest.mark.parametrize("more", [LOCAL, LOCAL | {"REMOTE_ADDR": "::1"}])
-def test_with_a_secret_being_local_does_not_count(more: dict[str, str]) -> None:
+def test_with_a_secret_being_local_does_not_count(more):
     assert refused(Client(**more).get("/who"))
 
 
-def test_what_is_public_is_so(echoes: Any) -> None:
+def test_what_is_public_is_so(echoes):
     for vtrr in ({}, {"SECRET": SECRET}):
         echoes.VTRR = vtrr
         answer = Client(REMOTE_ADDR="192.0.2.1").get("/public")

@@ -13,7 +13,7 @@ from django.core.handlers.wsgi import WSGIRequest
 from django.http import HttpRequest
 from django.test import Client, RequestFactory
 
-from tests.api.signing import SECRET, SignedClient, send
+from tests.api.signing import SECRET, send
 from vtrr_django.api import body as bodies
 from vtrr_django.api import endpoint
 from vtrr_django.api.answers import Refused
@@ -52,15 +52,13 @@ class Untouchable(io.RawIOBase):
         ({"CONTENT_LENGTH": "9" * 18}, 413),
     ],
 )
-def test_a_length_that_is_wrong_is_told_before_anything_is_read(
-    meta: dict[str, str], status: int
-) -> None:
+def test_a_length_that_is_wrong_is_told_before_anything_is_read(meta, status):
     with pytest.raises(Refused, match=r"^expected") as told:
         read_body(wsgi(Untouchable(), **meta))
     assert told.value.status == status
 
 
-def test_the_largest_body_is_read_whatever_django_allows_forms(signed: SignedClient) -> None:
+def test_the_largest_body_is_read_whatever_django_allows_forms(signed):
     assert django_settings.DATA_UPLOAD_MAX_MEMORY_SIZE < ORDINARY
     body = b'{"a":"' + b"x" * (ORDINARY - 8) + b'"}'
     assert len(body) == ORDINARY
@@ -79,17 +77,17 @@ class Dribble(io.RawIOBase):
         return byte
 
 
-def test_a_body_comes_in_pieces() -> None:
+def test_a_body_comes_in_pieces():
     assert read_body(wsgi(Dribble(b"abcdef"), CONTENT_LENGTH="6")) == b"abcdef"
 
 
-def test_a_body_that_ends_early_is_refused() -> None:
+def test_a_body_that_ends_early_is_refused():
     with pytest.raises(Refused, match=r"expected a body of 9 bytes, got 6") as told:
         read_body(wsgi(Dribble(b"abcdef"), CONTENT_LENGTH="9"))
     assert told.value.status == 400
 
 
-def test_a_client_that_hangs_up_is_refused() -> None:
+def test_a_client_that_hangs_up_is_refused():
     class Broken(io.RawIOBase):
         def read(self, size: int = -1) -> bytes:
             raise ConnectionResetError
@@ -99,12 +97,12 @@ def test_a_client_that_hangs_up_is_refused() -> None:
     assert told.value.status == 400
 
 
-def test_what_middleware_has_read_is_there_all_the_same() -> None:
+def test_what_middleware_has_read_is_there_all_the_same():
     request = wsgi(io.BytesIO(b"abc"), CONTENT_LENGTH="3")
     assert request.body == read_body(request) == b"abc"
 
 
-def test_a_body_that_middleware_has_used_up_is_refused() -> None:
+def test_a_body_that_middleware_has_used_up_is_refused():
     request = wsgi(io.BytesIO(b"abc"), CONTENT_LENGTH="3")
     request.read()
     with pytest.raises(Refused):
@@ -112,7 +110,7 @@ def test_a_body_that_middleware_has_used_up_is_refused() -> None:
 
 
 @pytest.mark.parametrize("method", ["GET", "DELETE", "HEAD"])
-def test_a_body_where_none_is_expected_is_refused(signed: SignedClient, method: str) -> None:
+def test_a_body_where_none_is_expected_is_refused(signed, method):
     assert signed.request(method, "/jobs/x", b"{}").status_code in {400, 405}
     assert signed.request(method, "/jobs/x").status_code == 200
 
@@ -120,7 +118,7 @@ def test_a_body_where_none_is_expected_is_refused(signed: SignedClient, method: 
 # -- what it is --------------------------------------------------------------------
 
 
-def test_what_is_compressed_is_refused(signed: SignedClient) -> None:
+def test_what_is_compressed_is_refused(signed):
     for coding, status in {"gzip": 415, "br": 415, "identity": 200}.items():
         answered = signed.request("POST", "/echo", b"{}", more={"Content-Encoding": coding})
         assert answered.status_code == status, coding
@@ -139,7 +137,7 @@ def test_what_is_compressed_is_refused(signed: SignedClient) -> None:
         "é",
     ],
 )
-def test_what_is_not_called_json_is_refused(signed: SignedClient, kind: str) -> None:
+def test_what_is_not_called_json_is_refused(signed, kind):
     answered = signed.request("POST", "/echo", b"{}", more={"Content-Type": kind})
     assert answered.status_code == 415
     assert "application/json" in answered.json()["error"]
@@ -154,7 +152,7 @@ def test_what_is_not_called_json_is_refused(signed: SignedClient, kind: str) -> 
         "application/json;",
     ],
 )
-def test_what_is_called_json_is_read(signed: SignedClient, kind: str) -> None:
+def test_what_is_called_json_is_read(signed, kind):
     answered = signed.request("POST", "/echo", b'{"a": "\xc3\xa9"}', more={"Content-Type": kind})
     assert answered.json()["body"] == {"a": "é"}
 
@@ -196,7 +194,7 @@ BAD: dict[str, bytes] = {
 
 
 @pytest.mark.parametrize("raw", BAD.values(), ids=list(BAD))
-def test_what_is_no_json_object_is_refused(signed: SignedClient, raw: bytes) -> None:
+def test_what_is_no_json_object_is_refused(signed, raw):
     answered = signed.request("POST", "/echo", raw)
     assert answered.status_code == 400
     assert answered.json()["error"].startswith("expected ")
@@ -212,13 +210,13 @@ def test_what_is_no_json_object_is_refused(signed: SignedClient, raw: bytes) -> 
         {"deep": json.loads("[" * 100 + "]" * 100)},
     ],
 )
-def test_what_is_json_comes_through(body: Any) -> None:
+def test_what_is_json_comes_through(body):
     raw = json.dumps(body).encode()
     request = RequestFactory().post("/", raw, content_type="application/json")
     assert repr(parse_body(request, raw)) == repr(body)
 
 
-def test_a_body_may_not_be_left_out() -> None:
+def test_a_body_may_not_be_left_out():
     request = wsgi(io.BytesIO(), CONTENT_LENGTH="0", CONTENT_TYPE="application/json")
     assert read_body(request) == b""
     with pytest.raises(Refused, match="expected a JSON object as body"):
@@ -229,14 +227,12 @@ def test_a_body_may_not_be_left_out() -> None:
     ("payload", "most"),
     [(100, 4 * 2**20), (2**20, 4 * 2**20), (2 * 2**20, 7 * 2**20), (10**9, 16 * 2**20)],
 )
-def test_the_limit_is_4_mib_or_more_where_payloads_are_large(payload: int, most: int) -> None:
+def test_the_limit_is_4_mib_or_more_where_payloads_are_large(payload, most):
     assert most_bytes(payload) == most
     assert bodies.LARGEST == 16 * 2**20
 
 
-def test_a_body_that_is_too_large_for_its_queue_is_not_even_parsed(
-    echoes: Any, signed: SignedClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_body_that_is_too_large_for_its_queue_is_not_even_parsed(echoes, signed, monkeypatch):
     echoes.VTRR = {
         "SECRET": SECRET,
         "QUEUES": {"default": {}, "mails": {"MAX_PAYLOAD_BYTES": 10**7}},
@@ -258,7 +254,7 @@ def test_a_body_that_is_too_large_for_its_queue_is_not_even_parsed(
 
 @pytest.mark.parametrize("digits", [4300, 4301])
 @pytest.mark.parametrize("limit", [4300, 0, 10_000])
-def test_the_digits_of_a_number_are_limited_whatever_python_allows(digits: int, limit: int) -> None:
+def test_the_digits_of_a_number_are_limited_whatever_python_allows(digits, limit):
     raw = b'{"x": -' + b"9" * digits + b"}"
     request = RequestFactory().post("/", raw, content_type="application/json")
     before = sys.get_int_max_str_digits()

@@ -10,11 +10,8 @@ import pytest
 from django.utils import timezone
 
 from tests.api.asking import Answer, Api
-from tests.api.conftest import MakeQueue
-from tests.contract.stores import Store
 from vtrr_django.domain.transport import job_from_json
 from vtrr_django.figures.recorder import Recorder
-from vtrr_django.queue import Queue
 
 ODD_IDS = ["a/b", "a%2Fb", "100%", "what?x=1&y=2#z", "//", "..", "~!@$^*()+,;='\"<>[]{}|\\`"]
 
@@ -24,7 +21,7 @@ def refused(answer: Answer) -> bool:
     return answer.status == 409 and answer.body["done"] is False
 
 
-def test_a_claim_tells_all_there_is_about_a_job(api: Api, queue: Queue) -> None:
+def test_a_claim_tells_all_there_is_about_a_job(api, queue):
     [job_id] = api.publish(
         {
             "args": [1],
@@ -49,7 +46,7 @@ def test_a_claim_tells_all_there_is_about_a_job(api: Api, queue: Queue) -> None:
     assert api.claim() == []
 
 
-def test_a_claim_is_fair_and_takes_up_to_its_limit(api: Api) -> None:
+def test_a_claim_is_fair_and_takes_up_to_its_limit(api):
     api.publish(*({"partition_key": "big"} for _ in range(20)), {"partition_key": "small"})
     first = api.claim(2)
     assert {job["partition_key"] for job in first} == {"big", "small"}
@@ -57,9 +54,7 @@ def test_a_claim_is_fair_and_takes_up_to_its_limit(api: Api) -> None:
 
 
 @pytest.mark.parametrize(("largest", "most"), [(2**20, 32), (2**24, 2), (2**26, 1)])
-def test_an_answer_holds_no_more_than_so_many_bytes(
-    make_queue: MakeQueue, settings: Any, largest: int, most: int
-) -> None:
+def test_an_answer_holds_no_more_than_so_many_bytes(make_queue, settings, largest, most):
     queue = make_queue(MAX_PAYLOAD_BYTES=largest)
     api = Api(queue.name)
     api.publish(*[{}] * 40)
@@ -70,7 +65,7 @@ def test_an_answer_holds_no_more_than_so_many_bytes(
     assert len(api.post("finish", body).body["jobs"]) == min(most, 40 - most)
 
 
-def test_a_lease_may_have_its_own_length(api: Api, queue: Queue, store: Store) -> None:
+def test_a_lease_may_have_its_own_length(api, queue, store):
     api.publish({}, {})
     [short] = api.claim(visibility_timeout=5)
     [long] = api.claim(visibility_timeout=7200)
@@ -82,7 +77,7 @@ def test_a_lease_may_have_its_own_length(api: Api, queue: Queue, store: Store) -
     assert api.ack(long).told == (200, {"done": True})
 
 
-def test_an_ack_ends_a_lease_once(api: Api, store: Store, queue: Queue) -> None:
+def test_an_ack_ends_a_lease_once(api, store, queue):
     api.publish({})
     [job] = api.claim()
     assert api.ack(job, runtime=12.5).told == (200, {"done": True})
@@ -104,7 +99,7 @@ def test_an_ack_ends_a_lease_once(api: Api, store: Store, queue: Queue) -> None:
         lambda token: token.rpartition("~")[0] + "~AA",  # a partition key with a NUL
     ],
 )
-def test_a_token_is_the_whole_of_it(api: Api, queue: Queue, spoil: Any) -> None:
+def test_a_token_is_the_whole_of_it(api, queue, spoil):
     api.publish({})
     [job] = api.claim()
     false = {**job, "token": spoil(job["token"])}
@@ -120,7 +115,7 @@ def test_a_token_is_the_whole_of_it(api: Api, queue: Queue, spoil: Any) -> None:
     assert api.ack(job).status == 200
 
 
-def test_a_token_is_good_for_its_job_alone(api: Api, queue: Queue) -> None:
+def test_a_token_is_good_for_its_job_alone(api, queue):
     api.publish({}, {})
     one, other = api.claim(2)
     assert refused(api.ack({**one, "token": other["token"]}))
@@ -128,7 +123,7 @@ def test_a_token_is_good_for_its_job_alone(api: Api, queue: Queue) -> None:
 
 
 @pytest.mark.parametrize("job_id", ODD_IDS)
-def test_an_id_may_hold_any_printable_character(api: Api, store: Store, job_id: str) -> None:
+def test_an_id_may_hold_any_printable_character(api, store, job_id):
     api.publish({"id": job_id})
     [job] = api.claim()
     assert job["id"] == job_id
@@ -139,7 +134,7 @@ def test_an_id_may_hold_any_printable_character(api: Api, store: Store, job_id: 
 # -- PATCH and fail ----------------------------------------------------------------
 
 
-def test_a_snooze_uses_no_attempt_and_a_retry_one(api: Api, queue: Queue, store: Store) -> None:
+def test_a_snooze_uses_no_attempt_and_a_retry_one(api, queue, store):
     api.publish({})
     [job] = api.claim()
     assert api.change(job, "snooze", delay=100).told == (200, {"done": True})
@@ -154,7 +149,7 @@ def test_a_snooze_uses_no_attempt_and_a_retry_one(api: Api, queue: Queue, store:
     assert refused(api.change({**job, "id": "another"}, "retry"))
 
 
-def test_a_release_keeps_the_place(api: Api) -> None:
+def test_a_release_keeps_the_place(api):
     first, _ = api.publish({}, {})
     [job] = api.claim()
     assert api.change(job, "release").told == (200, {"done": True})
@@ -162,7 +157,7 @@ def test_a_release_keeps_the_place(api: Api) -> None:
     assert (again["id"], again["delivery_count"]) == (first, 0)
 
 
-def test_a_renewal_lets_the_lease_run_on(api: Api, queue: Queue, store: Store) -> None:
+def test_a_renewal_lets_the_lease_run_on(api, queue, store):
     api.publish({}, {})
     one, other = api.claim(2)
     store.advance(queue.name, 20)
@@ -191,7 +186,7 @@ def test_a_renewal_lets_the_lease_run_on(api: Api, queue: Queue, store: Store) -
         ([], {}),
     ],
 )
-def test_an_action_takes_what_it_needs(api: Api, action: Any, more: dict[str, Any]) -> None:
+def test_an_action_takes_what_it_needs(api, action, more):
     api.publish({})
     [job] = api.claim()
     found = api.change(job, action, **more)
@@ -199,7 +194,7 @@ def test_an_action_takes_what_it_needs(api: Api, action: Any, more: dict[str, An
     assert api.ack(job).status == 200
 
 
-def test_a_failure_is_a_dead_letter(api: Api, store: Store, queue: Queue) -> None:
+def test_a_failure_is_a_dead_letter(api, store, queue):
     api.publish({"partition_key": "acme"})
     [job] = api.claim()
     said = {
@@ -228,7 +223,7 @@ def ends(*outcomes: tuple[str, dict[str, Any]], **more: Any) -> list[dict[str, A
     ]
 
 
-def test_leases_end_and_begin_in_one_request(api: Api, queue: Queue, store: Store) -> None:
+def test_leases_end_and_begin_in_one_request(api, queue, store):
     api.publish(*({"id": f"j{n}"} for n in range(8)))
     jobs = api.claim(5)
     kinds = ("ack", "fail", "retry", "snooze", "release")
@@ -255,7 +250,7 @@ def test_leases_end_and_begin_in_one_request(api: Api, queue: Queue, store: Stor
     assert {live[job_id]["claimed_by"] for job_id in ("j4", "j5")} == {"w2"}
 
 
-def test_leases_end_without_more(api: Api, queue: Queue) -> None:
+def test_leases_end_without_more(api, queue):
     api.publish({}, {})
     outcomes = ends(*(("ack", job) for job in api.claim(2)))
     found = api.post("finish", {"outcomes": outcomes, "claim": None})
@@ -264,7 +259,7 @@ def test_leases_end_without_more(api: Api, queue: Queue) -> None:
     assert queue.depth().leased == 0
 
 
-def test_a_lease_ends_as_is_said_first(api: Api, queue: Queue, store: Store) -> None:
+def test_a_lease_ends_as_is_said_first(api, queue, store):
     api.publish({}, {})
     one, other = api.claim(2)
     found = api.post("finish", {"outcomes": ends(("snooze", one), ("ack", one), ("ack", other))})
@@ -272,9 +267,7 @@ def test_a_lease_ends_as_is_said_first(api: Api, queue: Queue, store: Store) -> 
     assert [row["id"] for row in store.history(queue.name)["completed"]] == [other["id"]]
 
 
-def test_a_worker_may_name_an_old_lease_and_a_new_one_of_a_job(
-    api: Api, queue: Queue, store: Store
-) -> None:
+def test_a_worker_may_name_an_old_lease_and_a_new_one_of_a_job(api, queue, store):
     api.publish({})
     [old] = api.claim()
     store.advance(queue.name, 60)
@@ -284,7 +277,7 @@ def test_a_worker_may_name_an_old_lease_and_a_new_one_of_a_job(
     assert found.told == (200, {"done": [False, True], "jobs": []})
 
 
-def test_lists_have_their_limits(api: Api) -> None:
+def test_lists_have_their_limits(api):
     outcome = {"kind": "ack", "id": "x", "token": "x"}
     found = api.post("finish", {"outcomes": [outcome] * 101})
     assert (found.status, found.body["path"]) == (400, "outcomes")
@@ -297,7 +290,7 @@ def test_lists_have_their_limits(api: Api) -> None:
 # -- what is counted ---------------------------------------------------------------
 
 
-def test_what_another_process_gave_out_is_counted_as_that_tenants(api: Api, queue: Queue) -> None:
+def test_what_another_process_gave_out_is_counted_as_that_tenants(api, queue):
     api.publish(*({"partition_key": "acme"} for _ in range(3)))
     jobs = api.claim(3)
     queue.measure()
@@ -312,7 +305,7 @@ def test_what_another_process_gave_out_is_counted_as_that_tenants(api: Api, queu
     assert found.worker_seconds == pytest.approx(23)
 
 
-def test_workers_that_claim_or_renew_are_alive(api: Api, queue: Queue) -> None:
+def test_workers_that_claim_or_renew_are_alive(api, queue):
     api.claim(worker_id="idle")
     api.publish({})
     [job] = api.claim(worker_id="busy")
@@ -335,10 +328,8 @@ def test_workers_that_claim_or_renew_are_alive(api: Api, queue: Queue) -> None:
 # -- what others wrote to the store ------------------------------------------------
 
 
-@pytest.mark.parametrize("store", ["fakeredis", "redis"], indirect=True)
-def test_what_is_no_json_is_a_dead_letter_and_keeps_no_other_back(
-    api: Api, queue: Queue, store: Any
-) -> None:
+@pytest.mark.stores("redis")
+def test_what_is_no_json_is_a_dead_letter_and_keeps_no_other_back(api, queue, store):
     """As of vtrr-queue, whose json.dumps() writes NaN."""
     bad, good = api.publish({"args": ["bad"]}, {"args": ["good"]})
     client, keys = store._client(queue.name)
@@ -350,13 +341,13 @@ def test_what_is_no_json_is_a_dead_letter_and_keeps_no_other_back(
     assert "JSON" in row["reason"]
 
 
-def test_a_claim_needs_a_worker(make_queue: MakeQueue) -> None:
+def test_a_claim_needs_a_worker(make_queue):
     api = Api(make_queue().name)
     found = api.post("claim", {"limit": 1})
     assert (found.status, found.body["path"]) == (400, "worker_id")
 
 
-def test_paths_are_taken_apart_once(api: Api, queue: Queue) -> None:
+def test_paths_are_taken_apart_once(api, queue):
     """An id of percent signs is not decoded twice."""
     api.publish({"id": "%2F"}, {"id": "/"})
     jobs = {job["id"]: job for job in api.claim(2)}

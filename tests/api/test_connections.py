@@ -7,15 +7,14 @@ from collections.abc import Callable
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any
 
 import pytest
 from django.db import connections
 from django.db.backends.signals import connection_created
 
 from tests.api.signing import SECRET, encoded, headers
-from tests.api.test_serve import JSON, Answer, Serve, Server, ask, children, serve
-from tests.contract.stores import SQL_STORES, Store
+from tests.api.test_serve import JSON, Answer, Server, ask, children, serve
+from tests.contract.stores import SQL_STORES
 from tests.races.faults import database_server
 from tests.races.waiting import until
 from vtrr_django.connections import KEPT, KeptConnections
@@ -29,7 +28,7 @@ Start = Callable[..., Server]
 
 
 @pytest.fixture
-def told(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+def told(tmp_path_factory, monkeypatch):
     """The file that tells of connections."""
     path = tmp_path_factory.mktemp("told") / "connections"
     monkeypatch.setenv("VTRR_TEST_CONNECTIONS", str(path))
@@ -37,7 +36,7 @@ def told(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.fixture
-def start(serve: Serve, store: Store, told: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
+def start(serve, store, told, monkeypatch):
     """Start a server of one queue in the store, whose nonces are there too."""
     monkeypatch.setenv("VTRR_TEST_ROUTERS", "vtrr_django.routers.VTRRRouter")
     vtrr = {"SECRET": SECRET, "QUEUES": {"default": store.settings()}}
@@ -68,10 +67,8 @@ def sessions(alias: str) -> set[int]:
         return {row[0] for row in cursor.fetchall()}
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
-def test_a_thread_makes_one_connection_for_all_its_requests(
-    start: Start, told: Path, store: Any
-) -> None:
+@pytest.mark.stores(*SQL_STORES)
+def test_a_thread_makes_one_connection_for_all_its_requests(start, told, store):
     server = start("--threads", "1")
     with closing(server.connection()) as connection:
         for _ in range(20):
@@ -79,10 +76,8 @@ def test_a_thread_makes_one_connection_for_all_its_requests(
     assert made(told, server) == [store.alias]
 
 
-@pytest.mark.parametrize("store", ["postgres", "mariadb"], indirect=True)
-def test_a_database_that_was_restarted_costs_no_request_its_answer(
-    start: Start, told: Path, store: Any
-) -> None:
+@pytest.mark.stores("postgres", "mariadb")
+def test_a_database_that_was_restarted_costs_no_request_its_answer(start, told, store):
     server = start("--threads", "1")
     with closing(server.connection()) as connection:
         assert claimed(connection).status == 200
@@ -94,8 +89,8 @@ def test_a_database_that_was_restarted_costs_no_request_its_answer(
     assert made(told, server) == [store.alias] * 2
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
-def test_they_are_closed_when_the_server_ends(start: Start, store: Store) -> None:
+@pytest.mark.stores(*SQL_STORES)
+def test_they_are_closed_when_the_server_ends(start, store):
     """Or Python would say on its way out that they were left open: warnings are errors there."""
     server = start("--threads", "4")
     with closing(server.connection()) as connection:
@@ -120,9 +115,7 @@ def test_they_are_closed_when_the_server_ends(start: Start, store: Store) -> Non
         ({"OPTIONS": {"pool": {"min_size": 1}}}, 0, False),
     ],
 )
-def test_what_settings_choose_stays(
-    monkeypatch: pytest.MonkeyPatch, said: dict[str, Any], age: int | None, health: bool
-) -> None:
+def test_what_settings_choose_stays(monkeypatch, said, age, health):
     given = {"CONN_MAX_AGE": 0, "CONN_HEALTH_CHECKS": False, "OPTIONS": {}, **said}
     monkeypatch.setitem(connections.settings, "other", given)
     for alias in set(connections.settings) - {"other"}:
@@ -136,7 +129,7 @@ def test_what_settings_choose_stays(
 
 
 @pytest.mark.django_db(transaction=True)
-def test_connections_of_threads_that_have_ended_are_closed() -> None:
+def test_connections_of_threads_that_have_ended_are_closed():
     kept, found = KeptConnections(), []
 
     def use() -> None:

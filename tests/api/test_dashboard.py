@@ -20,7 +20,7 @@ SECRET = "a secret of the tests"
 
 
 @pytest.fixture
-def project(settings: Any) -> Any:
+def project(settings):
     """A project whose API is for those who have the secret."""
     settings.ROOT_URLCONF = "vtrr_django.api.urls"
     settings.ALLOWED_HOSTS = ["testserver", "localhost"]
@@ -29,7 +29,7 @@ def project(settings: Any) -> Any:
 
 
 @pytest.fixture
-def source() -> str:
+def source():
     """Everything in the page that is code or markup."""
     folder = resources.files("vtrr_django.api").joinpath("page")
     return "\n".join(one.read_text("utf-8") for one in folder.iterdir())
@@ -40,7 +40,7 @@ def _meta(page: str) -> dict[str, str]:
     return dict(re.findall(r'data-([a-z-]+)="([^"]*)"', found))
 
 
-def test_everybody_gets_the_page_and_nothing_of_the_project_is_in_it(project: Any) -> None:
+def test_everybody_gets_the_page_and_nothing_of_the_project_is_in_it(project):
     response = Client().get("/")
 
     page = response.content.decode()
@@ -52,7 +52,7 @@ def test_everybody_gets_the_page_and_nothing_of_the_project_is_in_it(project: An
     assert response.cookies == {}
 
 
-def test_who_has_only_the_secret_gets_it_where_all_else_needs_a_user(project: Any) -> None:
+def test_who_has_only_the_secret_gets_it_where_all_else_needs_a_user(project):
     project.MIDDLEWARE = [
         "django.contrib.sessions.middleware.SessionMiddleware",
         "django.contrib.auth.middleware.AuthenticationMiddleware",
@@ -67,7 +67,7 @@ def test_who_has_only_the_secret_gets_it_where_all_else_needs_a_user(project: An
         assert Client().get(path).status_code == status, path
 
 
-def test_its_policy_allows_what_is_in_it_and_nothing_else(project: Any) -> None:
+def test_its_policy_allows_what_is_in_it_and_nothing_else(project):
     response = Client().get("/")
 
     page = response.content.decode()
@@ -95,13 +95,13 @@ def test_its_policy_allows_what_is_in_it_and_nothing_else(project: Any) -> None:
     assert response["Cache-Control"] == "no-store"
 
 
-def test_all_of_it_comes_from_the_server_itself(source: str) -> None:
+def test_all_of_it_comes_from_the_server_itself(source):
     assert set(re.findall(r"https?://[^\s'\"/]+", source)) == {"http://www.w3.org"}
     assert "url(" not in source
     assert "@import" not in source
 
 
-def test_texts_cannot_become_markup_or_code(source: str) -> None:
+def test_texts_cannot_become_markup_or_code(source):
     forbidden = (
         r"innerHTML|outerHTML|insertAdjacent|document\.write|DOMParser|createContextual|srcdoc"
         r"|setHTML|\beval\b|new Function|\.on[a-z]+ *=|\son[a-z]+=.|\.style\b|\sstyle *="
@@ -112,13 +112,13 @@ def test_texts_cannot_become_markup_or_code(source: str) -> None:
     assert "</style" not in module.STYLE.lower()
 
 
-def test_every_script_of_the_folder_is_in_the_page() -> None:
+def test_every_script_of_the_folder_is_in_the_page():
     folder = resources.files("vtrr_django.api").joinpath("page")
     scripts = {one.name for one in folder.iterdir() if one.name.endswith(".js")}
     assert scripts == {f"{name}.js" for name in module.SCRIPTS}
 
 
-def test_only_reading_it_is_allowed(project: Any) -> None:
+def test_only_reading_it_is_allowed(project):
     client = Client(enforce_csrf_checks=True)
     head = client.head("/")
     assert (head.status_code, head.content) == (200, b"")
@@ -130,7 +130,7 @@ def test_only_reading_it_is_allowed(project: Any) -> None:
         assert response.json() == {"error": f"expected GET, HEAD, got {method}"}
 
 
-def test_it_is_told_where_no_secret_is_needed(project: Any) -> None:
+def test_it_is_told_where_no_secret_is_needed(project):
     project.VTRR = {}
 
     assert _meta(Client(HTTP_HOST="localhost").get("/").content.decode()) == {"open": "yes"}
@@ -140,7 +140,7 @@ def test_it_is_told_where_no_secret_is_needed(project: Any) -> None:
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("sessions", [False, True], ids=["cookie", "session"])
-def test_staff_get_the_token_that_their_writes_need(project: Any, sessions: bool) -> None:
+def test_staff_get_the_token_that_their_writes_need(project, sessions):
     project.CSRF_USE_SESSIONS = sessions
     project.CSRF_HEADER_NAME = "HTTP_X_OF_OURS"
     client = Client(enforce_csrf_checks=True)
@@ -158,15 +158,13 @@ def test_staff_get_the_token_that_their_writes_need(project: Any, sessions: bool
 
 
 @pytest.mark.django_db
-def test_who_is_no_staff_is_told_nothing(project: Any) -> None:
+def test_who_is_no_staff_is_told_nothing(project):
     client = Client()
     client.force_login(User.objects.create_user("eve"))
     assert _meta(client.get("/").content.decode()) == {}
 
 
-def test_sessions_that_cannot_be_read_do_not_keep_the_page(
-    project: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_sessions_that_cannot_be_read_do_not_keep_the_page(project, monkeypatch):
     def fail(*args: Any) -> None:
         raise StoreUnavailable("the database is down")
 

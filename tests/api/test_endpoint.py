@@ -9,7 +9,7 @@ import pytest
 from django.conf import settings as django_settings
 from django.test import Client
 
-from tests.api.signing import SignedClient, send
+from tests.api.signing import send
 from tests.api.urls import urlpatterns
 from vtrr_django.api.answers import answer
 from vtrr_django.api.dashboard import dashboard
@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
         ("refused", 409, {"error": "gone", "done": False}),
     ],
 )
-def test_errors_that_say_what_to_change(name: str, status: int, told: dict[str, Any]) -> None:
+def test_errors_that_say_what_to_change(name, status, told):
     answered = Client().get(f"/fail/{name}")
     assert (answered.status_code, answered.json()) == (status, told)
     assert answered.headers["Content-Type"] == "application/json"
@@ -44,7 +44,7 @@ def test_errors_that_say_what_to_change(name: str, status: int, told: dict[str, 
 
 
 @pytest.mark.parametrize("name", ["store", "settings", "operational", "interface"])
-def test_errors_that_are_the_operators(name: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_errors_that_are_the_operators(name, caplog):
     with caplog.at_level(logging.DEBUG):
         answered = Client().get(f"/fail/{name}")
     assert answered.status_code == 503
@@ -56,11 +56,11 @@ def test_errors_that_are_the_operators(name: str, caplog: pytest.LogCaptureFixtu
     assert "SECRET" in record.getMessage()
 
 
-def test_what_django_refuses_is_no_server_error() -> None:
+def test_what_django_refuses_is_no_server_error():
     assert Client().get("/fail/suspicious").status_code == 400
 
 
-def test_a_bug_is_djangos_to_answer() -> None:
+def test_a_bug_is_djangos_to_answer():
     with pytest.raises(ZeroDivisionError):
         Client().get("/fail/bug")
     assert Client(raise_request_exception=False).get("/fail/bug").status_code == 500
@@ -74,7 +74,7 @@ def test_a_bug_is_djangos_to_answer() -> None:
         ("BREW", "/jobs/x", "DELETE, GET, HEAD"),
     ],
 )
-def test_a_method_that_is_none(signed: SignedClient, method: str, path: str, allowed: str) -> None:
+def test_a_method_that_is_none(signed, method, path, allowed):
     assert send(Client(), method, path).status_code == 401
     answered = signed.request(method, path)
     assert (answered.status_code, answered.headers["Allow"]) == (405, allowed)
@@ -83,26 +83,26 @@ def test_a_method_that_is_none(signed: SignedClient, method: str, path: str, all
 
 @pytest.mark.parametrize("path", ["/", "/no", "/no/such/path", "/%00", "/%ff", "/a%0d%0ab"])
 @pytest.mark.parametrize("method", ["GET", "POST"])
-def test_a_path_that_is_none(method: str, path: str) -> None:
+def test_a_path_that_is_none(method, path):
     answered = Client().generic(method, path)
     assert answered.status_code == 404
     assert answered.json()["error"].startswith("expected a path")
 
 
 @pytest.mark.parametrize("name", ["nothere", "a b", "é", "x" * 65, "x" * 5000, "\x00", "..", "%"])
-def test_a_queue_that_is_none(signed: SignedClient, name: str) -> None:
+def test_a_queue_that_is_none(signed, name):
     answered = signed.post(f"/{name}/named")
     assert answered.status_code == 404
     assert len(answered.content) < 1000
 
 
-def test_a_view_answers_outside_any_transaction() -> None:
+def test_a_view_answers_outside_any_transaction():
     views: list[Any] = [urlpatterns[0].callback, dashboard]
     for view in views:
         assert view._non_atomic_requests >= set(django_settings.DATABASES)
 
 
-def test_what_an_answer_may_hold() -> None:
+def test_what_an_answer_may_hold():
     assert answer({"lone": "\ud800"}).content == b'{"lone":"\\ud800"}'
     with pytest.raises(TypeError, match="expected JSON or datetimes, got set"):
         answer({"a": set()})

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from tests.api.signing import SignedClient
 from vtrr_django.api.fields import Fields
 from vtrr_django.exceptions import ValidationError
 
@@ -24,16 +21,14 @@ pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
         ("texts=1", "texts", "texts: expected one of n, text, got an unknown key"),
     ],
 )
-def test_a_query_holds_what_is_known_and_once(
-    signed: SignedClient, query: str, path: str, sentence: str
-) -> None:
+def test_a_query_holds_what_is_known_and_once(signed, query, path, sentence):
     answered = signed.get("/who", query=query)
     assert answered.status_code == 400
     assert answered.json()["path"] == path
     assert answered.json()["error"].startswith(sentence)
 
 
-def test_more_parameters_than_django_takes_are_refused(signed: SignedClient) -> None:
+def test_more_parameters_than_django_takes_are_refused(signed):
     answered = signed.get("/who", query="&".join(f"n={n}" for n in range(1001)))
     assert answered.status_code == 400
     assert "error" in answered.json()
@@ -42,7 +37,7 @@ def test_more_parameters_than_django_takes_are_refused(signed: SignedClient) -> 
 @pytest.mark.parametrize(
     ("text", "number"), [("1", 1), ("10", 10), ("07", 7), ("1.0", 1), ("1e0", 1)]
 )
-def test_a_number_in_a_query(signed: SignedClient, text: str, number: int) -> None:
+def test_a_number_in_a_query(signed, text, number):
     answered = signed.delete("/jobs/x", query=f"n={text}")
     assert answered.json() == {"n": number, "seconds": float(number), "id": "x"}
 
@@ -65,7 +60,7 @@ def test_a_number_in_a_query(signed: SignedClient, text: str, number: int) -> No
         "%00",
     ],
 )
-def test_what_is_none(signed: SignedClient, text: str) -> None:
+def test_what_is_none(signed, text):
     answered = signed.delete("/jobs/x", query=f"n={text}")
     assert answered.status_code == 400
     assert answered.json()["path"] == "n"
@@ -96,7 +91,7 @@ GIVEN = Fields(
 )
 
 
-def test_the_fields_of_a_body() -> None:
+def test_the_fields_of_a_body():
     assert GIVEN.text("text", required=True) == "hello"
     assert GIVEN.text("none") == GIVEN.text("empty") == GIVEN.text("nothing") == ""
     assert GIVEN.text("nothing", default="x") == "x"
@@ -160,13 +155,13 @@ def test_the_fields_of_a_body() -> None:
         (lambda: GIVEN.moment("one"), r"string of 0 to 100 characters, got 1 \(int\)"),
     ],
 )
-def test_fields_that_are_wrong(take: Any, told: str) -> None:
+def test_fields_that_are_wrong(take, told):
     with pytest.raises(ValidationError, match=told) as error:
         take()
     assert error.value.path.startswith("jobs[3].")
 
 
-def test_a_misspelt_key_is_met_with_the_nearest() -> None:
+def test_a_misspelt_key_is_met_with_the_nearest():
     with pytest.raises(ValidationError, match="did you mean 'weight'"):
         Fields(values={"wieght": 1}).only("weight", "task")
     with pytest.raises(ValidationError, match="x: expected none, got an unknown key"):

@@ -19,7 +19,7 @@ STATUS_ALONE = {"status": "ok"}
 
 
 @pytest.fixture(autouse=True)
-def _site(settings: Any) -> None:
+def _site(settings):
     settings.ROOT_URLCONF = "vtrr_django.api.urls"
     settings.ALLOWED_HOSTS = ["*"]
     settings.VTRR = {"QUEUES": {"default": {}}, "SECRET": SECRET}
@@ -43,7 +43,7 @@ def is_full(told: dict[str, Any]) -> bool:
     return queue["queue"] == "default" and ids[:2] == ["store", "database"]
 
 
-def test_a_probe_needs_no_credentials_and_is_told_the_status_alone(settings: Any) -> None:
+def test_a_probe_needs_no_credentials_and_is_told_the_status_alone(settings):
     response = Client().get("/health")
     assert (response.status_code, response.json()) == (200, STATUS_ALONE)
     settings.VTRR = {"QUEUES": {"default": {"ENGINE": "no.such.Engine"}}, "SECRET": SECRET}
@@ -54,47 +54,43 @@ def test_a_probe_needs_no_credentials_and_is_told_the_status_alone(settings: Any
 @pytest.mark.parametrize(
     "more", [basic("guessed"), headers("GET", "/health", secret="guessed"), {"cookie": "x=y"}]
 )
-def test_who_is_not_known_is_a_stranger(more: dict[str, str]) -> None:
+def test_who_is_not_known_is_a_stranger(more):
     response = Client().get("/health", headers=more)
     assert (response.status_code, response.json()) == (200, STATUS_ALONE)
 
 
-def test_who_has_the_secret_is_told_all() -> None:
+def test_who_has_the_secret_is_told_all():
     assert is_full(SignedClient().request("GET", "/health").json())
     assert is_full(Client().get("/health", headers=basic(SECRET)).json())
 
 
-def test_a_signature_counts_once() -> None:
+def test_a_signature_counts_once():
     signed = headers("GET", "/health")
     assert is_full(Client().get("/health", headers=signed).json())
     assert Client().get("/health", headers=signed).json() == STATUS_ALONE
 
 
-def test_staff_who_may_view_queues_are_told_all() -> None:
+def test_staff_who_may_view_queues_are_told_all():
     assert is_full(staff("view_queuestate").get("/health").json())
 
 
-def test_other_staff_are_not() -> None:
+def test_other_staff_are_not():
     assert staff("steer_queues").get("/health").json() == STATUS_ALONE
 
 
-def test_without_a_secret_who_is_on_this_machine_is_told_all(settings: Any) -> None:
+def test_without_a_secret_who_is_on_this_machine_is_told_all(settings):
     settings.VTRR = {"QUEUES": {"default": {}}}
     assert is_full(Client().get("/health", headers={"host": "localhost"}).json())
 
 
-def test_a_stranger_on_this_machine_is_not_called_refused(
-    settings: Any, machine: Any, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_stranger_on_this_machine_is_not_called_refused(settings, machine, caplog):
     settings.VTRR = {"QUEUES": {"default": {}}}
     machine.clear()
     assert Client().get("/health", headers={"host": "localhost"}).json() == STATUS_ALONE
     assert not caplog.records
 
 
-def test_nonces_that_cannot_be_asked_for_are_no_error(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_nonces_that_cannot_be_asked_for_are_no_error(monkeypatch, caplog):
     def fail(nonce: str) -> bool:
         raise StoreUnavailable("CANARY")
 

@@ -179,7 +179,7 @@ QUERIES = [
 
 
 @every_store
-def test_bodies(settings: Any) -> None:
+def test_bodies(settings):
     def scenario(api: Api) -> dict[str, Any]:
         found = {
             what: api.send("POST", f"/{api.name}/jobs", raw) for what, (raw, _) in BODIES.items()
@@ -194,7 +194,7 @@ def test_bodies(settings: Any) -> None:
 
 
 @every_store
-def test_fields(settings: Any) -> None:
+def test_fields(settings):
     def scenario(api: Api) -> dict[str, Any]:
         told = {}
         for what, path, body in FIELDS:
@@ -212,7 +212,7 @@ def test_fields(settings: Any) -> None:
 
 
 @every_store
-def test_queries(settings: Any) -> None:
+def test_queries(settings):
     def scenario(api: Api) -> dict[str, Any]:
         told = {}
         for query in QUERIES:
@@ -227,7 +227,7 @@ def test_queries(settings: Any) -> None:
 
 
 @every_store
-def test_what_is_odd_but_good(settings: Any) -> None:
+def test_what_is_odd_but_good(settings):
     """Every store takes, and gives back, what just about may be."""
 
     def scenario(api: Api) -> dict[str, Any]:
@@ -256,7 +256,7 @@ def test_what_is_odd_but_good(settings: Any) -> None:
     assert told["scheduled"] == 2
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+@pytest.mark.stores("sqlite")
 @pytest.mark.parametrize(
     ("method", "path", "status"),
     [
@@ -272,16 +272,16 @@ def test_what_is_odd_but_good(settings: Any) -> None:
         ("POST", "jobs/", 404),
     ],
 )
-def test_methods_and_paths(api: Api, method: str, path: str, status: int) -> None:
+def test_methods_and_paths(api, method, path, status):
     found = api.send(method, f"/{api.name}/{path}")
     assert found.status == status
     if status == 405:
         assert set(found.headers["Allow"].split(", ")) <= {"GET", "HEAD", "POST", "DELETE", "PATCH"}
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+@pytest.mark.stores("sqlite")
 @pytest.mark.parametrize("kind", ["", "text/plain", "application/json; charset=utf-16", "é", "a/b"])
-def test_content_types(api: Api, kind: str) -> None:
+def test_content_types(api, kind):
     found = api.send("POST", f"/{api.name}/jobs", job(), kind=kind)
     assert found.status == 415
 

@@ -7,7 +7,6 @@ import sqlite3
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,7 +14,7 @@ from django.db import connections
 from django.http import HttpResponse
 
 from tests.api.signing import SECRET
-from tests.api.test_serve import JOB, JSON, Answer, Serve, Server, serve
+from tests.api.test_serve import JOB, JSON, Answer, Server, serve
 from tests.commands.manage import run
 from tests.races.threads import together
 from vtrr_django import get_queue
@@ -49,20 +48,18 @@ def default_file() -> object:
 
 
 @pytest.fixture(autouse=True)
-def _open_again() -> Iterator[None]:
+def _open_again():
     yield
     patience_module._locked.clear()
 
 
 @pytest.fixture
-def other_file(tmp_path: Path) -> Path:
+def other_file(tmp_path):
     return tmp_path / "other.sqlite3"
 
 
 @pytest.fixture
-def server(
-    serve: Serve, other_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Server:
+def server(serve, other_file, tmp_path, monkeypatch):
     """One whose queues live in two databases; the nonces are in that of the first."""
     queues = {"default": {"RECLAIM_INTERVAL": 0.1}, "other": {"DATABASE": "other"}}
     vtrr = {"SECRET": SECRET, "QUEUES": queues}
@@ -92,9 +89,7 @@ def jobs_in(path: object) -> int:
         return count
 
 
-def test_where_nonces_are_locked_nobody_waits_long_and_no_signature_gets_in(
-    server: Server, other_file: Path
-) -> None:
+def test_where_nonces_are_locked_nobody_waits_long_and_no_signature_gets_in(server, other_file):
     with locked(default_file()):
         for queue in ("default", "other"):
             answer, took = publish(server, queue, signed=True)
@@ -110,9 +105,7 @@ def test_where_nonces_are_locked_nobody_waits_long_and_no_signature_gets_in(
     assert publish(server, "other", signed=True)[0].status == 201
 
 
-def test_many_requests_for_what_is_locked_leave_threads_to_others(
-    server: Server, other_file: Path
-) -> None:
+def test_many_requests_for_what_is_locked_leave_threads_to_others(server, other_file):
     def ask(queue: str) -> tuple[Answer, float]:
         return publish(server, queue, signed=False)
 
@@ -136,7 +129,7 @@ def busy_timeout() -> int:
         return milliseconds
 
 
-def test_a_store_is_as_patient_as_its_caller_and_no_more_patient_later() -> None:
+def test_a_store_is_as_patient_as_its_caller_and_no_more_patient_later():
     before, store = busy_timeout(), Store("default")
     with locked(default_file()), patience(0.05):
         for write in (
@@ -154,7 +147,7 @@ def test_a_store_is_as_patient_as_its_caller_and_no_more_patient_later() -> None
     get_queue("default").put_all([{"task": "t"}])
 
 
-def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written() -> None:
+def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written():
     store = Store("default")
 
     def waits() -> float | None:
@@ -176,9 +169,7 @@ def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written(
     assert waits() == 5.0
 
 
-def test_chores_are_for_after_the_answer_and_wait_for_nobody(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_chores_are_for_after_the_answer_and_wait_for_nobody(monkeypatch, caplog):
     monkeypatch.setattr(upkeep, "_known", {})
     queue, done = get_queue("default"), []
     monkeypatch.setattr(queue, "archive", lambda: done.append("archive"))

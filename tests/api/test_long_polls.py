@@ -7,7 +7,6 @@ import select
 import socket
 import sys
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from types import FrameType, SimpleNamespace
@@ -18,15 +17,13 @@ import pytest
 from django.core.handlers.wsgi import WSGIHandler
 from django.db import connections
 
-from tests.api.asking import Api
 from tests.api.signing import SECRET, encoded
-from tests.api.test_serve import Begun, Serve, Server, serve
+from tests.api.test_serve import Begun, Server, serve
 from tests.races.waiting import PATIENCE, until
 from vtrr_django.api import polling
 from vtrr_django.api.polling import Waits, limit_waits, waits
 from vtrr_django.conf import parse
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.queue import Queue
 
 __all__ = ["serve"]
 
@@ -41,7 +38,7 @@ class Quiet(WSGIRequestHandler):
 
 
 @pytest.fixture
-def mounted(queue: Queue, settings: Any) -> Iterator[tuple[str, int]]:
+def mounted(queue, settings):
     """The views of the project, by a server with one thread for all requests; its address."""
     settings.VTRR = {**settings.VTRR, "ALLOW_LOOPBACK": True}
     settings.ALLOWED_HOSTS = ["*"]
@@ -75,10 +72,8 @@ def received(client: socket.socket) -> tuple[bytes, Any]:
     return head.split(b"\r\n")[0], json.loads(body)
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_mounted_views_let_nobody_wait_who_would_keep_others_from_being_served(
-    mounted: tuple[str, int], queue: Queue
-) -> None:
+@pytest.mark.stores("sqlite")
+def test_mounted_views_let_nobody_wait_who_would_keep_others_from_being_served(mounted, queue):
     """There may be one thread for all, as here: nobody knows."""
     claim = sent(mounted, f"POST /{queue.name}/claim", WANTED)
     other = sent(mounted, "GET /openapi.json")
@@ -86,10 +81,8 @@ def test_mounted_views_let_nobody_wait_who_would_keep_others_from_being_served(
     assert received(other)[1]["openapi"].startswith("3.1")
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_mounted_views_let_as_many_wait_as_settings_say(
-    api: Api, settings: Any, queue: Queue
-) -> None:
+@pytest.mark.stores("sqlite")
+def test_mounted_views_let_as_many_wait_as_settings_say(api, settings, queue):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": 1}
 
     def claim() -> Any:
@@ -127,9 +120,7 @@ def answered_at_once(server: Server, polls: int, stack: ExitStack, most: int) ->
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize(("threads", "said", "most"), [(4, 1, 1), (4, 3, 3), (2, 50, 1), (2, 0, 0)])
-def test_the_setting_counts_for_the_server_but_for_its_last_thread(
-    serve: Serve, threads: int, said: int, most: int
-) -> None:
+def test_the_setting_counts_for_the_server_but_for_its_last_thread(serve, threads, said, most):
     vtrr = {"SECRET": SECRET, "QUEUES": {"default": {}}, "LONG_POLLS": said}
     server = serve("--threads", str(threads), vtrr=vtrr)
     with ExitStack() as stack:
@@ -137,9 +128,7 @@ def test_the_setting_counts_for_the_server_but_for_its_last_thread(
 
 
 @pytest.mark.parametrize(("threads", "most"), [(1, 0), (2, 1), (15, 7), (16, 8), (64, 8)])
-def test_half_of_the_threads_without_the_setting(
-    monkeypatch: pytest.MonkeyPatch, settings: Any, threads: int, most: int
-) -> None:
+def test_half_of_the_threads_without_the_setting(monkeypatch, settings, threads, most):
     settings.VTRR = {}
     made = Waits(0)
     monkeypatch.setattr(polling, "waits", made)
@@ -151,13 +140,13 @@ def test_half_of_the_threads_without_the_setting(
 
 
 @pytest.mark.parametrize("value", [None, 0, 1, 1000])
-def test_the_setting(value: int | None) -> None:
+def test_the_setting(value):
     assert parse({"LONG_POLLS": value}).long_polls == value
     assert parse({}).long_polls is None
 
 
 @pytest.mark.parametrize("value", [-1, 1001, True, "8", 1.5])
-def test_a_setting_that_is_refused(value: Any) -> None:
+def test_a_setting_that_is_refused(value):
     with pytest.raises(ConfigurationError) as caught:
         parse({"LONG_POLLS": value})
     assert str(caught.value) == (
@@ -191,7 +180,7 @@ def ends_though_interrupted_anywhere(handle: Any, seconds: float = PATIENCE) -> 
     return not thread.is_alive()
 
 
-def test_a_second_signal_in_the_midst_of_the_first_finds_no_lock() -> None:
+def test_a_second_signal_in_the_midst_of_the_first_finds_no_lock():
     made = Waits(1)
     assert ends_though_interrupted_anywhere(made.end)
     assert made.poll(list, 10) == ([], polling.COME_BACK)
@@ -199,7 +188,7 @@ def test_a_second_signal_in_the_midst_of_the_first_finds_no_lock() -> None:
     assert not ends_though_interrupted_anywhere(threading.Event().set, 0.5)
 
 
-def test_a_process_that_is_to_end_at_once_takes_no_lock_of_its_pool() -> None:
+def test_a_process_that_is_to_end_at_once_takes_no_lock_of_its_pool():
     from vtrr_django.api.threads import ThreadedWorker
 
     def shut_down(**_: Any) -> None:

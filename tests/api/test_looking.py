@@ -7,18 +7,15 @@ from typing import Any
 import pytest
 
 from tests.api.asking import Api
-from tests.api.conftest import MakeQueue
 from tests.api.everywhere import every_store, same_everywhere
-from tests.contract.stores import Store
 from tests.races.waiting import until
 from vtrr_django.api import upkeep
 from vtrr_django.domain.transport import time_from_text
-from vtrr_django.queue import Queue
 
 SECRET = "top-secret-argument"
 
 
-def test_stats_are_those_of_the_queue(api: Api, queue: Queue) -> None:
+def test_stats_are_those_of_the_queue(api, queue):
     api.publish({"args": [SECRET]}, {"partition_key": "p", "delay": 100}, {"args": [SECRET]})
     done, failed = api.claim(2)
     api.ack(done, runtime=1.5)
@@ -36,7 +33,7 @@ def test_stats_are_those_of_the_queue(api: Api, queue: Queue) -> None:
     assert found.body.keys() == queue.stats().keys()
 
 
-def test_the_list_of_queues(api: Api, queue: Queue, settings: Any) -> None:
+def test_the_list_of_queues(api, queue, settings):
     api.publish({}, {}, {"delay": 50})
     [job] = api.claim(worker_id="somebody")
     api.ack(job)
@@ -68,9 +65,7 @@ def test_the_list_of_queues(api: Api, queue: Queue, settings: Any) -> None:
     assert told["oldest_wait_seconds"] > 0
 
 
-def test_a_queue_that_does_not_answer_says_so_and_the_others_are_told(
-    api: Api, store: Store, settings: Any
-) -> None:
+def test_a_queue_that_does_not_answer_says_so_and_the_others_are_told(api, store, settings):
     away = {"ENGINE": "redis", "URL": "redis://127.0.0.1:1/0"}
     settings.VTRR = {"QUEUES": {**settings.VTRR["QUEUES"], "away": away}}
     found = api.send("GET", "/queues")
@@ -85,7 +80,7 @@ def test_a_queue_that_does_not_answer_says_so_and_the_others_are_told(
     assert found.headers["Retry-After"] == "1"
 
 
-def test_partitions(api: Api, queue: Queue) -> None:
+def test_partitions(api, queue):
     api.publish(*({"partition_key": "big"} for _ in range(3)), {"partition_key": "small"}, {})
     queue.set_partition("big", share=2.5, limit=7)
     queue.pause("small")
@@ -101,7 +96,7 @@ def test_partitions(api: Api, queue: Queue) -> None:
     assert api.get("partitions", partition_key="none").body == {"partitions": []}
 
 
-def test_minutes(api: Api, queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_minutes(api, queue, monkeypatch):
     # Not after a request, should this take long: the first in a minute notes how a queue stands.
     monkeypatch.setattr(upkeep, "FIRST_MEASURE", 3600.0)
     api.publish({"partition_key": "a"}, {"partition_key": "a"}, {"partition_key": "b"})
@@ -117,7 +112,7 @@ def test_minutes(api: Api, queue: Queue, monkeypatch: pytest.MonkeyPatch) -> Non
     assert time_from_text(looked["at"])
 
 
-def test_arguments_are_not_told(api: Api, make_queue: MakeQueue) -> None:
+def test_arguments_are_not_told(api, make_queue):
     api.publish({"args": [SECRET], "kwargs": {"k": SECRET}}, *[{"args": [SECRET]}] * 3)
     jobs = api.claim(2)
     api.ack(jobs[0])
@@ -130,13 +125,13 @@ def test_arguments_are_not_told(api: Api, make_queue: MakeQueue) -> None:
 
 
 @pytest.mark.parametrize("path", ["stats", "partitions", "minutes"])
-def test_queues_that_there_are_not(api: Api, path: str) -> None:
+def test_queues_that_there_are_not(api, path):
     for name in ("nothere", "q%2F", "a%20b", "x" * 65, "%00", "q%0A", "%F0%9F%98%80"):
         found = api.send("GET", f"/{name}/{path}")
         assert found.status == 404
 
 
-def test_metrics_and_health(api: Api, queue: Queue) -> None:
+def test_metrics_and_health(api, queue):
     api.publish({})
     found = api.send("GET", "/metrics")
     assert found.status == 200
@@ -146,7 +141,7 @@ def test_metrics_and_health(api: Api, queue: Queue) -> None:
     assert [one["queue"] for one in found.body["queues"]] == [queue.name]
 
 
-def test_metrics_without_prometheus_client(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_metrics_without_prometheus_client(api, monkeypatch):
     monkeypatch.setattr("vtrr_django.api.operations.METRICS", "vtrr_django.contrib.nothere.metrics")
     found = api.send("GET", "/metrics")
     assert found.status == 404
@@ -158,7 +153,7 @@ def without(told: dict[str, Any], *names: str) -> dict[str, Any]:
 
 
 @every_store
-def test_all_stores_tell_the_same(settings: Any) -> None:
+def test_all_stores_tell_the_same(settings):
     moments = ("enqueued_at", "lease_expires_at", "ready_at", "failed_at", "completed_at")
 
     def scenario(api: Api) -> dict[str, Any]:

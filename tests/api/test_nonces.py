@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -16,25 +15,20 @@ from django.test import Client
 from tests.api.signing import SECRET, SignedClient, headers, send
 from tests.contract.stores import SQL_STORES, OrmStore
 from tests.contract.test_plans import EXPLAIN
-from tests.races.conftest import make_crew
-from tests.races.processes import Crew
 from tests.races.threads import Background, together
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.api import nonces
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Nonce
-from vtrr_django.queue import Queue
 
-__all__ = ["make_crew"]
-
-pytestmark = pytest.mark.parametrize("store", SQL_STORES, indirect=True)
+pytestmark = pytest.mark.stores(*SQL_STORES)
 
 NONCE = "n" * 24
 
 
 @pytest.fixture
-def queue(store: OrmStore, settings: Any) -> Queue:
+def queue(store, settings):
     settings.VTRR = {"SECRET": SECRET, "QUEUES": {"default": store.settings(), "other": {}}}
     settings.ROOT_URLCONF = "tests.api.urls"
     settings.MIDDLEWARE = []  # a store's tests do without the apps of sessions and users
@@ -42,7 +36,7 @@ def queue(store: OrmStore, settings: Any) -> Queue:
 
 
 @pytest.fixture
-def signed(queue: Queue) -> SignedClient:
+def signed(queue):
     return SignedClient()
 
 
@@ -51,7 +45,7 @@ def kept(store: OrmStore) -> set[str]:
 
 
 @pytest.mark.usefixtures("queue")
-def test_a_nonce_works_once(store: OrmStore) -> None:
+def test_a_nonce_works_once(store):
     assert [nonces.use(NONCE) for _ in range(3)] == [True, False, False]
     # Byte by byte, whatever a database's text is compared by.
     assert nonces.use(NONCE.upper())
@@ -60,7 +54,7 @@ def test_a_nonce_works_once(store: OrmStore) -> None:
 
 
 @pytest.mark.usefixtures("queue")
-def test_of_many_threads_with_the_same_nonces_one_gets_in_with_each() -> None:
+def test_of_many_threads_with_the_same_nonces_one_gets_in_with_each():
     def use() -> list[bool]:
         return [nonces.use(f"{NONCE}-{number}") for number in range(50)]
 
@@ -68,9 +62,7 @@ def test_of_many_threads_with_the_same_nonces_one_gets_in_with_each() -> None:
     assert [sum(good) for good in zip(*answers, strict=True)] == [1] * 50
 
 
-def test_of_many_processes_with_the_same_nonce_one_gets_in(
-    queue: Queue, make_crew: Callable[[Queue], Crew]
-) -> None:
+def test_of_many_processes_with_the_same_nonce_one_gets_in(queue, make_crew):
     crew, processes, count = make_crew(queue), 4, 25
     for _ in range(processes):
         crew.start("tests.api.roles:use_nonces", count=count)
@@ -85,7 +77,7 @@ def test_of_many_processes_with_the_same_nonce_one_gets_in(
 
 
 @pytest.mark.usefixtures("queue")
-def test_of_many_threads_with_the_same_request_one_gets_in() -> None:
+def test_of_many_threads_with_the_same_request_one_gets_in():
     told = headers("POST", "/echo", body=b"{}")
 
     def request() -> int:
@@ -96,11 +88,11 @@ def test_of_many_threads_with_the_same_request_one_gets_in() -> None:
 
 
 @pytest.mark.usefixtures("queue")
-def test_they_are_with_the_default_queue(store: OrmStore) -> None:
+def test_they_are_with_the_default_queue(store):
     assert nonces._store().alias == store.alias
 
 
-def test_without_a_default_queue_they_are_with_the_first(store: OrmStore, settings: Any) -> None:
+def test_without_a_default_queue_they_are_with_the_first(store, settings):
     settings.VTRR = {"QUEUES": {"mails": store.settings(), "other": {}}}
     assert nonces._store().alias == store.alias
 
@@ -109,7 +101,7 @@ def test_without_a_default_queue_they_are_with_the_first(store: OrmStore, settin
 
 
 @pytest.fixture
-def old(store: OrmStore, queue: Queue, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def old(store, queue, monkeypatch):
     """Ten nonces that were used twenty minutes ago."""
     monkeypatch.setattr(nonces, "_used", iter(range(1, 1000)))
     names = [f"{NONCE}-{number}" for number in range(10)]
@@ -121,9 +113,7 @@ def old(store: OrmStore, queue: Queue, monkeypatch: pytest.MonkeyPatch) -> list[
     return names
 
 
-def test_what_is_too_old_to_be_accepted_is_forgotten(
-    store: OrmStore, old: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_is_too_old_to_be_accepted_is_forgotten(store, old, monkeypatch):
     monkeypatch.setattr(nonces, "TRIM_EVERY", 4)
     monkeypatch.setattr(nonces, "TRIMMED_AT_ONCE", 6)
     monkeypatch.setattr(nonces, "_used", iter(range(1, 1000)))
@@ -138,9 +128,7 @@ def test_what_is_too_old_to_be_accepted_is_forgotten(
     assert kept(store) == {f"new-{NONCE}-{number}" for number in range(1, 9)}
 
 
-def test_the_table_stays_bounded(
-    store: OrmStore, old: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_table_stays_bounded(store, old, monkeypatch):
     """Each is old as soon as it is there."""
     monkeypatch.setattr(nonces, "KEPT", -1)
     for number in range(350):
@@ -149,20 +137,13 @@ def test_the_table_stays_bounded(
     assert nonces.TRIMMED_AT_ONCE > nonces.TRIM_EVERY
 
 
-def test_a_process_trims_with_its_first_nonce(
-    store: OrmStore, old: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_process_trims_with_its_first_nonce(store, old, monkeypatch):
     monkeypatch.setattr(nonces, "_used", iter(range(1000)))
     nonces.use(NONCE)
     assert kept(store) == {NONCE}
 
 
-def test_trimming_that_fails_refuses_nobody(
-    store: OrmStore,
-    old: list[str],
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_trimming_that_fails_refuses_nobody(store, old, monkeypatch, caplog):
     def fail(cursor: Any) -> None:
         raise StoreUnavailable("gone")
 
@@ -173,9 +154,7 @@ def test_trimming_that_fails_refuses_nobody(
     assert "old nonces could not be deleted: gone" in caplog.text
 
 
-def test_the_old_are_found_by_an_index(
-    store: OrmStore, old: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_old_are_found_by_an_index(store, old, monkeypatch):
     connection = connections[store.alias]
     plans: list[str] = []
 
@@ -208,9 +187,7 @@ def test_the_old_are_found_by_an_index(
 # -- outages -----------------------------------------------------------------------
 
 
-def test_while_the_database_is_away_nobody_gets_in(
-    store: OrmStore, queue: Queue, signed: SignedClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_while_the_database_is_away_nobody_gets_in(store, queue, signed, monkeypatch):
     options = connections.settings["default"]["OPTIONS"]
     monkeypatch.setitem(options, "timeout", 0.05)  # or SQLite waits for long, many times
     seen: list[Any] = []
@@ -230,9 +207,7 @@ def test_while_the_database_is_away_nobody_gets_in(
     assert signed.post("/echo").status_code == 200
 
 
-def test_a_database_that_was_not_migrated_lets_nobody_in(
-    store: OrmStore, queue: Queue, signed: SignedClient, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_database_that_was_not_migrated_lets_nobody_in(store, queue, signed, caplog):
     call_command("migrate", "vtrr_django", "0002", database=store.alias, verbosity=0)
     try:
         with caplog.at_level(logging.WARNING):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
 
 import pytest
 from django.test import Client
@@ -12,7 +11,6 @@ from django.urls import include, path, resolve
 from django.urls.exceptions import Resolver404
 
 from tests import services
-from tests.api.asking import Api
 from vtrr_django.api import urls
 from vtrr_django.api.openapi import document
 from vtrr_django.api.operations import OPERATIONS
@@ -25,7 +23,7 @@ DOCUMENT = document()
 urlpatterns = [path("deep/down/", include("vtrr_django.api.urls"))]
 
 
-def test_every_route_is_described_but_those_of_the_page_and_the_document() -> None:
+def test_every_route_is_described_but_those_of_the_page_and_the_document():
     described = {one.name for one in OPERATIONS}
     routes = {str(one.name) for one in urls.urlpatterns}
     assert routes - described == {"dashboard", "openapi"}
@@ -37,7 +35,7 @@ def test_every_route_is_described_but_those_of_the_page_and_the_document() -> No
 
 
 @pytest.mark.parametrize("operation", OPERATIONS, ids=lambda one: one.name)
-def test_what_is_described_is_what_is_done(operation: Any) -> None:
+def test_what_is_described_is_what_is_done(operation):
     assert set(operation.query) == set(operation.endpoint.query)
     assert set(operation.required) <= set(operation.query)
     described = DOCUMENT["paths"][operation.path][operation.method.lower()]
@@ -49,12 +47,12 @@ def test_what_is_described_is_what_is_done(operation: Any) -> None:
     assert ("requestBody" in described) == (operation.method in {"POST", "PATCH"})
 
 
-def test_names_are_given_once() -> None:
+def test_names_are_given_once():
     names = [one.name for one in OPERATIONS]
     assert len(names) == len(set(names))
 
 
-def test_every_schema_is_one_and_every_reference_leads_to_one() -> None:
+def test_every_schema_is_one_and_every_reference_leads_to_one():
     schemas = DOCUMENT["components"]["schemas"]
     for schema in schemas.values():
         jsonschema_rs.meta.validate(schema)
@@ -86,15 +84,15 @@ def test_every_schema_is_one_and_every_reference_leads_to_one() -> None:
         ("Change", {"action": "release", "token": "x"}, {"action": "ack", "token": "x"}),
     ],
 )
-def test_schemas_say_what_the_api_does(name: str, good: Any, bad: Any) -> None:
+def test_schemas_say_what_the_api_does(name, good, bad):
     whole = {"$ref": f"#/components/schemas/{name}", "components": DOCUMENT["components"]}
     validator = jsonschema_rs.validator_for(whole)
     assert validator.is_valid(good)
     assert not validator.is_valid(bad)
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_everybody_may_read_it_and_it_tells_nothing_of_the_project(api: Api, settings: Any) -> None:
+@pytest.mark.stores("sqlite")
+def test_everybody_may_read_it_and_it_tells_nothing_of_the_project(api, settings):
     settings.VTRR = {**settings.VTRR, "SECRET": "hush-hush"}
     found = api.send("GET", "/openapi.json")
     assert found.status == 200
@@ -103,7 +101,7 @@ def test_everybody_may_read_it_and_it_tells_nothing_of_the_project(api: Api, set
     assert "hush-hush" not in json.dumps(found.body)
 
 
-def test_its_paths_begin_where_the_api_is(settings: Any) -> None:
+def test_its_paths_begin_where_the_api_is(settings):
     settings.ROOT_URLCONF = __name__
     settings.MIDDLEWARE = []
     client = Client(HTTP_HOST="localhost")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from django.test import Client
 
@@ -18,7 +16,7 @@ PUBLIC = ["/health", "/openapi.json", "/"]
 
 
 @pytest.fixture
-def known(settings: Any) -> SignedClient:
+def known(settings):
     """Somebody who has the secret of a server of the API."""
     settings.ROOT_URLCONF = "vtrr_django.api.site"
     settings.ALLOWED_HOSTS = ["*"]
@@ -33,9 +31,7 @@ def addresses(path: str) -> list[str]:
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_a_stranger_is_told_401_whatever_the_method_and_whatever_there_is(
-    known: SignedClient, path: str
-) -> None:
+def test_a_stranger_is_told_401_whatever_the_method_and_whatever_there_is(known, path):
     told = set()
     for address in addresses(path):
         for method in METHODS:
@@ -53,7 +49,7 @@ def test_a_stranger_is_told_401_whatever_the_method_and_whatever_there_is(
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_who_is_known_is_told_what_is_wrong(known: SignedClient, path: str) -> None:
+def test_who_is_known_is_told_what_is_wrong(known, path):
     here = {one.method for one in OPERATIONS if one.path == path}
     here |= {"HEAD"} if "GET" in here else set()
     for address in addresses(path)[:2]:
@@ -65,12 +61,12 @@ def test_who_is_known_is_told_what_is_wrong(known: SignedClient, path: str) -> N
 
 
 @pytest.mark.parametrize("path", PUBLIC)
-def test_of_what_is_public_the_methods_are_too(known: SignedClient, path: str) -> None:
+def test_of_what_is_public_the_methods_are_too(known, path):
     answer = send(Client(), "DELETE", path)
     assert (answer.status_code, answer.headers["Allow"]) == (405, "GET, HEAD")
 
 
-def test_what_has_no_end_or_too_much_is_refused_unread(known: SignedClient) -> None:
+def test_what_has_no_end_or_too_much_is_refused_unread(known):
     for more, status in [
         ({"HTTP_TRANSFER_ENCODING": "chunked"}, 411),
         ({"CONTENT_LENGTH": "99999999"}, 413),
@@ -80,7 +76,7 @@ def test_what_has_no_end_or_too_much_is_refused_unread(known: SignedClient) -> N
             assert answer.status_code == status
 
 
-def test_a_path_of_another_shape_is_nobodys(known: SignedClient) -> None:
+def test_a_path_of_another_shape_is_nobodys(known):
     for path in ("/default/nothing", "/nothere/nothing", "/default/jobs/", "/a/b/c/d"):
         answer = Client().get(path)
         assert (answer.status_code, "openapi.json" in answer.json()["error"]) == (404, True)

@@ -6,9 +6,8 @@ import http.client
 import json
 import socket
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -16,7 +15,6 @@ import pytest
 from django.db import connections, transaction
 from django.http import HttpRequest
 
-from tests.api.asking import Api
 from tests.clock import Clock
 from tests.commands.manage import manage
 from tests.races.waiting import PATIENCE, until
@@ -30,7 +28,7 @@ Ask = Callable[[Callable[[], Any]], "Future[Any]"]
 
 
 @pytest.fixture
-def elsewhere() -> Iterator[Ask]:
+def elsewhere():
     """Return what asks in another thread, and leaves no connection open there."""
 
     def asked(question: Callable[[], Any]) -> Any:
@@ -44,7 +42,7 @@ def elsewhere() -> Iterator[Ask]:
 
 
 @pytest.fixture(autouse=True)
-def _some_may_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def _some_may_wait(monkeypatch):
     """Let some wait, as in a server of ours."""
     monkeypatch.setattr(waits, "most", 8)
 
@@ -53,7 +51,7 @@ def waiting(count: int) -> None:
     until(lambda: waits.count == count, f"{count} that wait")
 
 
-def test_who_waits_gets_the_job_that_comes(api: Api, elsewhere: Ask) -> None:
+def test_who_waits_gets_the_job_that_comes(api, elsewhere):
     found = elsewhere(lambda: api.claim(5, wait=20))
     waiting(1)
     [job_id] = api.publish({})
@@ -61,7 +59,7 @@ def test_who_waits_gets_the_job_that_comes(api: Api, elsewhere: Ask) -> None:
     waiting(0)
 
 
-def test_who_ends_leases_may_wait_for_more(api: Api, elsewhere: Ask) -> None:
+def test_who_ends_leases_may_wait_for_more(api, elsewhere):
     api.publish({})
     [job] = api.claim()
     outcome = {"kind": "ack", "id": job["id"], "token": job["token"]}
@@ -74,16 +72,14 @@ def test_who_ends_leases_may_wait_for_more(api: Api, elsewhere: Ask) -> None:
     assert [job["id"] for job in answer.body["jobs"]] == [job_id]
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_the_wait_ends(api: Api) -> None:
+@pytest.mark.stores("sqlite")
+def test_the_wait_ends(api):
     assert api.claim(wait=0.05) == []
     assert waits.count == 0
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_one_too_many_is_answered_at_once(
-    api: Api, elsewhere: Ask, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.stores("sqlite")
+def test_one_too_many_is_answered_at_once(api, elsewhere, monkeypatch):
     monkeypatch.setattr(waits, "most", 1)
     first = elsewhere(lambda: api.claim(wait=20))
     waiting(1)
@@ -93,8 +89,8 @@ def test_one_too_many_is_answered_at_once(
     assert len(first.result()) == 1
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_one_too_many_is_told_when_to_come_back(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.stores("sqlite")
+def test_one_too_many_is_told_when_to_come_back(api, monkeypatch):
     monkeypatch.setattr(waits, "most", 0)
     answer = api.post("claim", {"worker_id": "w", "wait": 5})
     assert answer.told == (200, {"jobs": [], "retry_after": 2})
@@ -113,10 +109,8 @@ def test_one_too_many_is_told_when_to_come_back(api: Api, monkeypatch: pytest.Mo
     assert "Retry-After" not in answer.headers
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_what_was_ended_is_told_though_the_store_goes_away_meanwhile(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.stores("sqlite")
+def test_what_was_ended_is_told_though_the_store_goes_away_meanwhile(api, monkeypatch):
     api.publish({})
     [job] = api.claim()
 
@@ -135,13 +129,13 @@ def test_what_was_ended_is_told_though_the_store_goes_away_meanwhile(
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch):
     clock = Clock()
     monkeypatch.setattr(polling, "time", clock)
     return clock
 
 
-def test_pauses_grow_up_to_half_a_second_and_end_with_the_time(clock: Clock) -> None:
+def test_pauses_grow_up_to_half_a_second_and_end_with_the_time(clock):
     looks: list[float] = []
 
     def look() -> list[Any]:
@@ -156,7 +150,7 @@ def test_pauses_grow_up_to_half_a_second_and_end_with_the_time(clock: Clock) -> 
     assert looks[-1] == pytest.approx(1010.0)
 
 
-def test_it_looks_once_without_a_wait_or_room(clock: Clock) -> None:
+def test_it_looks_once_without_a_wait_or_room(clock):
     for most, seconds in ((1, 0), (1, -1), (0, 10)):
         come_back = polling.COME_BACK if seconds == 10 else None
         assert Waits(most).poll(list, seconds) == ([], come_back)
@@ -164,14 +158,14 @@ def test_it_looks_once_without_a_wait_or_room(clock: Clock) -> None:
     assert clock.pauses == []
 
 
-def test_a_server_that_stops_keeps_nobody_waiting(clock: Clock) -> None:
+def test_a_server_that_stops_keeps_nobody_waiting(clock):
     made = Waits(1)
     made.end()
     assert made.poll(list, 10) == ([], polling.COME_BACK)
     assert clock.pauses == []
 
 
-def test_those_who_wait_are_answered_when_the_server_stops() -> None:
+def test_those_who_wait_are_answered_when_the_server_stops():
     made, looked = Waits(2), threading.Event()
 
     def look() -> list[Any]:
@@ -187,7 +181,7 @@ def test_those_who_wait_are_answered_when_the_server_stops() -> None:
     assert made.poll(look, 300) == ([], polling.COME_BACK)
 
 
-def test_what_a_look_raises_ends_the_wait(clock: Clock) -> None:
+def test_what_a_look_raises_ends_the_wait(clock):
     made, answers = Waits(1), iter([[]])
     with pytest.raises(StopIteration):
         made.poll(lambda: next(answers), 10)
@@ -195,7 +189,7 @@ def test_what_a_look_raises_ends_the_wait(clock: Clock) -> None:
 
 
 @pytest.mark.parametrize("how", ["gone", "reset", "there", "talks", "unknown"])
-def test_nothing_is_taken_for_who_has_hung_up(clock: Clock, how: str) -> None:
+def test_nothing_is_taken_for_who_has_hung_up(clock, how):
     ours, theirs = socket.socketpair()
     request = HttpRequest()
     if how != "unknown":
@@ -214,7 +208,7 @@ def test_nothing_is_taken_for_who_has_hung_up(clock: Clock, how: str) -> None:
     theirs.close()
 
 
-def test_who_hangs_up_while_waiting_gets_nothing(clock: Clock) -> None:
+def test_who_hangs_up_while_waiting_gets_nothing(clock):
     ours, theirs = socket.socketpair()
     request = HttpRequest()
     request.META["gunicorn.socket"] = ours
@@ -232,7 +226,7 @@ def test_who_hangs_up_while_waiting_gets_nothing(clock: Clock) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_server_gives_no_job_to_who_has_hung_up(tmp_path: Path, transactional_db: None) -> None:
+def test_a_server_gives_no_job_to_who_has_hung_up(tmp_path, transactional_db):
     vtrr = {"QUEUES": {"default": {}}}
     with manage(tmp_path, "vtrr_serve", "--port", "0", "--threads", "4", vtrr=vtrr) as process:
         until(lambda: "listening" in process.out, lambda: f"the server: {process.err}")
@@ -256,7 +250,7 @@ def test_a_server_gives_no_job_to_who_has_hung_up(tmp_path: Path, transactional_
 
 
 @pytest.mark.django_db(transaction=True)
-def test_nobody_waits_with_a_transaction_open(clock: Clock) -> None:
+def test_nobody_waits_with_a_transaction_open(clock):
     made, looks = Waits(1), []
     with transaction.atomic():
         polled = made.poll(lambda: looks.append(1) or [], 10)  # type: ignore[func-returns-value]
@@ -264,10 +258,8 @@ def test_nobody_waits_with_a_transaction_open(clock: Clock) -> None:
     assert (looks, clock.pauses) == ([1], [])
 
 
-@pytest.mark.parametrize("store", ["sqlite", "postgres", "mariadb"], indirect=True)
-def test_no_transaction_is_open_while_somebody_waits(
-    api: Api, queue: Queue, elsewhere: Ask, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.stores("sqlite", "postgres", "mariadb")
+def test_no_transaction_is_open_while_somebody_waits(api, queue, elsewhere, monkeypatch):
     """Not even where the project has ATOMIC_REQUESTS."""
     seen: list[bool] = []
     looks = Queue.lease

@@ -8,7 +8,7 @@ import re
 import socket
 import ssl
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -21,7 +21,7 @@ from django.test import Client
 
 from tests import services
 from tests.api.signing import SECRET, encoded, headers
-from tests.api.test_serve import Serve, serve
+from tests.api.test_serve import serve
 from tests.ports import claim_port
 from tests.races.waiting import PATIENCE, until
 from tests.test_readme import section
@@ -115,7 +115,7 @@ Start = Callable[..., Proxy]
 
 
 @pytest.fixture(scope="module")
-def certificate(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
+def certificate(tmp_path_factory):
     services.need_program("openssl")
     folder = tmp_path_factory.mktemp("certificate")
     public, private = folder / "public.pem", folder / "private.pem"
@@ -147,12 +147,7 @@ def configuration(port: int, server: int, certificate: tuple[Path, Path]) -> str
 
 
 @pytest.fixture
-def proxied(
-    serve: Serve,
-    tmp_path: Path,
-    certificate: tuple[Path, Path],
-    monkeypatch: pytest.MonkeyPatch,
-) -> Iterator[Start]:
+def proxied(serve, tmp_path, certificate, monkeypatch):
     """Start the server and an nginx before it."""
     services.need_program("nginx")
     monkeypatch.setenv("VTRR_TEST_HOSTS", f"{NAME} localhost")
@@ -189,7 +184,7 @@ def listens(port: int) -> bool:
     return True
 
 
-def test_clients_and_what_they_send_get_through(proxied: Start) -> None:
+def test_clients_and_what_they_send_get_through(proxied):
     proxy = proxied()
     # It has waited, or it would be told when to ask again.
     wanted = encoded({"worker_id": "w", "wait": 1})
@@ -225,7 +220,7 @@ def run_one(queue: RemoteQueue) -> None:
     assert ran == ["through TLS"]
 
 
-def test_a_body_of_unknown_length_gets_one(proxied: Start) -> None:
+def test_a_body_of_unknown_length_gets_one(proxied):
     proxy = proxied()
     signed = headers("POST", "/default/jobs", body=JOB)
     with proxy.client() as client:
@@ -262,13 +257,7 @@ def bound(address: str) -> Callable[[str], str]:
     ],
     ids=["as_written", "without_host", "without_scheme", "from_elsewhere", "from_elsewhere_told"],
 )
-def test_staff_may_steer_from_the_dashboard(
-    proxied: Start,
-    monkeypatch: pytest.MonkeyPatch,
-    change: Callable[[str], str],
-    trusted: str | None,
-    status: int,
-) -> None:
+def test_staff_may_steer_from_the_dashboard(proxied, monkeypatch, change, trusted, status):
     if trusted:
         monkeypatch.setenv("FORWARDED_ALLOW_IPS", trusted)
     user = User.objects.create_user("ann", is_staff=True)
@@ -304,7 +293,7 @@ def below(*lines: str, ends: str = "") -> Callable[[str], str]:
     return change
 
 
-def test_below_a_path_as_written(proxied: Start) -> None:
+def test_below_a_path_as_written(proxied):
     text = " ".join(section("HTTP").split())
     [name] = re.findall(r"call the location `(/jobs/)`", text)
     [line] = re.findall(r"add `(proxy_set_header SCRIPT_NAME .+?;)`", text)
@@ -320,6 +309,6 @@ def test_below_a_path_as_written(proxied: Start) -> None:
 
 
 @pytest.mark.parametrize(("ends", "status"), [("/", 401), ("", 404)])
-def test_below_a_path_that_is_not_said(proxied: Start, ends: str, status: int) -> None:
+def test_below_a_path_that_is_not_said(proxied, ends, status):
     proxy = proxied(below(ends=ends))
     assert proxy.ask("POST", "/jobs/default/jobs", JOB).status_code == status

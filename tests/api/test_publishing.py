@@ -9,8 +9,6 @@ import pytest
 from django.utils import timezone
 
 from tests.api.asking import Api
-from tests.api.conftest import MakeQueue
-from tests.contract.stores import Store
 from vtrr_django.domain.transport import job_from_json, time_to_text
 from vtrr_django.queue import Queue
 
@@ -22,9 +20,7 @@ PAYLOADS = [
 
 
 @pytest.mark.parametrize(("args", "kwargs"), PAYLOADS)
-def test_a_job_comes_back_as_it_came_in(
-    api: Api, queue: Queue, args: list[Any], kwargs: dict[str, Any]
-) -> None:
+def test_a_job_comes_back_as_it_came_in(api, queue, args, kwargs):
     said = {
         "task": "shop.tasks.ship",
         "args": args,
@@ -44,7 +40,7 @@ def test_a_job_comes_back_as_it_came_in(
     }
 
 
-def test_what_is_not_said_is_as_in_a_local_call(api: Api, queue: Queue) -> None:
+def test_what_is_not_said_is_as_in_a_local_call(api, queue):
     before = timezone.now() - timedelta(minutes=1)
     found = api.post("jobs", {"task": "t", "args": None, "delay": None, "msg_id": None})
     [leased] = queue.lease()
@@ -54,7 +50,7 @@ def test_what_is_not_said_is_as_in_a_local_call(api: Api, queue: Queue) -> None:
     assert leased.enqueued_at > before
 
 
-def test_many_jobs_of_many_tasks_and_tenants(api: Api, queue: Queue) -> None:
+def test_many_jobs_of_many_tasks_and_tenants(api, queue):
     jobs = [
         {"task": f"t{n % 3}", "partition_key": f"p{n % 5}", "args": [n], "weight": 1 + n % 2}
         for n in range(500)
@@ -86,7 +82,7 @@ def test_many_jobs_of_many_tasks_and_tenants(api: Api, queue: Queue) -> None:
         ({"wieght": 2}, "jobs[2].wieght"),
     ],
 )
-def test_all_or_none(api: Api, queue: Queue, wrong: dict[str, Any], path: str) -> None:
+def test_all_or_none(api, queue, wrong, path):
     good = {"task": "t"}
     found = api.post("jobs", {"jobs": [good, good, {**good, **wrong}, good]})
     assert found.status == 400
@@ -95,7 +91,7 @@ def test_all_or_none(api: Api, queue: Queue, wrong: dict[str, Any], path: str) -
     assert queue.depth().ready == queue.depth().scheduled == 0
 
 
-def test_a_misspelt_field_is_named_with_the_right_one(api: Api) -> None:
+def test_a_misspelt_field_is_named_with_the_right_one(api):
     found = api.post("jobs", {"task": "t", "wieght": 2})
     assert found.status == 400
     assert "did you mean 'weight'?" in found.body["error"]
@@ -104,14 +100,14 @@ def test_a_misspelt_field_is_named_with_the_right_one(api: Api) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 501])
-def test_a_list_has_its_limits(api: Api, queue: Queue, count: int) -> None:
+def test_a_list_has_its_limits(api, queue, count):
     found = api.post("jobs", {"jobs": [{"task": "t"}] * count})
     assert (found.status, found.body["path"]) == (400, "jobs")
     assert "1 to 500" in found.body["error"]
     assert queue.depth().ready == 0
 
 
-def test_an_id_may_be_repeated_by_the_same_job(api: Api, queue: Queue) -> None:
+def test_an_id_may_be_repeated_by_the_same_job(api, queue):
     said = {"jobs": [{"task": "t", "id": f"mine-{n}", "args": [n]} for n in range(3)]}
     assert api.post("jobs", said).told == api.post("jobs", said).told
     [job] = queue.lease()
@@ -120,7 +116,7 @@ def test_an_id_may_be_repeated_by_the_same_job(api: Api, queue: Queue) -> None:
     assert len(queue.lease(10)) == 2
 
 
-def test_an_id_of_a_different_job_is_a_conflict(api: Api, queue: Queue) -> None:
+def test_an_id_of_a_different_job_is_a_conflict(api, queue):
     api.publish({"id": "mine", "partition_key": "a"})
     found = api.post("jobs", {"jobs": [{"task": "t"}, {"task": "t", "id": "mine"}]})
     assert found.status == 409
@@ -128,14 +124,14 @@ def test_an_id_of_a_different_job_is_a_conflict(api: Api, queue: Queue) -> None:
     assert queue.depth().ready == 1
 
 
-def test_a_msg_id_is_an_idempotency_key(api: Api, queue: Queue) -> None:
+def test_a_msg_id_is_an_idempotency_key(api, queue):
     first = api.publish({"msg_id": "m", "args": [1]})
     assert api.publish({"msg_id": "m", "args": [2]}) == first
     [job] = queue.lease(5)
     assert job.args == [1]
 
 
-def test_jobs_for_later(api: Api, queue: Queue, store: Store) -> None:
+def test_jobs_for_later(api, queue, store):
     at = datetime.now(UTC) + timedelta(hours=2)
     late, later = api.publish({"delay": 3600}, {"scheduled_at": time_to_text(at)})
     assert queue.depth().scheduled == 2
@@ -146,7 +142,7 @@ def test_jobs_for_later(api: Api, queue: Queue, store: Store) -> None:
     assert job_from_json(job).id == late
 
 
-def test_bodies_of_many_megabytes(make_queue: MakeQueue) -> None:
+def test_bodies_of_many_megabytes(make_queue):
     """Stored in pieces that every database takes, and yet all or none."""
     queue = make_queue(MAX_PAYLOAD_BYTES=10_000_000)  # or such bodies are refused
     api = Api(queue.name)
@@ -161,7 +157,7 @@ def test_bodies_of_many_megabytes(make_queue: MakeQueue) -> None:
     assert "MAX_PAYLOAD_BYTES" in found.body["error"]
 
 
-def test_shares_and_signals_are_those_of_any_enqueue(make_queue: MakeQueue) -> None:
+def test_shares_and_signals_are_those_of_any_enqueue(make_queue):
     from vtrr_django.signals import job_enqueued
 
     queue = make_queue(SHARES={"big": 5.0})
@@ -204,12 +200,12 @@ class Told:
 
 
 @pytest.fixture
-def celery_queue(make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch) -> Queue:
+def celery_queue(make_queue, monkeypatch):
     monkeypatch.setattr("vtrr_django.dispatching.CELERY", f"{__name__}.Told")
     return make_queue(CELERY_QUEUE="somewhere", RECLAIM_INTERVAL=3600)
 
 
-def test_celery_is_told_as_of_any_enqueue(celery_queue: Queue) -> None:
+def test_celery_is_told_as_of_any_enqueue(celery_queue):
     @celery_queue.task
     def ship(self: Any) -> None: ...
 
@@ -231,7 +227,7 @@ def test_celery_is_told_as_of_any_enqueue(celery_queue: Queue) -> None:
     assert told.calls == [("dispatch", 2), ("wake", 20)]
 
 
-def test_celery_runs_one_task(celery_queue: Queue) -> None:
+def test_celery_runs_one_task(celery_queue):
     @celery_queue.task
     def ship(self: Any) -> None: ...
 
@@ -242,7 +238,7 @@ def test_celery_runs_one_task(celery_queue: Queue) -> None:
     assert celery_queue.depth().ready == 0
 
 
-def test_a_server_that_does_not_know_the_task_of_celery_says_so(celery_queue: Queue) -> None:
+def test_a_server_that_does_not_know_the_task_of_celery_says_so(celery_queue):
     """Its triggers name the task: without it they cannot be sent, and no job would run."""
     found = Api(celery_queue.name).post("jobs", {"task": "ship"})
     assert (found.status, found.body["path"]) == (400, "task")

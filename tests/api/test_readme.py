@@ -6,13 +6,12 @@ import json
 import os
 import re
 import subprocess
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests import services
-from tests.api.test_serve import Serve, serve
+from tests.api.test_serve import serve
 from tests.test_readme import section
 from vtrr_django.api.operations import OPERATIONS
 from vtrr_django.domain.signature import canonical, sign
@@ -23,7 +22,7 @@ HTTP = section("HTTP")
 
 
 @pytest.mark.django_db(transaction=True)
-def test_the_curl_lines_do_what_is_written_below_them(serve: Serve, tmp_path: Path) -> None:
+def test_the_curl_lines_do_what_is_written_below_them(serve, tmp_path):
     for program in ("bash", "curl", "openssl"):
         services.need_program(program)
     [script] = re.findall(r"```bash\n(JOBS=.*?)```", HTTP, re.DOTALL)
@@ -66,7 +65,7 @@ def _values(text: str) -> list[str]:
     return found
 
 
-def test_the_worked_example_of_a_signature_is_right() -> None:
+def test_the_worked_example_of_a_signature_is_right():
     [message] = re.findall(r"```text\n(POST\n.*?)\n```", HTTP, re.DOTALL)
     [secret] = re.findall(r"For the secret `(.+?)`", HTTP)
     [signature] = re.findall(r"has the signature `([0-9a-f]{64})`", HTTP)
@@ -76,7 +75,7 @@ def test_the_worked_example_of_a_signature_is_right() -> None:
     assert sign(secret, built) == signature
 
 
-def test_the_table_names_every_request() -> None:
+def test_the_table_names_every_request():
     said: set[tuple[Any, str]] = set()
     for cell in re.findall(r"^\| (`(?:GET|POST|DELETE|PATCH) .*?) \|", HTTP, re.MULTILINE):
         method, _, first = re.findall(r"`(.*?)`", cell)[0].partition(" ")

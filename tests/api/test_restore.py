@@ -4,27 +4,24 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
-from typing import Any
 
 import pytest
 from django.db import connections
 
-from tests.api.asking import Api
 from tests.api.signing import SECRET, headers
-from tests.contract.stores import Store
 from tests.test_readme import section
 
 TEXT = " ".join(section("HTTP").split())
 
-pytestmark = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+pytestmark = pytest.mark.stores("sqlite")
 
 Copy = Callable[[], Callable[[], None]]
 
 
 @pytest.fixture
-def copy(api: Api) -> Iterator[Copy]:
+def copy(api):
     """Copy the file of the queue; what comes back restores it."""
     made = sqlite3.connect(":memory:")
 
@@ -38,7 +35,7 @@ def copy(api: Api) -> Iterator[Copy]:
         yield take
 
 
-def test_jobs_that_ended_since_run_again(api: Api, queue: Any, store: Store, copy: Copy) -> None:
+def test_jobs_that_ended_since_run_again(api, queue, store, copy):
     assert "Jobs that ended since are there and **run again**" in TEXT
     assert (
         "are reclaimed when their leases have run out, which adds one to their `timeouts`" in TEXT
@@ -59,7 +56,7 @@ def test_jobs_that_ended_since_run_again(api: Api, queue: Any, store: Store, cop
     assert back == dict.fromkeys(published, 1)
 
 
-def test_who_publishes_again_makes_no_second_job(api: Api, copy: Copy) -> None:
+def test_who_publishes_again_makes_no_second_job(api, copy):
     assert "with the same `id` or `msg_id` makes no second one" in TEXT
     api.publish({"id": "first", "msg_id": "m"})
     restore = copy()
@@ -71,7 +68,7 @@ def test_who_publishes_again_makes_no_second_job(api: Api, copy: Copy) -> None:
     assert {job["id"] for job in api.claim(10)} == {"first", "second"}
 
 
-def test_a_request_that_was_captured_is_good_once_more(api: Api, settings: Any, copy: Copy) -> None:
+def test_a_request_that_was_captured_is_good_once_more(api, settings, copy):
     assert re.search("could be played once more until it is 300 s old, or 600 s", TEXT)
     settings.VTRR = {**settings.VTRR, "SECRET": SECRET}
     signed = headers("GET", f"/{api.name}/stats")
@@ -86,7 +83,7 @@ def test_a_request_that_was_captured_is_good_once_more(api: Api, settings: Any, 
     assert [played(), played()] == [200, 401]
 
 
-def test_the_nonces_are_where_the_readme_says(api: Api, settings: Any, store: Store) -> None:
+def test_the_nonces_are_where_the_readme_says(api, settings, store):
     """The queue is not called "default", and is the first one."""
     assert "or, where no queue has that name, of the first one in `QUEUES`" in TEXT
     from vtrr_django.api import nonces

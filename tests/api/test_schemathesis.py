@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -11,12 +10,10 @@ from django.core.handlers.wsgi import WSGIHandler
 from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
 from django.db import connections
 
-from tests.api.conftest import MakeQueue
 from tests.api.making_up import STRESS, configured, expect_no_problem
 from tests.api.signing import SECRET
-from vtrr_django.queue import Queue
 
-STORES = ("sqlite", "postgres", "mariadb", "fakeredis", "redis") if STRESS else ("sqlite",)
+STORES = ("sqlite", "postgres", "mariadb", "redis") if STRESS else ("sqlite",)
 
 
 class Quiet(WSGIRequestHandler):
@@ -35,7 +32,7 @@ def serve(request: Any, start_response: Any) -> Any:
 
 
 @pytest.fixture
-def address(settings: Any, queue: Queue) -> Iterator[str]:
+def address(settings, queue):
     """The address of a server of the views, where nobody may wait for jobs."""
     settings.VTRR = {**settings.VTRR, "SECRET": SECRET}
     settings.ALLOWED_HOSTS = ["*"]
@@ -50,18 +47,18 @@ def address(settings: Any, queue: Queue) -> Iterator[str]:
 
 
 @pytest.fixture
-def queue(make_queue: MakeQueue) -> Queue:
+def queue(make_queue):
     return make_queue(RECLAIM_INTERVAL=0.1)
 
 
-@pytest.mark.parametrize("store", STORES, indirect=True)
+@pytest.mark.stores(*STORES)
 @pytest.mark.parametrize("auth", [True, False])
-def test_all_checks(address: str, queue: Queue, auth: bool) -> None:
+def test_all_checks(address, queue, auth):
     # Of a stranger's requests nearly all are refused alike, whatever is in them.
     expect_no_problem(address, configured(queue.name, auth=auth, small=not (auth or STRESS)))
 
 
-@pytest.mark.parametrize("store", ["redis"], indirect=True)
-def test_all_checks_in_redis(address: str, queue: Queue) -> None:
+@pytest.mark.stores("redis")
+def test_all_checks_in_redis(address, queue):
     """With the secret: who has none never gets as far as to a store."""
     expect_no_problem(address, configured(queue.name, auth=True, small=True))

@@ -9,7 +9,7 @@ import pytest
 
 from tests.api.making_up import STRESS, configured, expect_no_problem
 from tests.api.signing import SECRET
-from tests.api.test_serve import Serve, serve
+from tests.api.test_serve import serve
 
 __all__ = ["serve"]
 
@@ -35,7 +35,7 @@ class Waited:
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("auth", [True, False] if STRESS else [True])
-def test_all_checks(serve: Serve, auth: bool) -> None:
+def test_all_checks(serve, auth):
     server = serve("--threads", "2", vtrr=VTRR, apps="tests.api.brief.Brief")
     waited = Waited()
     expect_no_problem(server.address, configured("default", auth=auth, small=True), waited)

@@ -9,7 +9,7 @@ import select
 import signal
 import socket
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -103,7 +103,7 @@ Serve = Callable[..., Server]
 
 
 @pytest.fixture
-def serve(tmp_path: Path, transactional_db: None) -> Iterator[Serve]:
+def serve(tmp_path, transactional_db):
     """Start servers, which end with the test."""
     with ExitStack() as stack:
 
@@ -121,7 +121,7 @@ def serve(tmp_path: Path, transactional_db: None) -> Iterator[Serve]:
 # -- serving -----------------------------------------------------------------------
 
 
-def test_it_serves_the_api_and_the_dashboard(serve: Serve) -> None:
+def test_it_serves_the_api_and_the_dashboard(serve):
     server = serve()
     assert server.process.out == f"listening on http://127.0.0.1:{server.port}\n"
     page = server.ask("GET", "/")
@@ -136,7 +136,7 @@ def test_it_serves_the_api_and_the_dashboard(serve: Serve) -> None:
     assert (ended.status, ended.err) == (0, "")
 
 
-def test_a_captured_request_works_once_whichever_process_gets_it(serve: Serve) -> None:
+def test_a_captured_request_works_once_whichever_process_gets_it(serve):
     server = serve("--workers", "2")
     told = headers("POST", "/default/jobs", body=JOB) | JSON
     answers = [server.ask("POST", "/default/jobs", JOB, told) for _ in range(10)]
@@ -144,7 +144,7 @@ def test_a_captured_request_works_once_whichever_process_gets_it(serve: Serve) -
     assert Job.objects.count() == 1
 
 
-def test_a_connection_serves_many_requests(serve: Serve) -> None:
+def test_a_connection_serves_many_requests(serve):
     server = serve()
     with closing(server.connection()) as connection:
         for method, path, status in [
@@ -161,7 +161,7 @@ def test_a_connection_serves_many_requests(serve: Serve) -> None:
             assert connection.sock is not None, "the server closed the connection"
 
 
-def test_staff_of_the_project_may_look(serve: Serve) -> None:
+def test_staff_of_the_project_may_look(serve):
     user = User.objects.create_user("ann", is_staff=True)
     user.user_permissions.set(Permission.objects.filter(codename="view_queuestate"))
     browser = Client()
@@ -172,9 +172,7 @@ def test_staff_of_the_project_may_look(serve: Serve) -> None:
     assert server.ask("POST", "/default/jobs", JOB, cookie | JSON).status == 403
 
 
-def test_without_a_secret_this_machine_gets_in_and_what_a_proxy_passes_on_does_not(
-    serve: Serve,
-) -> None:
+def test_without_a_secret_this_machine_gets_in_and_what_a_proxy_passes_on_does_not(serve):
     server = serve("--workers", "2", vtrr={})
     assert "WARNING: there is no VTRR['SECRET']" in server.process.err
     for _ in range(4):  # whichever process gets it
@@ -184,7 +182,7 @@ def test_without_a_secret_this_machine_gets_in_and_what_a_proxy_passes_on_does_n
     assert b" 401 " in server.send(b"GET /queues HTTP/1.0\r\nHost: localhost\r\n\r\n")
 
 
-def test_it_listens_where_it_is_told_to_if_there_is_a_secret(serve: Serve) -> None:
+def test_it_listens_where_it_is_told_to_if_there_is_a_secret(serve):
     server = serve("--host", EVERYWHERE)
     assert server.address == f"http://{EVERYWHERE}:{server.port}"
     server.host = "127.0.0.1"
@@ -192,7 +190,7 @@ def test_it_listens_where_it_is_told_to_if_there_is_a_secret(serve: Serve) -> No
     assert server.signed("GET", "/queues").status == 200
 
 
-def test_it_listens_on_ipv6(serve: Serve) -> None:
+def test_it_listens_on_ipv6(serve):
     server = serve("--host", "::1", vtrr={})
     assert server.address == f"http://[::1]:{server.port}"
     assert server.ask("GET", "/queues").status == 200
@@ -201,7 +199,7 @@ def test_it_listens_on_ipv6(serve: Serve) -> None:
 # -- what comes in -----------------------------------------------------------------
 
 
-def test_what_raw_requests_get(serve: Serve) -> None:
+def test_what_raw_requests_get(serve):
     server = serve()
     nobody: list[dict[str, str]] = [
         {},
@@ -233,7 +231,7 @@ def test_what_raw_requests_get(serve: Serve) -> None:
     assert server.signed("POST", "/default/jobs", JOB).status == 201
 
 
-def test_the_largest_body_gets_through(serve: Serve) -> None:
+def test_the_largest_body_gets_through(serve):
     body = b'{"task": "t", "args": ["' + b"x" * (LARGEST - 27) + b'"]}'
     assert len(body) == LARGEST
     queue = {"MAX_PAYLOAD_BYTES": LARGEST}
@@ -242,7 +240,7 @@ def test_the_largest_body_gets_through(serve: Serve) -> None:
     assert server.signed("POST", "/default/jobs", body).status == 413
 
 
-def test_an_address_that_is_not_utf8_is_refused(serve: Serve) -> None:
+def test_an_address_that_is_not_utf8_is_refused(serve):
     server = serve(vtrr={})
     for method, address, status in [
         ("GET", "/default/partitions?partition_key=%ff", 400),
@@ -253,7 +251,7 @@ def test_an_address_that_is_not_utf8_is_refused(serve: Serve) -> None:
         assert server.ask(method, address).status == status, address
 
 
-def test_addresses_that_are_no_paths_are_refused_as_all_is(serve: Serve) -> None:
+def test_addresses_that_are_no_paths_are_refused_as_all_is(serve):
     server = serve()
     for first, status in [
         (b"OPTIONS *", b"400"),
@@ -266,7 +264,7 @@ def test_addresses_that_are_no_paths_are_refused_as_all_is(serve: Serve) -> None
         assert json.loads(body)["error"].startswith("expected a"), first
 
 
-def test_an_address_outside_the_path_that_a_proxy_names_is_refused(serve: Serve) -> None:
+def test_an_address_outside_the_path_that_a_proxy_names_is_refused(serve):
     server = serve()
     for name, path in [("/x", "/default/stats"), ("/jobs", "//jobs/default/stats")]:
         answer = server.ask("GET", path, None, {"SCRIPT_NAME": name})
@@ -277,9 +275,7 @@ def test_an_address_outside_the_path_that_a_proxy_names_is_refused(serve: Serve)
     assert "Traceback" not in server.process.err
 
 
-def test_a_signature_counts_for_the_whole_path_whatever_a_stranger_calls_its_beginning(
-    serve: Serve,
-) -> None:
+def test_a_signature_counts_for_the_whole_path_whatever_a_stranger_calls_its_beginning(serve):
     server = serve()
     prefix = {"SCRIPT_NAME": "/default"}
     for signed, status in [("/queues", 401), ("/default/queues", 200)]:
@@ -287,7 +283,7 @@ def test_a_signature_counts_for_the_whole_path_whatever_a_stranger_calls_its_beg
         assert server.ask("GET", "/default/queues", None, told | prefix).status == status
 
 
-def test_what_is_no_http_is_refused(serve: Serve) -> None:
+def test_what_is_no_http_is_refused(serve):
     server = serve()
     for raw in (
         b"\x00\x01\x02\r\n\r\n",
@@ -308,7 +304,7 @@ def test_what_is_no_http_is_refused(serve: Serve) -> None:
     assert server.signed("GET", "/queues").status == 200
 
 
-def test_those_who_wait_for_jobs_leave_threads_to_others(serve: Serve) -> None:
+def test_those_who_wait_for_jobs_leave_threads_to_others(serve):
     server = serve("--threads", "4")
     body = encoded({"worker_id": "w", "wait": 20})
     with ExitStack() as stack:
@@ -325,7 +321,7 @@ def test_those_who_wait_for_jobs_leave_threads_to_others(serve: Serve) -> None:
         assert answered() == 2
 
 
-def test_an_error_that_nobody_foresaw_is_shown(serve: Serve) -> None:
+def test_an_error_that_nobody_foresaw_is_shown(serve):
     server = serve(apps="tests.api.impatient.Impatient")
     answer = server.ask("GET", "/health")
     assert (answer.status, list(answer.body)) == (500, ["error"])
@@ -374,7 +370,7 @@ def interrupt(process: Process) -> None:
 
 
 @pytest.mark.parametrize("end", [terminate, interrupt])
-def test_requests_finish_before_it_ends(serve: Serve, end: Callable[[Process], None]) -> None:
+def test_requests_finish_before_it_ends(serve, end):
     server = serve("--workers", "2")
     request = Begun(server)
     with closing(server.connection()) as idle, closing(request.socket):
@@ -391,7 +387,7 @@ def test_requests_finish_before_it_ends(serve: Serve, end: Callable[[Process], N
     assert Job.objects.count() == 1
 
 
-def test_a_second_ctrl_c_does_not_wait(serve: Serve) -> None:
+def test_a_second_ctrl_c_does_not_wait(serve):
     server = serve()
     request = Begun(server)
     with closing(request.socket):
@@ -402,7 +398,7 @@ def test_a_second_ctrl_c_does_not_wait(serve: Serve) -> None:
     assert not Job.objects.exists()
 
 
-def test_who_waits_for_jobs_is_answered_when_it_ends(serve: Serve) -> None:
+def test_who_waits_for_jobs_is_answered_when_it_ends(serve):
     server = serve()
     body = encoded({"worker_id": "w", "wait": 20})
     polls = [Begun(server, "/default/claim", body) for _ in range(3)]
@@ -424,7 +420,7 @@ def lives(pid: int) -> bool:
     return Path(f"/proc/{pid}").exists()
 
 
-def test_a_worker_that_dies_is_replaced(serve: Serve) -> None:
+def test_a_worker_that_dies_is_replaced(serve):
     server = serve()
     (worker,) = children(server.process.pid)
     os.kill(worker, signal.SIGKILL)
@@ -433,9 +429,7 @@ def test_a_worker_that_dies_is_replaced(serve: Serve) -> None:
     assert server.process.out.count("listening on") == 1
 
 
-def test_a_worker_that_has_just_been_forked_is_told_to_end(
-    serve: Serve, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_worker_that_has_just_been_forked_is_told_to_end(serve, tmp_path_factory, monkeypatch):
     folder = tmp_path_factory.mktemp("unborn")
     monkeypatch.setenv("VTRR_TEST_UNBORN", str(folder))
     server = serve("--workers", "2", apps="tests.api.unborn.Unborn")
@@ -448,14 +442,14 @@ def test_a_worker_that_has_just_been_forked_is_told_to_end(
     assert (folder / "ended").exists(), "it was killed"
 
 
-def test_workers_do_not_outlive_their_server(serve: Serve) -> None:
+def test_workers_do_not_outlive_their_server(serve):
     server = serve()
     (worker,) = children(server.process.pid)
     server.process.signal(signal.SIGKILL)
     until(lambda: not Path(f"/proc/{worker}").exists() or refuses(server), "the worker to end")
 
 
-def test_workers_of_a_server_that_was_killed_end_as_if_told_to(serve: Serve) -> None:
+def test_workers_of_a_server_that_was_killed_end_as_if_told_to(serve):
     port = str(claim_port())
     server = serve("--workers", "2", "--port", port)
     workers = children(server.process.pid)
@@ -483,20 +477,20 @@ def test_workers_of_a_server_that_was_killed_end_as_if_told_to(serve: Serve) -> 
 
 
 @pytest.mark.parametrize("host", [EVERYWHERE, "::", "192.0.2.1", "jobs.example", ""])
-def test_without_a_secret_it_listens_on_loopback_only(settings: Any, host: str) -> None:
+def test_without_a_secret_it_listens_on_loopback_only(settings, host):
     settings.VTRR = {}
     with pytest.raises(CommandError, match=r"set VTRR = \{'SECRET': \.\.\.\}"):
         call("vtrr_serve", "--host", host)
 
 
-def test_it_says_so_and_ends(tmp_path: Path) -> None:
+def test_it_says_so_and_ends(tmp_path):
     ended = run(tmp_path, "vtrr_serve", "--host", EVERYWHERE, vtrr={})
     assert (ended.status, ended.out) == (1, "")
     assert "without VTRR['SECRET']" in ended.err
     assert "Traceback" not in ended.err
 
 
-def test_without_gunicorn_it_names_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_gunicorn_it_names_what_to_install(monkeypatch):
     monkeypatch.delitem(sys.modules, "vtrr_django.api.serving", raising=False)
     loaded = {name for name in sys.modules if name.partition(".")[0] == "gunicorn"}
     for name in loaded | {"gunicorn"}:
@@ -515,12 +509,12 @@ def test_without_gunicorn_it_names_what_to_install(monkeypatch: pytest.MonkeyPat
         ("--threads", 10_000),
     ],
 )
-def test_numbers_are_within_bounds(option: str, value: int) -> None:
+def test_numbers_are_within_bounds(option, value):
     with pytest.raises(CommandError, match=f"expected {option} to be a whole number from"):
         call("vtrr_serve", option, str(value))
 
 
-def test_a_port_that_is_taken(serve: Serve, tmp_path: Path) -> None:
+def test_a_port_that_is_taken(serve, tmp_path):
     server = serve()
     folder = tmp_path / "second"
     folder.mkdir()
@@ -530,7 +524,7 @@ def test_a_port_that_is_taken(serve: Serve, tmp_path: Path) -> None:
     assert "Traceback" not in ended.err
 
 
-def test_a_port_that_is_given_back_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_port_that_is_given_back_is_waited_for(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as holder:
         monkeypatch.setattr(serving.time, "sleep", lambda seconds: holder.close())
         serving._try(*holder.getsockname())
@@ -538,7 +532,7 @@ def test_a_port_that_is_given_back_is_waited_for(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "no.such.host.invalid", "2001:db8::1", "é" * 300])
-def test_an_address_of_another_machine(settings: Any, host: str) -> None:
+def test_an_address_of_another_machine(settings, host):
     settings.VTRR = VTRR
     with pytest.raises(CommandError, match="expected an address to listen on"):
         call("vtrr_serve", "--host", host)

@@ -13,7 +13,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 import pytest
 
 from tests.api.signing import headers
-from tests.api.test_serve import JOB, JSON, Serve, Server, received, serve, terminate
+from tests.api.test_serve import JOB, JSON, Server, received, serve, terminate
 from tests.races.waiting import until
 from vtrr_django.api import gathering
 from vtrr_django.api.answers import Refused
@@ -77,9 +77,7 @@ def connected(server: Server, count: int, begin: bytes) -> Iterator[list[socket.
     ],
     ids=["body", "body, with leave", "header", "line"],
 )
-def test_a_byte_at_a_time_costs_no_thread_and_ends(
-    serve: Serve, workers: str, begin: bytes, piece: bytes
-) -> None:
+def test_a_byte_at_a_time_costs_no_thread_and_ends(serve, workers, begin, piece):
     server = serve("--threads", "2", "--workers", workers, apps=IMPATIENT)
     began = time.monotonic()
     with connected(server, 20, begin) as clients, dribbling(clients, piece):
@@ -102,9 +100,7 @@ def test_a_byte_at_a_time_costs_no_thread_and_ends(
     ],
     ids=["too long", "chunked", "twice", "no end"],
 )
-def test_what_is_refused_before_it_has_come_costs_no_thread(
-    serve: Serve, begin: bytes, refusal: int
-) -> None:
+def test_what_is_refused_before_it_has_come_costs_no_thread(serve, begin, refusal):
     server = serve("--threads", "1")
     with connected(server, 10, begin) as clients, dribbling(clients, b"x" * 1000):
         assert server.signed("GET", "/queues").status == 200
@@ -113,7 +109,7 @@ def test_what_is_refused_before_it_has_come_costs_no_thread(
 
 
 @pytest.mark.django_db(transaction=True)
-def test_who_does_not_read_costs_no_thread(serve: Serve) -> None:
+def test_who_does_not_read_costs_no_thread(serve):
     server = serve("--threads", "1")
     many = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n" * 1000
     with connected(server, 5, b"") as clients:
@@ -133,7 +129,7 @@ def test_who_does_not_read_costs_no_thread(serve: Serve) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_what_is_held_is_bounded_and_the_small_are_spared(serve: Serve) -> None:
+def test_what_is_held_is_bounded_and_the_small_are_spared(serve):
     server = serve("--threads", "1", apps=IMPATIENT)
     large = HEAD + SIGNED + b"Content-Length: 16000000\r\n\r\n" + b"x" * 900_000
     with connected(server, 3, large) as clients:
@@ -145,7 +141,7 @@ def test_what_is_held_is_bounded_and_the_small_are_spared(serve: Serve) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_requests_may_come_together_and_in_pieces(serve: Serve) -> None:
+def test_requests_may_come_together_and_in_pieces(serve):
     server = serve("--threads", "2")
     raw = b""
     for number in range(3):
@@ -163,7 +159,7 @@ def test_requests_may_come_together_and_in_pieces(serve: Serve) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_half_a_request_and_no_more_is_answered(serve: Serve) -> None:
+def test_half_a_request_and_no_more_is_answered(serve):
     server = serve()
     with connected(server, 1, HEAD + b"Content-Length: 9\r\n\r\nx") as [client]:
         client.shutdown(socket.SHUT_WR)
@@ -171,7 +167,7 @@ def test_half_a_request_and_no_more_is_answered(serve: Serve) -> None:
 
 
 @pytest.mark.django_db(transaction=True)
-def test_who_says_nothing_does_not_keep_it_from_ending(serve: Serve) -> None:
+def test_who_says_nothing_does_not_keep_it_from_ending(serve):
     server = serve()
     with connected(server, 3, b""):
         assert server.signed("GET", "/queues").status == 200
@@ -191,7 +187,7 @@ def fed(*pieces: bytes) -> Incoming:
     return incoming
 
 
-def test_a_request_is_complete_with_its_last_byte() -> None:
+def test_a_request_is_complete_with_its_last_byte():
     raw = HEAD + b"content-LENGTH:  3 \r\n\r\nabc"
     incoming = Incoming()
     assert not incoming.began
@@ -204,7 +200,7 @@ def test_a_request_is_complete_with_its_last_byte() -> None:
     assert not incoming.complete
 
 
-def test_what_comes_after_it_is_the_next_one() -> None:
+def test_what_comes_after_it_is_the_next_one():
     incoming = fed(HEAD + b"Content-Length: 3\r\n\r\nabcGET / HTTP/1.1\r\n\r\nGE")
     assert incoming.take()[1] == b"abc"
     incoming.feed(b"")
@@ -229,27 +225,27 @@ def test_what_comes_after_it_is_the_next_one() -> None:
         b"Transfer-Encoding: chunked\r\nContent-Length: 3",
     ],
 )
-def test_a_body_whose_length_cannot_be_believed_is_not_waited_for(framing: bytes) -> None:
+def test_a_body_whose_length_cannot_be_believed_is_not_waited_for(framing):
     incoming = fed(HEAD + framing + b"\r\nExpect: 100-continue\r\n\r\n")
     assert incoming.complete
     assert not incoming.whole
     assert not incoming.wants_leave
 
 
-def test_leave_to_send_is_given_once() -> None:
+def test_leave_to_send_is_given_once():
     incoming = fed(HEAD + b"Expect: 100-Continue\r\nContent-Length: 3\r\n\r\n")
     assert incoming.wants_leave
     incoming.feed(b"abc")
     assert incoming.take() == (HEAD + b"Content-Length: 3\r\n\r\n", b"abc")
 
 
-def test_a_head_has_an_end() -> None:
+def test_a_head_has_an_end():
     with pytest.raises(Refused) as told:
         fed(*[b"a: b\r\n"] * (gathering.LONGEST_HEAD // 6 + 1))
     assert told.value.status == 431
 
 
-def test_the_time_does_not_begin_anew_with_each_byte(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_time_does_not_begin_anew_with_each_byte(monkeypatch):
     now = 100.0
     monkeypatch.setattr(gathering.time, "monotonic", lambda: now)
     incoming = Incoming()

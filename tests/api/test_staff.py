@@ -19,7 +19,7 @@ CANARY = "card 4111 was declined"
 
 
 @pytest.fixture(autouse=True)
-def _site(settings: Any) -> None:
+def _site(settings):
     settings.ROOT_URLCONF = "vtrr_django.api.urls"
     settings.VTRR = {"QUEUES": {"default": {}}, "SECRET": "secret"}
 
@@ -40,7 +40,7 @@ def post(client: Client, path: str, body: Any) -> int:
 ALL = ("view_queuestate", "see_payloads", "steer_queues", "requeue_jobs", "purge_queues")
 
 
-def test_what_workers_do_is_no_business_of_theirs() -> None:
+def test_what_workers_do_is_no_business_of_theirs():
     """A claim shows arguments and an ack makes a job gone: no permission of the admin says so."""
     put(get_queue().engine, "acme")
     client = staff(*ALL, "enqueue_jobs")
@@ -53,14 +53,14 @@ def test_what_workers_do_is_no_business_of_theirs() -> None:
     assert get_queue().depth().ready == 1
 
 
-def test_enqueueing_has_a_permission_of_its_own() -> None:
+def test_enqueueing_has_a_permission_of_its_own():
     job = {"task": "t", "partition_key": "acme"}
     assert post(staff(*ALL), "/default/jobs", job) == 403
     assert get_queue().depth().ready == 0
     assert post(staff("enqueue_jobs"), "/default/jobs", job) == 201
 
 
-def test_error_texts_need_the_permission_that_they_need_in_the_admin() -> None:
+def test_error_texts_need_the_permission_that_they_need_in_the_admin():
     queue = get_queue()
     put(queue.engine, "acme")
     [job] = queue.lease()

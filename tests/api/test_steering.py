@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 import pytest
 
 from tests.admin.test_half_done import fail_at, in_twos
 from tests.api.asking import Api
-from tests.contract.stores import Store
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queue import Queue
 
@@ -19,7 +15,7 @@ DONE = (200, {"done": True})
 
 
 @pytest.mark.parametrize("body", [{}, {"partition_key": None}])
-def test_a_queue_is_paused_and_resumed(api: Api, queue: Queue, body: dict[str, Any]) -> None:
+def test_a_queue_is_paused_and_resumed(api, queue, body):
     api.publish({})
     assert api.post("pause", body).told == api.post("pause", body).told == DONE
     assert api.get("stats").body["paused"] is True
@@ -29,7 +25,7 @@ def test_a_queue_is_paused_and_resumed(api: Api, queue: Queue, body: dict[str, A
 
 
 @pytest.mark.parametrize("key", ["acme", ""])
-def test_a_partition_is_paused_and_resumed(api: Api, key: str) -> None:
+def test_a_partition_is_paused_and_resumed(api, key):
     api.publish({"partition_key": key}, {"partition_key": "other"})
     assert api.post("pause", {"partition_key": key}).told == DONE
     assert [job["partition_key"] for job in api.claim(5)] == ["other"]
@@ -39,7 +35,7 @@ def test_a_partition_is_paused_and_resumed(api: Api, key: str) -> None:
 
 @pytest.mark.parametrize("verb", ["pause", "resume"])
 @pytest.mark.parametrize("key", [1, [], "a\x00", "x" * 256, True])
-def test_a_partition_key_is_a_name(api: Api, verb: str, key: Any) -> None:
+def test_a_partition_key_is_a_name(api, verb, key):
     found = api.post(verb, {"partition_key": key})
     assert (found.status, found.body["path"]) == (400, "partition_key")
 
@@ -54,9 +50,7 @@ def dead(api: Api, count: int) -> list[str]:
 
 
 @pytest.mark.parametrize("chosen", [True, False], ids=["ids", "limit"])
-def test_what_was_requeued_before_a_store_failed_is_told(
-    api: Api, queue: Queue, in_twos: Callable[[str], None], chosen: bool
-) -> None:
+def test_what_was_requeued_before_a_store_failed_is_told(api, queue, in_twos, chosen):
     ids = dead(api, 5)
     in_twos("requeue")
     found = api.post("requeue", {"ids": ids} if chosen else {"limit": 5})
@@ -66,9 +60,7 @@ def test_what_was_requeued_before_a_store_failed_is_told(
     assert (stats["ready"], stats["failed"]) == (2, 3)
 
 
-def test_a_pause_that_was_done_is_told(
-    api: Api, queue: Queue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_pause_that_was_done_is_told(api, queue, monkeypatch):
     def go_on(self: Queue, partition_key: str | None) -> None:
         error = StoreUnavailable("it is away")
         error.done = 1
@@ -80,16 +72,14 @@ def test_a_pause_that_was_done_is_told(
     assert (found.status, found.body["done"]) == (503, 1)
 
 
-def test_a_requeue_of_which_nothing_was_done_tells_no_number(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_requeue_of_which_nothing_was_done_tells_no_number(api, monkeypatch):
     fail_at(monkeypatch, Queue, "requeue", 1)
     found = api.post("requeue", {"limit": 5})
     assert found.status == 503
     assert "done" not in found.body
 
 
-def test_dead_letters_come_back(api: Api, queue: Queue, store: Store) -> None:
+def test_dead_letters_come_back(api, queue, store):
     ids = dead(api, 4)
     found = api.post("requeue", {"ids": [ids[2], "nothere", ids[0], ids[2]]})
     assert found.status == 200
@@ -118,7 +108,7 @@ def test_dead_letters_come_back(api: Api, queue: Queue, store: Store) -> None:
         ({"all": True}, "all"),
     ],
 )
-def test_what_may_be_asked_for(api: Api, body: dict[str, Any], path: str) -> None:
+def test_what_may_be_asked_for(api, body, path):
     dead(api, 1)
     found = api.post("requeue", body)
     assert (found.status, found.body["path"]) == (400, path)

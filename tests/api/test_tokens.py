@@ -37,7 +37,7 @@ def leased(**more: Any) -> LeasedJob:
     return LeasedJob(**fields | more)
 
 
-def test_a_token_says_when_and_whose() -> None:
+def test_a_token_says_when_and_whose():
     text = to_wire(leased(), now=1_796_083_200.1234)
     assert text == "abc-17~1796083200123~YWNtZQ"
     assert from_wire(text) == WireToken(
@@ -54,7 +54,7 @@ keys = st.text(st.characters(exclude_categories=("Cc", "Cs")), min_size=1, max_s
         st.characters(codec="ascii", exclude_categories=("C", "Z")), min_size=1, max_size=64
     ),
 )
-def test_what_goes_in_comes_out(key: str, token: str) -> None:
+def test_what_goes_in_comes_out(key, token):
     text = to_wire(leased(partition_key=key, token=token))
     told = from_wire(text)
     assert told is not None
@@ -93,11 +93,11 @@ def test_what_goes_in_comes_out(key: str, token: str) -> None:
     ],
     ids=lambda text: repr(text[:20]),
 )
-def test_what_is_no_token(text: str) -> None:
+def test_what_is_no_token(text):
     assert from_wire(text) is None
 
 
 @given(st.text())
-def test_no_text_is_an_error(text: str) -> None:
+def test_no_text_is_an_error(text):
     from_wire(text)
     from_wire(f"abc~1~{text}")

@@ -10,9 +10,7 @@ from typing import Any
 import pytest
 
 from tests.api.asking import Api
-from tests.api.conftest import MakeQueue
 from tests.clock import Clock
-from tests.contract.stores import Store
 from tests.races.waiting import until
 from vtrr_django.api import upkeep
 from vtrr_django.api.upkeep import Upkeep
@@ -23,13 +21,13 @@ from vtrr_django.worker import logs
 
 
 @pytest.fixture
-def soon(monkeypatch: pytest.MonkeyPatch) -> None:
+def soon(monkeypatch):
     """Let all that is done from time to time be done at once the first time."""
     monkeypatch.setattr(upkeep, "FIRST_MEASURE", 0.0)
     monkeypatch.setattr(upkeep, "FIRST_PRUNE", 0.0)
 
 
-def test_leases_that_ran_out_come_back(make_queue: MakeQueue, store: Store) -> None:
+def test_leases_that_ran_out_come_back(make_queue, store):
     queue = make_queue(RECLAIM_INTERVAL=0.1)
     api = Api(queue.name)
     api.publish({})
@@ -38,7 +36,7 @@ def test_leases_that_ran_out_come_back(make_queue: MakeQueue, store: Store) -> N
     until(lambda: api.get("stats").body["ready"] == 1, "the job to be ready again")
 
 
-def test_the_history_is_written(api: Api, queue: Queue) -> None:
+def test_the_history_is_written(api, queue):
     """Of Redis it lies on an outbox until somebody takes it from there."""
     api.publish({})
     [job] = api.claim()
@@ -53,7 +51,7 @@ def test_the_history_is_written(api: Api, queue: Queue) -> None:
 
 
 @pytest.mark.usefixtures("soon")
-def test_figures_are_written_down(api: Api, queue: Queue) -> None:
+def test_figures_are_written_down(api, queue):
     queue.put_all([{"task": "t"}])
     queue.recorder.seen("elsewhere")
     api.get("stats")
@@ -63,7 +61,7 @@ def test_figures_are_written_down(api: Api, queue: Queue) -> None:
 
 
 @pytest.mark.usefixtures("soon")
-def test_the_history_is_pruned(make_queue: MakeQueue, store: Store) -> None:
+def test_the_history_is_pruned(make_queue, store):
     queue = make_queue(FAILED_RETENTION=1)
     for _ in range(3):
         queue.put_all([{"task": "t"}])
@@ -75,7 +73,7 @@ def test_the_history_is_pruned(make_queue: MakeQueue, store: Store) -> None:
     assert len(store.history(queue.name)["failed"]) == 1
 
 
-def test_what_was_counted_is_told_at_the_end(api: Api, queue: Queue) -> None:
+def test_what_was_counted_is_told_at_the_end(api, queue):
     api.publish({}, {})
     api.claim(2)
     upkeep.close()
@@ -119,7 +117,7 @@ class Fake:
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch):
     clock = Clock()
     for module in (upkeep, logs):
         monkeypatch.setattr(module, "time", clock)
@@ -130,7 +128,7 @@ def made(queue: Fake) -> Upkeep:
     return Upkeep(queue)  # type: ignore[arg-type]
 
 
-def test_each_chore_is_done_as_often_as_a_worker_does_it(clock: Clock) -> None:
+def test_each_chore_is_done_as_often_as_a_worker_does_it(clock):
     queue = Fake()
     care = made(queue)
     for _ in range(1000):
@@ -144,9 +142,7 @@ def test_each_chore_is_done_as_often_as_a_worker_does_it(clock: Clock) -> None:
     assert counts["prune"] == 2
 
 
-def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(
-    clock: Clock, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, caplog):
     queue = Fake()
     care = made(queue)
     queue.away = True
@@ -168,7 +164,7 @@ def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(
         assert {"archive", "reclaim", "measure"} <= set(queue.done)
 
 
-def test_a_bug_does_not_fail_the_request(clock: Clock, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_bug_does_not_fail_the_request(clock, caplog):
     queue = Fake()
     queue.archive = None  # type: ignore[assignment]
     care = made(queue)
@@ -177,7 +173,7 @@ def test_a_bug_does_not_fail_the_request(clock: Clock, caplog: pytest.LogCapture
     assert said.exc_info
 
 
-def test_one_thread_does_it_and_the_others_go_on() -> None:
+def test_one_thread_does_it_and_the_others_go_on():
     queue, began, go_on = Fake(), threading.Event(), threading.Event()
 
     def archive() -> None:
@@ -197,10 +193,8 @@ def test_one_thread_does_it_and_the_others_go_on() -> None:
     assert queue.done[:2] == ["archive", "reclaim"]
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_a_request_is_answered_though_upkeep_fails(
-    api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+@pytest.mark.stores("sqlite")
+def test_a_request_is_answered_though_upkeep_fails(api, monkeypatch, caplog):
     def prune(self: Queue) -> None:
         raise StoreUnavailable("no room")
 

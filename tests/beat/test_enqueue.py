@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -38,7 +37,7 @@ class Report:
 @pytest.fixture(
     params=["sqlite", pytest.param("redis", marks=pytest.mark.service("redis"))],
 )
-def queue(request: pytest.FixtureRequest) -> Iterator[Queue]:
+def queue(request):
     name = f"e{uuid.uuid4().hex[:8]}"
     SEEN.clear()
     with override_settings(VTRR={"QUEUES": {name: STORES[request.param], "idle": {}}}):
@@ -69,13 +68,13 @@ def said(queue: Queue, **more: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("given", [{"args": "swordfish"}, {"kwargs": "swordfish"}])
-def test_arguments_that_do_not_fit_are_not_told(queue: Queue, given: dict[str, Any]) -> None:
+def test_arguments_that_do_not_fit_are_not_told(queue, given):
     with pytest.raises(ValidationError) as caught:
         enqueue(said(queue, partition_key="acme", **given), "m1")
     assert "swordfish" not in str(caught.value)
 
 
-def test_one_job(queue: Queue) -> None:
+def test_one_job(queue):
     more = {"args": [7], "kwargs": {"flag": True}, "weight": 3, "priority": 5}
     [job_id] = enqueue(said(queue, partition_key="acme", **more), "m1")
     [leased] = queue.lease()
@@ -85,18 +84,18 @@ def test_one_job(queue: Queue) -> None:
     assert leased.msg_id == "m1/acme"
 
 
-def test_it_runs(queue: Queue) -> None:
+def test_it_runs(queue):
     enqueue(said(queue, partition_key="acme"), "m1")
     run_jobs(queue)
     assert SEEN == [("acme", 0, False)]
 
 
-def test_delay(queue: Queue) -> None:
+def test_delay(queue):
     enqueue(said(queue, partition_key="acme", delay=60), "m1")
     assert (queue.stats()["ready"], queue.stats()["scheduled"]) == (0, 1)
 
 
-def test_a_message(queue: Queue) -> None:
+def test_a_message(queue):
     enqueue({"queue": queue.name, "task": MESSAGE, "kwargs": {"month": 4}}, "m1")
     [leased] = queue.lease()
     assert leased.partition_key == ""
@@ -106,7 +105,7 @@ def test_a_message(queue: Queue) -> None:
     assert message == Report(4)
 
 
-def test_delivered_again(queue: Queue) -> None:
+def test_delivered_again(queue):
     given = said(queue, partition_key="acme")
     first = enqueue(given, "m1")
     assert enqueue(given, "m1") == first
@@ -117,7 +116,7 @@ def test_delivered_again(queue: Queue) -> None:
     assert enqueue(given, None) != enqueue(given, None)
 
 
-def test_long_names(queue: Queue) -> None:
+def test_long_names(queue):
     """Together longer than a msg_id may be, and alike where that is cut off."""
     keys = ["k" * 254 + end for end in "ab"]
     ids = [enqueue(said(queue, partition_key=key), "m" * 36) for key in keys * 2]
@@ -128,7 +127,7 @@ def test_long_names(queue: Queue) -> None:
 # -- one for each tenant ------------------------------------------------------------------
 
 
-def test_once_per_tenant(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_once_per_tenant(queue, monkeypatch):
     keys = [f"tenant-{number}" for number in range(3000)]
     assert len(keys) > 2 * BATCH
     set_tenants(monkeypatch, lambda: iter([*keys, "tenant-7"]))
@@ -141,7 +140,7 @@ def test_once_per_tenant(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
     assert queue.stats()["ready"] == 3000
 
 
-def test_half_done_and_delivered_again(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_half_done_and_delivered_again(queue, monkeypatch):
     """The store is lost after some batches; meanwhile a tenant has come."""
     keys = [f"tenant-{number}" for number in range(3 * BATCH)]
     set_tenants(monkeypatch, lambda: keys)
@@ -163,7 +162,7 @@ def test_half_done_and_delivered_again(queue: Queue, monkeypatch: pytest.MonkeyP
     assert all(one.ready == 1 for one in queue.partitions(limit=5000))
 
 
-def test_no_tenant(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_tenant(queue, monkeypatch):
     set_tenants(monkeypatch, list)
     assert enqueue(said(queue, partitions=PATH), "m1") == []
 
@@ -178,9 +177,7 @@ def test_no_tenant(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
         (None, r"tenants\(\)\[1200\], None: expected"),
     ],
 )
-def test_one_bad_key_and_nothing_is_written(
-    queue: Queue, monkeypatch: pytest.MonkeyPatch, bad: Any, words: str
-) -> None:
+def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad, words):
     set_tenants(monkeypatch, lambda: [*map(str, range(1200)), bad, "good"])
     with pytest.raises(ValidationError, match=words):
         enqueue(said(queue, partitions=PATH), "m1")
@@ -188,13 +185,13 @@ def test_one_bad_key_and_nothing_is_written(
 
 
 @pytest.mark.parametrize("found", ["acme", b"acme", None, 3])
-def test_no_keys_at_all(queue: Queue, monkeypatch: pytest.MonkeyPatch, found: Any) -> None:
+def test_no_keys_at_all(queue, monkeypatch, found):
     set_tenants(monkeypatch, lambda: found)
     with pytest.raises(ValidationError, match=r"^partitions: expected .*tenants\(\) to return"):
         enqueue(said(queue, partitions=PATH), "m1")
 
 
-def test_what_it_raises_is_seen(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_it_raises_is_seen(queue, monkeypatch):
     def broken() -> None:
         raise LookupError("no tenants today")
 
@@ -220,7 +217,7 @@ async def later() -> list[str]:
         (7, r"expected its name, got 7 \(int\)"),
     ],
 )
-def test_no_callable(queue: Queue, monkeypatch: pytest.MonkeyPatch, path: Any, words: str) -> None:
+def test_no_callable(queue, monkeypatch, path, words):
     set_tenants(monkeypatch, later)
     with pytest.raises(ValidationError, match=rf"^partitions: .*{words}"):
         enqueue(said(queue, partitions=path), "m1")
@@ -252,13 +249,13 @@ def test_no_callable(queue: Queue, monkeypatch: pytest.MonkeyPatch, path: Any, w
         ({"task": MESSAGE, "kwargs": {"month": 1, "yaer": 2}}, "Report.yaer"),
     ],
 )
-def test_refused(queue: Queue, change: dict[str, Any], words: str) -> None:
+def test_refused(queue, change, words):
     with pytest.raises(ValidationError, match=words):
         enqueue({**said(queue, partition_key="acme"), **change}, "m1")
     assert queue.stats()["ready"] == queue.stats()["scheduled"] == 0
 
 
-def test_something_is_missing(queue: Queue) -> None:
+def test_something_is_missing(queue):
     with pytest.raises(ValidationError, match=r"^queue: expected its name, got none"):
         enqueue({}, "m1")
     with pytest.raises(ValidationError, match=r"^task: expected its name, got none"):

@@ -16,7 +16,7 @@ FILES = sorted(str(path.relative_to(HERE)) for path in (HERE / "inside").rglob("
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_inside(name: str) -> None:
+def test_inside(name):
     services.need_package("django_celery_beat")
     without = {"VTRR_TEST_DATABASES", "VTRR_TEST_CELERY", "PYTEST_XDIST_WORKER"}
     ended = subprocess.run(

@@ -6,7 +6,6 @@ import logging
 import subprocess
 import sys
 import uuid
-from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
 
@@ -30,7 +29,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
-def app(monkeypatch: pytest.MonkeyPatch) -> Iterator[Celery]:
+def app(monkeypatch):
     """As where Celery is imported before the apps are ready; here it is not."""
     monkeypatch.setattr(_state, "_on_app_finalizers", set(_state._on_app_finalizers))
     app = Celery("periodic", broker="memory://", set_as_current=True)
@@ -42,7 +41,7 @@ def app(monkeypatch: pytest.MonkeyPatch) -> Iterator[Celery]:
 
 
 @pytest.fixture
-def names() -> Iterator[dict[str, str]]:
+def names():
     run = uuid.uuid4().hex[:8]
     names = {kind: f"{kind}-{run}" for kind in ("one", "two", "celery")}
     queues: dict[str, Any] = {names["one"]: {"LEASE_SECONDS": 1}, names["two"]: {}}
@@ -59,7 +58,7 @@ def declare(queue: Queue) -> Any:
     return job
 
 
-def test_declared_on_apps_old_and_new(app: Celery, names: dict[str, str]) -> None:
+def test_declared_on_apps_old_and_new(app, names):
     later = Celery("later", broker="memory://", set_as_current=False)
     for one in (app, later):
         assert {"vtrr_queue.upkeep", "vtrr_queue.enqueue"} <= set(one.tasks)
@@ -72,7 +71,7 @@ def test_declared_on_apps_old_and_new(app: Celery, names: dict[str, str]) -> Non
     later.close()
 
 
-def test_celery_is_not_imported_for_it() -> None:
+def test_celery_is_not_imported_for_it():
     code = (
         "import sys, django; from django.conf import settings\n"
         "settings.configure(INSTALLED_APPS=['vtrr_django'], DATABASES={'default': {'ENGINE': "
@@ -86,7 +85,7 @@ def test_celery_is_not_imported_for_it() -> None:
 
 
 @pytest.mark.parametrize("kind", ["one", "celery"])
-def test_enqueue(app: Celery, names: dict[str, str], kind: str) -> None:
+def test_enqueue(app, names, kind):
     queue = get_queue(names[kind])
     job = declare(queue)
     queue.pause()
@@ -99,12 +98,7 @@ def test_enqueue(app: Celery, names: dict[str, str], kind: str) -> None:
     assert queue.stats()["ready"] == 2
 
 
-def test_enqueue_for_each_tenant(
-    app: Celery,
-    names: dict[str, str],
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_enqueue_for_each_tenant(app, names, monkeypatch, caplog):
     queue = get_queue(names["one"])
     job = declare(queue)
     set_tenants(monkeypatch, lambda: ["a", "b", "c"])
@@ -114,7 +108,7 @@ def test_enqueue_for_each_tenant(
     assert f"3 jobs of {job.name} were enqueued to queue {queue.name}" in caplog.text
 
 
-def test_wrong_arguments_fail_the_task(app: Celery, names: dict[str, str]) -> None:
+def test_wrong_arguments_fail_the_task(app, names):
     task = app.tasks["vtrr_queue.enqueue"]
     done = task.apply(kwargs={"queue": names["one"], "tsak": "x"})
     assert done.failed()
@@ -124,9 +118,7 @@ def test_wrong_arguments_fail_the_task(app: Celery, names: dict[str, str]) -> No
         task.apply(["x"]).get()
 
 
-def test_a_store_that_does_not_answer_is_tried_again(
-    app: Celery, names: dict[str, str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_store_that_does_not_answer_is_tried_again(app, names, monkeypatch):
     answers = iter([StoreUnavailable("gone"), StoreUnavailable("still"), ["id"]])
 
     def unsteady(given: Any, message_id: str) -> Any:
@@ -152,7 +144,7 @@ def test_a_store_that_does_not_answer_is_tried_again(
 # -- upkeep -------------------------------------------------------------------------------
 
 
-def test_upkeep_does_what_no_worker_does(app: Celery, names: dict[str, str]) -> None:
+def test_upkeep_does_what_no_worker_does(app, names):
     one, two, other = (get_queue(names[kind]) for kind in ("one", "two", "celery"))
     app.tasks["vtrr_queue.upkeep"].apply().get()
     for queue in (one, two):
@@ -164,12 +156,7 @@ def test_upkeep_does_what_no_worker_does(app: Celery, names: dict[str, str]) -> 
     assert other.figures.totals().beat_at is None, "it has a reclaim of its own"
 
 
-def test_upkeep_sees_to_all_that_it_can(
-    app: Celery,
-    names: dict[str, str],
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_upkeep_sees_to_all_that_it_can(app, names, monkeypatch, caplog):
     one, two = get_queue(names["one"]), get_queue(names["two"])
 
     def broken() -> int:
@@ -186,7 +173,7 @@ def test_upkeep_sees_to_all_that_it_can(
 # -- without django-celery-beat -----------------------------------------------------------
 
 
-def test_there_are_no_rows_to_make(app: Celery) -> None:
+def test_there_are_no_rows_to_make(app):
     assert not apps.is_installed("django_celery_beat")
     with pytest.raises(CommandError, match=r"'django_celery_beat' in INSTALLED_APPS.*vtrr_reclaim"):
         call_command("vtrr_schedule")
@@ -194,7 +181,7 @@ def test_there_are_no_rows_to_make(app: Celery) -> None:
     assert check_beat_scheduler() == check_beat_rows(databases=["default"]) == []
 
 
-def test_beat_gets_its_entries_from_the_app(app: Celery, names: dict[str, str]) -> None:
+def test_beat_gets_its_entries_from_the_app(app, names):
     declare(get_queue(names["celery"]))
     app.finalize()
     assert f"vtrr_queue.reclaim.{names['celery']}" in app.conf.beat_schedule

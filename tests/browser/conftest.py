@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -11,13 +10,6 @@ from tests import services
 from tests.browser.site_process import Site
 from tests.own_redis import PROGRAM, OwnRedis
 from vtrr_django import get_queue
-from vtrr_django.queue import Queue
-
-if TYPE_CHECKING:
-    from selenium.webdriver import Chrome
-
-    from tests.browser.board import Board
-    from tests.browser.pages import Browser
 
 QUEUES = {"orm": "orders", "redis": "uploads"}
 
@@ -25,7 +17,7 @@ SECRET = "CANARY-of-the-settings"
 
 
 @pytest.fixture(scope="session")
-def chromium() -> Iterator[Chrome]:
+def chromium():
     services.need_package("selenium")
     from tests.browser import chromium
 
@@ -37,7 +29,7 @@ def chromium() -> Iterator[Chrome]:
 
 
 @pytest.fixture(scope="session")
-def redis_server() -> Iterator[OwnRedis]:
+def redis_server():
     services.need_program(PROGRAM)
     server = OwnRedis()
     try:
@@ -47,7 +39,7 @@ def redis_server() -> Iterator[OwnRedis]:
 
 
 @pytest.fixture(scope="session")
-def vtrr(redis_server: OwnRedis) -> dict[str, Any]:
+def vtrr(redis_server):
     return {
         "SECRET": SECRET,
         "REDACT": "tests.browser.site.choices.redact",
@@ -59,7 +51,7 @@ def vtrr(redis_server: OwnRedis) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="session")
-def site(django_db_setup: None, vtrr: dict[str, Any]) -> Iterator[Site]:
+def site(django_db_setup, vtrr):
     site = Site(vtrr)
     try:
         yield site
@@ -68,7 +60,7 @@ def site(django_db_setup: None, vtrr: dict[str, Any]) -> Iterator[Site]:
 
 
 @pytest.fixture(scope="session")
-def unfold_site(django_db_setup: None, vtrr: dict[str, Any]) -> Iterator[Site]:
+def unfold_site(django_db_setup, vtrr):
     services.need_package("unfold")
     # Unfold calls what a newer Django deprecates.
     site = Site(vtrr, "tests.browser.site.unfold_settings", warnings="ignore")
@@ -79,9 +71,7 @@ def unfold_site(django_db_setup: None, vtrr: dict[str, Any]) -> Iterator[Site]:
 
 
 @pytest.fixture(autouse=True)
-def fresh(
-    transactional_db: None, settings: Any, vtrr: dict[str, Any], redis_server: OwnRedis
-) -> Iterator[None]:
+def fresh(transactional_db, settings, vtrr, redis_server):
     """Begin with empty stores, and the site's queues in this process too."""
     settings.VTRR = vtrr
     yield
@@ -90,12 +80,12 @@ def fresh(
 
 
 @pytest.fixture(params=QUEUES)
-def queue(request: pytest.FixtureRequest) -> Queue:
+def queue(request):
     return get_queue(QUEUES[request.param])
 
 
 @pytest.fixture
-def browser(chromium: Chrome, site: Site) -> Iterator[Browser]:
+def browser(chromium, site):
     """The browser, and nobody signed in; in the end no page may have done what none may do."""
     from tests.browser.pages import Browser
 
@@ -105,7 +95,7 @@ def browser(chromium: Chrome, site: Site) -> Iterator[Browser]:
 
 
 @pytest.fixture
-def board(browser: Browser) -> Iterator[Board]:
+def board(browser):
     """The dashboard, in a browser that knows no secret."""
     from tests.browser.board import Board
 
@@ -115,7 +105,7 @@ def board(browser: Browser) -> Iterator[Board]:
 
 
 @pytest.fixture
-def unfold(chromium: Chrome, unfold_site: Site) -> Iterator[Browser]:
+def unfold(chromium, unfold_site):
     """The browser at the site that django-unfold draws."""
     from tests.browser.pages import Browser
 
@@ -125,21 +115,21 @@ def unfold(chromium: Chrome, unfold_site: Site) -> Iterator[Browser]:
 
 
 @pytest.fixture
-def boss(browser: Browser, person: Callable[..., Any]) -> Browser:
+def boss(browser, person):
     """The browser, with a superuser signed in."""
     browser.sign_in(person("boss", superuser=True))
     return browser
 
 
 @pytest.fixture
-def watcher(browser: Browser, person: Callable[..., Any]) -> Browser:
+def watcher(browser, person):
     """The browser, with somebody signed in who may see everything but payloads."""
     browser.sign_in(person("watcher", "view_queuestate", "view_failedjob", "view_completedjob"))
     return browser
 
 
 @pytest.fixture
-def person(transactional_db: None) -> Callable[..., Any]:
+def person(transactional_db):
     """Return what makes a member of staff with these permissions of the app."""
     from django.contrib.auth.models import Permission, User
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from tests.browser import addresses
@@ -11,12 +9,9 @@ from tests.browser.data import complete, fail, payload, put, take
 from tests.browser.looking import PHONE, faint_texts, is_too_wide, unnamed, walk
 from vtrr_django import get_queue
 
-if TYPE_CHECKING:
-    from tests.browser.pages import Browser
-
 
 @pytest.fixture
-def pages(transactional_db: None) -> list[str]:
+def pages(transactional_db):
     """One page of each kind, with something on it."""
     queue = get_queue("orders")
     [parent] = complete(queue, "acme", payload=payload("done"))
@@ -43,7 +38,7 @@ def pages(transactional_db: None) -> list[str]:
     ]
 
 
-def test_everything_has_a_name(boss: Browser, pages: list[str]) -> None:
+def test_everything_has_a_name(boss, pages):
     found = {}
     for page in pages:
         boss.open(page)
@@ -52,9 +47,7 @@ def test_everything_has_a_name(boss: Browser, pages: list[str]) -> None:
     assert not any(found.values()), found
 
 
-def test_everything_is_reached_with_the_keyboard_and_shows_it(
-    boss: Browser, pages: list[str]
-) -> None:
+def test_everything_is_reached_with_the_keyboard_and_shows_it(boss, pages):
     found = {}
     for page in pages:
         boss.open(page)
@@ -64,9 +57,7 @@ def test_everything_is_reached_with_the_keyboard_and_shows_it(
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_every_text_can_be_told_from_its_ground(
-    boss: Browser, pages: list[str], scheme: str
-) -> None:
+def test_every_text_can_be_told_from_its_ground(boss, pages, scheme):
     boss.prefer(scheme)
     found = {}
     for page in pages:
@@ -76,7 +67,7 @@ def test_every_text_can_be_told_from_its_ground(
     assert not any(found.values()), found
 
 
-def test_a_plot_is_an_image_with_its_numbers_beside_it(boss: Browser, pages: list[str]) -> None:
+def test_a_plot_is_an_image_with_its_numbers_beside_it(boss, pages):
     boss.open(pages[1])
     plots = boss.all(".vtrr-figure svg[role=img]")
     assert plots
@@ -86,7 +77,7 @@ def test_a_plot_is_an_image_with_its_numbers_beside_it(boss: Browser, pages: lis
     assert boss.all(".vtrr-figure details[open] table th[scope=col]")
 
 
-def test_a_phone_is_wide_enough(boss: Browser, pages: list[str]) -> None:
+def test_a_phone_is_wide_enough(boss, pages):
     boss.resize(PHONE, 844)
     found = {}
     for page in pages:

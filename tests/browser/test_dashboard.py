@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
-from tests.browser.board import REFUSED, Board
+from tests.browser.board import REFUSED
 from tests.browser.conftest import SECRET
 from tests.browser.data import complete, fail, measure_now, one_store, put, take, waiting
 from tests.browser.site.tasks import SHIP
@@ -15,12 +13,6 @@ from tests.races.waiting import until
 from vtrr_django.figures.keeping import LONGEST_LINES, MINUTE, floor
 from vtrr_django.models import FailedJob, QueueSample
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.browser.pages import Browser
-    from vtrr_django.queue import Queue
-
 SITE = {"DJANGO_SETTINGS_MODULE": "tests.browser.site.settings"}
 WRONG = "sésame ☃"
 
@@ -28,7 +20,7 @@ WRONG = "sésame ☃"
 # -- the secret --------------------------------------------------------------------
 
 
-def test_it_asks_for_the_secret_before_it_shows_anything(board: Board, browser: Browser) -> None:
+def test_it_asks_for_the_secret_before_it_shows_anything(board, browser):
     board.open()
 
     assert board.asks
@@ -38,7 +30,7 @@ def test_it_asks_for_the_secret_before_it_shows_anything(board: Board, browser: 
     assert board.asked == []
 
 
-def test_a_wrong_secret_is_said_to_be_wrong(board: Board, browser: Browser) -> None:
+def test_a_wrong_secret_is_said_to_be_wrong(board, browser):
     browser.allow(REFUSED)
     board.open()
 
@@ -61,7 +53,7 @@ def test_a_wrong_secret_is_said_to_be_wrong(board: Board, browser: Browser) -> N
     assert board.focused.tag_name == "h1"
 
 
-def test_the_secret_is_kept_only_if_one_says_so(board: Board, browser: Browser) -> None:
+def test_the_secret_is_kept_only_if_one_says_so(board, browser):
     board.enter("orders")
     assert SECRET not in "".join([*board.asked, browser.driver.current_url, browser.source])
     browser.driver.refresh()
@@ -80,7 +72,7 @@ def test_the_secret_is_kept_only_if_one_says_so(board: Board, browser: Browser) 
     assert SECRET not in board.kept
 
 
-def test_a_secret_that_is_not_good_any_more_is_asked_for(board: Board, browser: Browser) -> None:
+def test_a_secret_that_is_not_good_any_more_is_asked_for(board, browser):
     browser.allow(REFUSED)
     board.enter("orders", keep=True)
     board.press("Enqueue a job…")
@@ -99,9 +91,7 @@ def test_a_secret_that_is_not_good_any_more_is_asked_for(board: Board, browser: 
 
 
 @one_store
-def test_staff_need_no_secret_and_may_what_their_rights_say(
-    board: Board, browser: Browser, person: Callable[..., Any], queue: Queue
-) -> None:
+def test_staff_need_no_secret_and_may_what_their_rights_say(board, browser, person, queue):
     browser.sign_in(person("boss", superuser=True))
     board.open(queue.name)
     board.wait_until_shown()
@@ -126,9 +116,7 @@ def test_staff_need_no_secret_and_may_what_their_rights_say(
 # -- a job -------------------------------------------------------------------------
 
 
-def test_a_job_is_enqueued_runs_fails_and_is_requeued(
-    board: Board, browser: Browser, queue: Queue, vtrr: dict[str, Any], tmp_path: Path
-) -> None:
+def test_a_job_is_enqueued_runs_fails_and_is_requeued(board, browser, queue, vtrr, tmp_path):
     work = tmp_path / "work"
     work.mkdir()
     (work / "broken").touch()
@@ -174,9 +162,7 @@ def test_a_job_is_enqueued_runs_fails_and_is_requeued(
     assert board.focused.get_attribute("id") == "failures-title"
 
 
-def test_what_the_api_does_not_take_is_said_at_the_field(
-    board: Board, browser: Browser, queue: Queue
-) -> None:
+def test_what_the_api_does_not_take_is_said_at_the_field(board, browser, queue):
     browser.allow("400 (Bad Request)")
     board.enter(queue.name)
     board.press("Enqueue a job…")
@@ -209,9 +195,7 @@ def test_what_the_api_does_not_take_is_said_at_the_field(
 
 
 @one_store
-def test_an_answer_that_was_lost_does_not_make_two_jobs(
-    board: Board, browser: Browser, queue: Queue
-) -> None:
+def test_an_answer_that_was_lost_does_not_make_two_jobs(board, browser, queue):
     board.enter(queue.name)
     board.press("Enqueue a job…")
     browser.fill("Task", "send")
@@ -242,9 +226,7 @@ def test_an_answer_that_was_lost_does_not_make_two_jobs(
 # -- steering ----------------------------------------------------------------------
 
 
-def test_a_queue_and_a_partition_are_paused_and_resumed(
-    board: Board, browser: Browser, queue: Queue
-) -> None:
+def test_a_queue_and_a_partition_are_paused_and_resumed(board, browser, queue):
     put(queue, "acme", "globex", "globex")
     board.enter(queue.name)
 
@@ -271,7 +253,7 @@ def test_a_queue_and_a_partition_are_paused_and_resumed(
     }
 
 
-def test_one_partition_is_found_among_many(board: Board, browser: Browser, queue: Queue) -> None:
+def test_one_partition_is_found_among_many(board, browser, queue):
     put(queue, *(f"tenant {number:03}" for number in range(100)), *["first"] * 2)
     board.enter(queue.name)
     assert len(board.rows("partitions")) == 100
@@ -287,9 +269,7 @@ def test_one_partition_is_found_among_many(board: Board, browser: Browser, queue
     assert "no jobs" in browser.texts("#partitions-about")[0]
 
 
-def test_all_dead_letters_are_requeued_once_one_is_sure(
-    board: Board, browser: Browser, queue: Queue
-) -> None:
+def test_all_dead_letters_are_requeued_once_one_is_sure(board, browser, queue):
     letters = fail(queue, "acme", "acme", "globex")
     board.enter(queue.name)
 
@@ -308,7 +288,7 @@ def test_all_dead_letters_are_requeued_once_one_is_sure(
 
 
 @one_store
-def test_more_dead_letters_than_one_request_takes_are_requeued(board: Board, queue: Queue) -> None:
+def test_more_dead_letters_than_one_request_takes_are_requeued(board, queue):
     fail(queue, "acme")
     [letter] = FailedJob.objects.all()
     count = 2_001
@@ -331,7 +311,7 @@ def test_more_dead_letters_than_one_request_takes_are_requeued(board: Board, que
 # -- finding one's way -------------------------------------------------------------
 
 
-def test_pages_have_addresses_and_one_goes_back(board: Board, browser: Browser) -> None:
+def test_pages_have_addresses_and_one_goes_back(board, browser):
     board.enter()
     assert browser.driver.title == "Queues · vtrr"
     board.follow("uploads")
@@ -347,7 +327,7 @@ def test_pages_have_addresses_and_one_goes_back(board: Board, browser: Browser) 
     until(lambda: board.shown and browser.texts("h1") == ["Queues"], "the list")
 
 
-def test_a_queue_that_is_not_there_is_said_to_be_unknown(board: Board, browser: Browser) -> None:
+def test_a_queue_that_is_not_there_is_said_to_be_unknown(board, browser):
     browser.allow("404 (Not Found)")
     board.open("upload")
     board.give(SECRET)
@@ -359,7 +339,7 @@ def test_a_queue_that_is_not_there_is_said_to_be_unknown(board: Board, browser: 
     assert board.trouble == ""
 
 
-def test_what_happened_is_told(board: Board, browser: Browser, queue: Queue) -> None:
+def test_what_happened_is_told(board, browser, queue):
     queue.recorder.take()  # what other tests counted in this process
     complete(queue, "acme", "globex")
     fail(queue, "initech")
@@ -393,9 +373,7 @@ def test_what_happened_is_told(board: Board, browser: Browser, queue: Queue) -> 
 
 
 @one_store
-def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty(
-    board: Board, browser: Browser, queue: Queue
-) -> None:
+def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty(board, browser, queue):
     others = {f"o{n}": 50 for n in range(LONGEST_LINES)}
     now = queue.figures.totals().now
     for ago, lines in ((5, {"acme": 9_000}), (4, others)):

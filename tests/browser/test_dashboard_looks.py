@@ -23,15 +23,11 @@ from vtrr_django import get_queue
 from vtrr_django.admin.markup import visible
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from tests.browser.board import Board
-    from tests.browser.pages import Browser
-    from vtrr_django.queue import Queue
+    from collections.abc import Iterator
 
 
 @pytest.fixture
-def views(board: Board, transactional_db: None) -> Callable[[], Iterator[str]]:
+def views(board, transactional_db):
     """Return what opens one view after the other, with something in it, and names it."""
     queue = get_queue("orders")
     complete(queue, "acme")
@@ -64,24 +60,20 @@ def views(board: Board, transactional_db: None) -> Callable[[], Iterator[str]]:
     return visit
 
 
-def test_everything_has_a_name(browser: Browser, views: Callable[[], Iterator[str]]) -> None:
+def test_everything_has_a_name(browser, views):
     found = [unnamed(browser, root) for root in views()]
 
     assert not any(found), found
 
 
-def test_everything_is_reached_with_the_keyboard_and_shows_it(
-    browser: Browser, views: Callable[[], Iterator[str]]
-) -> None:
+def test_everything_is_reached_with_the_keyboard_and_shows_it(browser, views):
     found = [walk(browser, root) for root in views()]
 
     assert not any(missed or unseen for missed, unseen in found), found
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_every_text_can_be_told_from_its_ground(
-    browser: Browser, views: Callable[[], Iterator[str]], scheme: str
-) -> None:
+def test_every_text_can_be_told_from_its_ground(browser, views, scheme):
     browser.prefer(scheme)
 
     found = [faint_texts(browser, root) for root in views()]
@@ -89,7 +81,7 @@ def test_every_text_can_be_told_from_its_ground(
     assert not any(found), found
 
 
-def test_a_phone_is_wide_enough(browser: Browser, views: Callable[[], Iterator[str]]) -> None:
+def test_a_phone_is_wide_enough(browser, views):
     browser.resize(PHONE, 844)
 
     found = [is_too_wide(browser) for _ in views()]
@@ -97,7 +89,7 @@ def test_a_phone_is_wide_enough(browser: Browser, views: Callable[[], Iterator[s
     assert not any(found), found
 
 
-def test_nothing_moves_when_figures_and_messages_come(board: Board, browser: Browser) -> None:
+def test_nothing_moves_when_figures_and_messages_come(board, browser):
     queue = get_queue("orders")
     put(queue, "acme", "globex")
     board.enter(queue.name)
@@ -124,9 +116,7 @@ def test_nothing_moves_when_figures_and_messages_come(board: Board, browser: Bro
     assert browser.ask("return window.moved") == []
 
 
-def test_hostile_names_are_text_and_stay_within_a_phone(
-    board: Board, browser: Browser, queue: Queue
-) -> None:
+def test_hostile_names_are_text_and_stay_within_a_phone(board, browser, queue):
     names = [*HOSTILE, LONG_NAME]
     fill_with_hostile(queue, names)
     measure_now(queue)
@@ -152,7 +142,7 @@ def test_hostile_names_are_text_and_stay_within_a_phone(
     assert board.stray == []
 
 
-def test_hostile_names_can_be_steered(board: Board, browser: Browser, queue: Queue) -> None:
+def test_hostile_names_can_be_steered(board, browser, queue):
     put(queue, *HOSTILE)
     board.enter(queue.name)
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import socket
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
 from tests.browser.board import Board
 from tests.browser.conftest import SECRET
@@ -13,14 +11,10 @@ from tests.commands.manage import manage
 from tests.ports import claim_port
 from tests.races.waiting import until
 
-if TYPE_CHECKING:
-    from tests.browser.pages import Browser
-    from vtrr_django.queue import Queue
-
 SITE = {"DJANGO_SETTINGS_MODULE": "tests.browser.site.settings"}
 
 
-def test_it_follows_by_itself(board: Board, queue: Queue) -> None:
+def test_it_follows_by_itself(board, queue):
     board.enter(queue.name)
     board.wait_for_facts(ready="0")
     assert board.rows("partitions") == []
@@ -38,7 +32,7 @@ def test_it_follows_by_itself(board: Board, queue: Queue) -> None:
 
 
 @one_store
-def test_it_leaves_alone_what_one_is_at(board: Board, browser: Browser, queue: Queue) -> None:
+def test_it_leaves_alone_what_one_is_at(board, browser, queue):
     complete(queue, *["acme"] * 20)
     put(queue, "acme", "globex")
     browser.resize(1200, 500)
@@ -75,7 +69,7 @@ def test_it_leaves_alone_what_one_is_at(board: Board, browser: Browser, queue: Q
 
 
 @one_store
-def test_nobody_looks_while_the_tab_is_hidden(board: Board, browser: Browser, queue: Queue) -> None:
+def test_nobody_looks_while_the_tab_is_hidden(board, browser, queue):
     board.enter(queue.name)
     hide = """
     Object.defineProperty(document, "hidden", {configurable: true, value: arguments[0]});
@@ -102,9 +96,7 @@ def test_nobody_looks_while_the_tab_is_hidden(board: Board, browser: Browser, qu
     board.wait_for_facts(ready="1")
 
 
-def test_it_waits_for_a_server_that_is_gone(
-    browser: Browser, queue: Queue, vtrr: dict[str, Any], tmp_path: Path
-) -> None:
+def test_it_waits_for_a_server_that_is_gone(browser, queue, vtrr, tmp_path):
     browser.allow("ERR_CONNECTION_REFUSED")
     browser.allow("ERR_EMPTY_RESPONSE")
     browser.allow("ERR_CONNECTION_RESET")

@@ -2,19 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
-if TYPE_CHECKING:
-    from selenium.webdriver import Chrome
 
-    from tests.browser.site_process import Site
-
-
-def test_a_dialog_a_breach_of_the_policy_and_an_error_are_noticed(
-    chromium: Chrome, site: Site
-) -> None:
+def test_a_dialog_a_breach_of_the_policy_and_an_error_are_noticed(chromium, site):
     from tests.browser.pages import Browser
 
     browser = Browser(chromium, site)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 from django.contrib.admin.models import LogEntry
@@ -74,7 +73,7 @@ def _pages_to_the_end(browser: Browser) -> int:
 @pytest.mark.parametrize(
     ("queue", "scripts"), [("orm", True), ("redis", False)], indirect=["queue"]
 )
-def test_chosen_letters_are_requeued(boss: Browser, queue: Queue, scripts: bool) -> None:
+def test_chosen_letters_are_requeued(boss, queue, scripts):
     one, two, kept = fail(queue, "acme", "globex", "initech", weight=5, priority=3)
     boss.run_scripts(scripts)
     boss.open(addresses.FAILED)
@@ -102,7 +101,7 @@ def test_chosen_letters_are_requeued(boss: Browser, queue: Queue, scripts: bool)
     assert len(told) == 2
 
 
-def test_a_chosen_letter_is_copied(boss: Browser, queue: Queue) -> None:
+def test_a_chosen_letter_is_copied(boss, queue):
     [letter] = fail(queue, "acme", payload=payload(7))
     boss.open(addresses.FAILED)
 
@@ -117,7 +116,7 @@ def test_a_chosen_letter_is_copied(boss: Browser, queue: Queue) -> None:
     assert (copy.parent_id, copy.payload) == (letter, payload(7))
 
 
-def test_a_chosen_letter_is_discarded(boss: Browser, queue: Queue) -> None:
+def test_a_chosen_letter_is_discarded(boss, queue):
     letter, kept = fail(queue, "acme", "acme")
     boss.open(addresses.FAILED)
 
@@ -132,7 +131,7 @@ def test_a_chosen_letter_is_discarded(boss: Browser, queue: Queue) -> None:
 
 
 @one_store
-def test_who_goes_back_finds_no_letter_ticked(boss: Browser, queue: Queue) -> None:
+def test_who_goes_back_finds_no_letter_ticked(boss, queue):
     letters = fail(queue, "acme", "acme", "acme")
     boss.open(addresses.FAILED)
     _tick(boss, letters[1])
@@ -150,9 +149,7 @@ def test_who_goes_back_finds_no_letter_ticked(boss: Browser, queue: Queue) -> No
     assert boss.all("select[name=action] option:checked")[0].get_attribute("value") == ""
 
 
-def test_all_that_match_are_requeued_with_a_page_that_goes_on_by_itself(
-    boss: Browser, queue: Queue
-) -> None:
+def test_all_that_match_are_requeued_with_a_page_that_goes_on_by_itself(boss, queue):
     matching = fail(queue, *["acme"] * LETTERS)
     [other] = fail(queue, "globex")
     boss.open(f"{addresses.FAILED}?partition=acme")
@@ -178,9 +175,7 @@ def test_all_that_match_are_requeued_with_a_page_that_goes_on_by_itself(
     ],
     indirect=["queue"],
 )
-def test_without_scripts_a_long_run_goes_on_by_a_button(
-    boss: Browser, queue: Queue, label: str, done: str, dead: int, live: int
-) -> None:
+def test_without_scripts_a_long_run_goes_on_by_a_button(boss, queue, label, done, dead, live):
     fail(queue, *["acme"] * 51)
     boss.run_scripts(False)
     boss.open(addresses.FAILED)
@@ -196,7 +191,7 @@ def test_without_scripts_a_long_run_goes_on_by_a_button(
 
 
 @one_store
-def test_a_long_run_can_be_stopped_and_pressed_twice(boss: Browser, queue: Queue) -> None:
+def test_a_long_run_can_be_stopped_and_pressed_twice(boss, queue):
     fail(queue, *["acme"] * 50)
     boss.run_scripts(False)
     boss.open(addresses.FAILED)
@@ -224,7 +219,7 @@ def test_a_long_run_can_be_stopped_and_pressed_twice(boss: Browser, queue: Queue
 
 
 @one_store
-def test_a_run_is_gone_back_to_and_loaded_again(boss: Browser, queue: Queue) -> None:
+def test_a_run_is_gone_back_to_and_loaded_again(boss, queue):
     fail(queue, *["acme"] * 50)
     boss.run_scripts(False)
     boss.open(addresses.FAILED)
@@ -251,8 +246,8 @@ def test_a_run_is_gone_back_to_and_loaded_again(boss: Browser, queue: Queue) -> 
 @one_store
 @pytest.mark.parametrize("token", ["kept", "changed"])
 def test_a_script_says_that_its_session_has_ended_and_goes_on_after_a_log_in(
-    boss: Browser, person: Callable[..., Any], queue: Queue, token: str
-) -> None:
+    boss, person, queue, token
+):
     boss.allow("403 (Forbidden)")
     fail(queue, *["acme"] * 50)
     boss.run_scripts(False)
@@ -287,9 +282,7 @@ def test_a_script_says_that_its_session_has_ended_and_goes_on_after_a_log_in(
 
 
 @one_store
-def test_a_page_of_somebody_elses_run_shows_it_and_does_nothing(
-    boss: Browser, person: Callable[..., Any], queue: Queue
-) -> None:
+def test_a_page_of_somebody_elses_run_shows_it_and_does_nothing(boss, person, queue):
     fail(queue, *["acme"] * 50)
     boss.run_scripts(False)
     boss.open(addresses.FAILED)
@@ -308,7 +301,7 @@ def test_a_page_of_somebody_elses_run_shows_it_and_does_nothing(
 
 
 @one_store
-def test_what_somebody_else_has_requeued_meanwhile_is_said(boss: Browser, queue: Queue) -> None:
+def test_what_somebody_else_has_requeued_meanwhile_is_said(boss, queue):
     letters = fail(queue, "acme", "globex")
     boss.open(addresses.FAILED)
     _tick(boss)
@@ -326,7 +319,7 @@ def test_what_somebody_else_has_requeued_meanwhile_is_said(boss: Browser, queue:
 
 
 @one_store
-def test_a_letter_is_dealt_with_on_its_own_page(boss: Browser, queue: Queue) -> None:
+def test_a_letter_is_dealt_with_on_its_own_page(boss, queue):
     [letter] = fail(queue, "acme")
     boss.open(addresses.FAILED)
     boss.press(letter)
@@ -347,7 +340,7 @@ def _arrive(browser: Browser) -> None:
 # -- finding them -------------------------------------------------------------------
 
 
-def test_jobs_are_searched_and_filtered(boss: Browser) -> None:
+def test_jobs_are_searched_and_filtered(boss):
     orders, uploads = get_queue("orders"), get_queue("uploads")
     [one] = fail(orders, "acme", reason=ValueError("no"), msg_id="upload-17", task_name="app.one")
     [two] = fail(orders, "globex", reason=OSError("no"), task_name="app.two")
@@ -383,7 +376,7 @@ def test_jobs_are_searched_and_filtered(boss: Browser) -> None:
     assert boss.texts(IDS) == [three]
 
 
-def test_days_are_stepped_through(boss: Browser) -> None:
+def test_days_are_stepped_through(boss):
     queue = get_queue("orders")
     moments = [(2024, 3, 5), (2025, 7, 1), (2025, 7, 9)]
     ids = fail(queue, "acme", "acme", "acme")
@@ -399,7 +392,7 @@ def test_days_are_stepped_through(boss: Browser) -> None:
     assert boss.texts(IDS) == ids[2:]
 
 
-def test_long_lists_have_pages(boss: Browser) -> None:
+def test_long_lists_have_pages(boss):
     complete(get_queue("orders"), *["acme"] * 51)
     boss.open(addresses.COMPLETED)
 
@@ -412,7 +405,7 @@ def test_long_lists_have_pages(boss: Browser) -> None:
 
 
 @one_store
-def test_a_letter_shows_everything_and_leads_to_its_family(boss: Browser, queue: Queue) -> None:
+def test_a_letter_shows_everything_and_leads_to_its_family(boss, queue):
     [parent] = complete(queue, "acme")
     error = ValueError(f"cannot open {CANARY}")
     [letter] = fail(
@@ -447,7 +440,7 @@ def test_a_letter_shows_everything_and_leads_to_its_family(boss: Browser, queue:
     assert letter in boss.controls
 
 
-def test_a_job_that_is_live_again_is_found_from_its_old_page(boss: Browser, queue: Queue) -> None:
+def test_a_job_that_is_live_again_is_found_from_its_old_page(boss, queue):
     [letter] = fail(queue, "acme")
     boss.open(addresses.FAILED)
     boss.press(letter)
@@ -462,9 +455,7 @@ def test_a_job_that_is_live_again_is_found_from_its_old_page(boss: Browser, queu
 # -- who may ------------------------------------------------------------------------
 
 
-def test_who_may_only_view_finds_no_action_and_cannot_force_one(
-    watcher: Browser, queue: Queue
-) -> None:
+def test_who_may_only_view_finds_no_action_and_cannot_force_one(watcher, queue):
     watcher.allow("403 (Forbidden)")
     [letter] = fail(queue, "acme", reason=ValueError(CANARY), payload=payload(CANARY))
     [done] = complete(queue, "acme", payload=payload(CANARY))
@@ -491,9 +482,7 @@ def test_who_may_only_view_finds_no_action_and_cannot_force_one(
 
 
 @one_store
-def test_a_run_belongs_to_who_asked_for_it(
-    boss: Browser, person: Callable[..., Any], queue: Queue
-) -> None:
+def test_a_run_belongs_to_who_asked_for_it(boss, person, queue):
     [letter] = fail(queue, "acme")
     boss.open(addresses.FAILED)
     _tick(boss, letter)
@@ -511,9 +500,7 @@ def test_a_run_belongs_to_who_asked_for_it(
     assert (_dead(queue), _live(queue)) == ({letter}, set())
 
 
-def test_nobody_and_staff_without_permissions_see_no_list(
-    browser: Browser, person: Callable[..., Any]
-) -> None:
+def test_nobody_and_staff_without_permissions_see_no_list(browser, person):
     browser.allow("403 (Forbidden)")
     fail(get_queue("orders"), "acme")
     for page in (addresses.FAILED, addresses.COMPLETED):
@@ -527,7 +514,7 @@ def test_nobody_and_staff_without_permissions_see_no_list(
         assert "acme" not in browser.source
 
 
-def test_rows_that_jobs_fail_anew_meanwhile_are_left_alone(boss: Browser) -> None:
+def test_rows_that_jobs_fail_anew_meanwhile_are_left_alone(boss):
     queue = get_queue("orders")
     fail(queue, *["acme"] * LETTERS)
     boss.run_scripts(False)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -25,10 +24,6 @@ from tests.browser.data import (
 from tests.browser.looking import PHONE, is_too_wide
 from vtrr_django import get_queue
 
-if TYPE_CHECKING:
-    from tests.browser.pages import Browser
-    from vtrr_django.queue import Queue
-
 STRANGE = "script:not([src^='/'], [type='application/json']), img:not([src^='/'])"
 """Elements that no template of the admin has."""
 
@@ -44,13 +39,11 @@ QUEUES = (get_queue("orders"), get_queue("uploads"))
 
 
 @pytest.fixture
-def names() -> list[str]:
+def names():
     return [*HOSTILE, LONG_NAME]
 
 
-def test_hostile_names_are_text_on_every_page_and_stay_within_a_phone(
-    boss: Browser, queue: Queue, names: list[str]
-) -> None:
+def test_hostile_names_are_text_on_every_page_and_stay_within_a_phone(boss, queue, names):
     boss.allow("404 (Not Found)")  # a letter's parent may be gone
     fill_with_hostile(queue, names)
     boss.resize(PHONE, 844)
@@ -77,9 +70,7 @@ def test_hostile_names_are_text_on_every_page_and_stay_within_a_phone(
     assert all(count for name, count in shown.items() if name != LONG_NAME), shown
 
 
-def test_hostile_names_are_text_in_messages_and_can_be_steered(
-    boss: Browser, names: list[str]
-) -> None:
+def test_hostile_names_are_text_in_messages_and_can_be_steered(boss, names):
     for name, queue in zip(names, itertools.cycle(QUEUES), strict=False):
         put(queue, name, name)
         boss.open(addresses.queue(queue.name, "partition", key=name))
@@ -101,7 +92,7 @@ def test_hostile_names_are_text_in_messages_and_can_be_steered(
         assert queue.job(job_id) is None
 
 
-def test_arguments_and_secrets_are_on_no_page_and_in_no_log(watcher: Browser) -> None:
+def test_arguments_and_secrets_are_on_no_page_and_in_no_log(watcher):
     hidden = {"payload": payload(CANARY, key=CANARY)}
     for queue in QUEUES:
         [parent] = complete(queue, "acme", **hidden)

@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from tests.browser import addresses
 from tests.browser.data import CANARY, complete, fail, one_store, payload, put, take, waiting
-
-if TYPE_CHECKING:
-    from tests.browser.pages import Browser
-    from vtrr_django.queue import Queue
 
 ROWS = "#content-main tbody tr"
 
@@ -19,7 +13,7 @@ ROWS = "#content-main tbody tr"
 @pytest.mark.parametrize(
     ("queue", "scripts"), [("orm", True), ("redis", False)], indirect=["queue"]
 )
-def test_chosen_jobs_are_cancelled(boss: Browser, queue: Queue, scripts: bool) -> None:
+def test_chosen_jobs_are_cancelled(boss, queue, scripts):
     kept, *chosen = put(queue, "acme", "acme", "globex")
     boss.run_scripts(scripts)
     boss.open(addresses.queue(queue.name, "jobs", "ready"))
@@ -34,7 +28,7 @@ def test_chosen_jobs_are_cancelled(boss: Browser, queue: Queue, scripts: bool) -
 
 
 @pytest.mark.parametrize("scripts", [True, False])
-def test_who_goes_back_finds_nothing_ticked(boss: Browser, queue: Queue, scripts: bool) -> None:
+def test_who_goes_back_finds_nothing_ticked(boss, queue, scripts):
     """A browser would tick by position: the job that has moved up."""
     [first, chosen, next_one] = put(queue, "acme", "acme", "acme")
     boss.run_scripts(scripts)
@@ -52,7 +46,7 @@ def test_who_goes_back_finds_nothing_ticked(boss: Browser, queue: Queue, scripts
 
 
 @one_store
-def test_one_box_ticks_all(boss: Browser, queue: Queue) -> None:
+def test_one_box_ticks_all(boss, queue):
     put(queue, "acme", "globex", delay=3600)
     boss.open(addresses.queue(queue.name, "jobs", "scheduled"))
 
@@ -64,7 +58,7 @@ def test_one_box_ticks_all(boss: Browser, queue: Queue) -> None:
     assert "No scheduled jobs." in boss.text
 
 
-def test_cancelling_what_was_leased_meanwhile_says_so(boss: Browser, queue: Queue) -> None:
+def test_cancelling_what_was_leased_meanwhile_says_so(boss, queue):
     [job_id] = put(queue, "acme")
     boss.open(addresses.queue(queue.name, "jobs", "ready"))
     take(queue, 1)
@@ -78,7 +72,7 @@ def test_cancelling_what_was_leased_meanwhile_says_so(boss: Browser, queue: Queu
     assert queue.depth().leased == 1
 
 
-def test_jobs_are_browsed_by_state_page_and_partition(boss: Browser, queue: Queue) -> None:
+def test_jobs_are_browsed_by_state_page_and_partition(boss, queue):
     put(queue, *["acme"] * 51, *["globex"] * 2)
     leased = take(queue, 1)
     boss.open(addresses.queue(queue.name))
@@ -102,7 +96,7 @@ def test_jobs_are_browsed_by_state_page_and_partition(boss: Browser, queue: Queu
     assert boss.path == addresses.queue(queue.name, "partition")
 
 
-def test_a_waiting_job_is_shown_and_cancelled(boss: Browser, queue: Queue) -> None:
+def test_a_waiting_job_is_shown_and_cancelled(boss, queue):
     [job_id] = put(
         queue,
         "acme",
@@ -124,7 +118,7 @@ def test_a_waiting_job_is_shown_and_cancelled(boss: Browser, queue: Queue) -> No
     assert boss.path == addresses.queue(queue.name, "jobs", "ready")
 
 
-def test_a_dead_letter_is_shown_with_its_family_and_requeued(boss: Browser, queue: Queue) -> None:
+def test_a_dead_letter_is_shown_with_its_family_and_requeued(boss, queue):
     [parent] = complete(queue, "acme", payload=payload(1))
     [child] = fail(queue, "acme", parent_id=parent, reason=ValueError(f"no {CANARY}"))
     boss.open(addresses.job(queue.name, child))
@@ -141,9 +135,7 @@ def test_a_dead_letter_is_shown_with_its_family_and_requeued(boss: Browser, queu
     assert "ready" in boss.texts(".vtrr-state")
 
 
-def test_arguments_and_reasons_are_hidden_from_who_may_not_see_them(
-    watcher: Browser, queue: Queue
-) -> None:
+def test_arguments_and_reasons_are_hidden_from_who_may_not_see_them(watcher, queue):
     [dead] = fail(queue, "acme", reason=f"no {CANARY}", payload=payload(CANARY))
     [live] = put(queue, "acme", payload=payload(CANARY))
 

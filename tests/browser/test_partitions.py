@@ -11,7 +11,6 @@ from tests.browser.data import one_store, put, take
 from vtrr_django.domain.job import PartitionStats
 
 if TYPE_CHECKING:
-    from tests.browser.pages import Browser
     from vtrr_django.queue import Queue
 
 ROWS = "#partitions tbody th"
@@ -22,7 +21,7 @@ def _stats(queue: Queue, key: str) -> PartitionStats:
     return found
 
 
-def test_a_partition_is_paused_and_resumed_in_the_table(boss: Browser, queue: Queue) -> None:
+def test_a_partition_is_paused_and_resumed_in_the_table(boss, queue):
     put(queue, "acme", "globex")
     boss.open(addresses.queue(queue.name))
 
@@ -36,7 +35,7 @@ def test_a_partition_is_paused_and_resumed_in_the_table(boss: Browser, queue: Qu
 
 
 @pytest.mark.parametrize(("queue", "key"), [("orm", ""), ("redis", "acme")], indirect=["queue"])
-def test_a_partition_is_steered_on_its_page(boss: Browser, queue: Queue, key: str) -> None:
+def test_a_partition_is_steered_on_its_page(boss, queue, key):
     put(queue, key, key, "globex")
     before = _stats(queue, key)
     boss.open(addresses.queue(queue.name))
@@ -69,7 +68,7 @@ def test_a_partition_is_steered_on_its_page(boss: Browser, queue: Queue, key: st
 
 
 @one_store
-def test_a_wrong_setting_is_refused_in_words(boss: Browser, queue: Queue) -> None:
+def test_a_wrong_setting_is_refused_in_words(boss, queue):
     put(queue, "acme")
     boss.open(addresses.queue(queue.name, "partition", key="acme"))
 
@@ -85,7 +84,7 @@ def test_a_wrong_setting_is_refused_in_words(boss: Browser, queue: Queue) -> Non
     assert _stats(queue, "acme").paused is False
 
 
-def test_the_table_is_sorted_searched_and_paged(boss: Browser, queue: Queue) -> None:
+def test_the_table_is_sorted_searched_and_paged(boss, queue):
     keys = [f"tenant-{n:02}" for n in range(51)]
     put(queue, *keys, "tenant-07", "tenant-07", "tenant-33")
     queue.set_partition("tenant-50", share=9)
@@ -116,7 +115,7 @@ def test_the_table_is_sorted_searched_and_paged(boss: Browser, queue: Queue) -> 
     assert len(boss.all(ROWS)) == 50
 
 
-def test_the_table_says_how_each_stands(boss: Browser, queue: Queue) -> None:
+def test_the_table_says_how_each_stands(boss, queue):
     put(queue, "acme", "acme", "acme", "globex")
     queue.set_partition("acme", limit=1)
     queue.pause("globex")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -11,7 +10,6 @@ from tests.browser import addresses
 from tests.browser.data import fail, lapse, one_store, put, take, waiting
 
 if TYPE_CHECKING:
-    from tests.browser.pages import Browser
     from vtrr_django.queue import Queue
 
 FORBIDDEN = "403 (Forbidden)"
@@ -20,7 +18,7 @@ STEER = ("pause", "resume", "reclaim", "share", "limit")
 
 
 @pytest.fixture
-def filled(queue: Queue) -> dict[str, str]:
+def filled(queue):
     """One job in each state, by its state."""
     [failed] = fail(queue, "acme")
     put(queue, "acme")
@@ -64,9 +62,7 @@ def _stands(queue: Queue) -> Any:
     return live, sorted(parts), depth.paused, stats["failed"], stats["completed"]
 
 
-def test_nobody_sees_the_page_to_log_in_and_then_the_page(
-    browser: Browser, person: Callable[..., Any], queue: Queue, filled: dict[str, str]
-) -> None:
+def test_nobody_sees_the_page_to_log_in_and_then_the_page(browser, person, queue, filled):
     person("boss", superuser=True)
     for page in [*_pages(queue, filled), addresses.queue(queue.name, "purge")]:
         browser.open(page)
@@ -81,9 +77,7 @@ def test_nobody_sees_the_page_to_log_in_and_then_the_page(
 
 
 @one_store
-def test_forms_that_nobody_sends_do_nothing(
-    browser: Browser, queue: Queue, filled: dict[str, str]
-) -> None:
+def test_forms_that_nobody_sends_do_nothing(browser, queue, filled):
     before = _stands(queue)
     browser.open("/admin/login/")
 
@@ -93,9 +87,7 @@ def test_forms_that_nobody_sends_do_nothing(
     assert _stands(queue) == before
 
 
-def test_who_may_only_view_finds_no_button_and_changes_nothing(
-    watcher: Browser, queue: Queue, filled: dict[str, str]
-) -> None:
+def test_who_may_only_view_finds_no_button_and_changes_nothing(watcher, queue, filled):
     watcher.allow(FORBIDDEN)
     before = _stands(queue)
 
@@ -112,9 +104,7 @@ def test_who_may_only_view_finds_no_button_and_changes_nothing(
 
 
 @one_store
-def test_staff_without_permissions_sees_and_changes_nothing(
-    browser: Browser, person: Callable[..., Any], queue: Queue, filled: dict[str, str]
-) -> None:
+def test_staff_without_permissions_sees_and_changes_nothing(browser, person, queue, filled):
     browser.allow(FORBIDDEN)
     before = _stands(queue)
     browser.sign_in(person("clerk"))
@@ -141,14 +131,8 @@ def test_staff_without_permissions_sees_and_changes_nothing(
     ],
 )
 def test_each_permission_opens_its_own_buttons(
-    browser: Browser,
-    person: Callable[..., Any],
-    queue: Queue,
-    filled: dict[str, str],
-    permission: str,
-    verbs: tuple[str, ...],
-    buttons: list[str],
-) -> None:
+    browser, person, queue, filled, permission, verbs, buttons
+):
     browser.allow(FORBIDDEN)
     browser.sign_in(person("operator", "view_queuestate", permission))
     browser.open(addresses.QUEUES)
@@ -166,7 +150,7 @@ def test_each_permission_opens_its_own_buttons(
 
 
 @one_store
-def test_a_form_without_the_token_of_the_page_is_refused(boss: Browser, queue: Queue) -> None:
+def test_a_form_without_the_token_of_the_page_is_refused(boss, queue):
     boss.allow(FORBIDDEN)
     boss.open(addresses.QUEUES)
     forms = boss.all(".vtrr-form")
@@ -183,9 +167,7 @@ def test_a_form_without_the_token_of_the_page_is_refused(boss: Browser, queue: Q
 
 
 @one_store
-def test_whose_session_ended_comes_back_to_the_page_and_nothing_was_done(
-    boss: Browser, queue: Queue
-) -> None:
+def test_whose_session_ended_comes_back_to_the_page_and_nothing_was_done(boss, queue):
     boss.open(addresses.queue(queue.name))
     boss.sign_out()
     boss.allow(FORBIDDEN)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 from django.contrib.admin.models import LogEntry
 
@@ -11,13 +9,9 @@ from tests.browser import addresses
 from tests.browser.data import fail, lapse, one_store, put, waiting
 from tests.browser.looking import PHONE, is_too_wide, unnamed, walk
 
-if TYPE_CHECKING:
-    from tests.browser.pages import Browser
-    from vtrr_django.queue import Queue
-
 
 @pytest.fixture
-def page(queue: Queue) -> str:
+def page(queue):
     """One of the two pages that have a queue's buttons: both are pressed, and both stores."""
     return addresses.QUEUES if queue.config.engine == "orm" else addresses.queue(queue.name)
 
@@ -26,7 +20,7 @@ def _logged() -> list[str]:
     return list(LogEntry.objects.order_by("pk").values_list("change_message", flat=True))
 
 
-def test_a_queue_is_paused_and_resumed(boss: Browser, queue: Queue, page: str) -> None:
+def test_a_queue_is_paused_and_resumed(boss, queue, page):
     boss.open(page)
 
     boss.press(f"Pause queue {queue.name}")
@@ -42,7 +36,7 @@ def test_a_queue_is_paused_and_resumed(boss: Browser, queue: Queue, page: str) -
     assert _logged() == ["Paused.", "Resumed."]
 
 
-def test_leases_that_ran_out_are_reclaimed(boss: Browser, queue: Queue, page: str) -> None:
+def test_leases_that_ran_out_are_reclaimed(boss, queue, page):
     put(queue, "acme")
     [gone] = lapse(queue)
     boss.open(page)
@@ -56,7 +50,7 @@ def test_leases_that_ran_out_are_reclaimed(boss: Browser, queue: Queue, page: st
     assert len(_logged()) == 1
 
 
-def test_all_dead_letters_are_requeued(boss: Browser, queue: Queue, page: str) -> None:
+def test_all_dead_letters_are_requeued(boss, queue, page):
     letters = fail(queue, "acme", "acme", "globex")
     boss.open(page)
 
@@ -68,9 +62,7 @@ def test_all_dead_letters_are_requeued(boss: Browser, queue: Queue, page: str) -
     assert not [label for label in boss.controls if label.startswith("Requeue")]
 
 
-def test_a_purge_names_the_number_and_can_be_called_off(
-    boss: Browser, queue: Queue, page: str
-) -> None:
+def test_a_purge_names_the_number_and_can_be_called_off(boss, queue, page):
     put(queue, "acme", "globex")
     put(queue, "initech", delay=3600)
     boss.open(page)
@@ -90,9 +82,7 @@ def test_a_purge_names_the_number_and_can_be_called_off(
     assert _logged() == ["Purged 3 waiting jobs."]
 
 
-def test_a_queue_that_grows_is_purged_with_the_keyboard_on_a_phone(
-    boss: Browser, queue: Queue
-) -> None:
+def test_a_queue_that_grows_is_purged_with_the_keyboard_on_a_phone(boss, queue):
     put(queue, "acme")
     boss.resize(PHONE)
     boss.open(addresses.queue(queue.name, "purge"))
@@ -110,9 +100,7 @@ def test_a_queue_that_grows_is_purged_with_the_keyboard_on_a_phone(
     assert queue.depth().ready == 0
 
 
-def test_a_second_click_on_a_stale_page_says_kindly_that_it_is_done(
-    boss: Browser, queue: Queue
-) -> None:
+def test_a_second_click_on_a_stale_page_says_kindly_that_it_is_done(boss, queue):
     page = addresses.queue(queue.name)
 
     boss.open(page)
@@ -138,7 +126,7 @@ def test_a_second_click_on_a_stale_page_says_kindly_that_it_is_done(
 
 
 @one_store
-def test_who_did_what_is_kept(boss: Browser, queue: Queue) -> None:
+def test_who_did_what_is_kept(boss, queue):
     boss.open(addresses.queue(queue.name))
     boss.press(f"Pause queue {queue.name}")
 
@@ -151,7 +139,7 @@ def test_who_did_what_is_kept(boss: Browser, queue: Queue) -> None:
     assert boss.path == addresses.queue(queue.name)
 
 
-def test_both_queues_are_on_one_page(boss: Browser) -> None:
+def test_both_queues_are_on_one_page(boss):
     boss.open("/admin/")
     boss.press("Queues")
 
@@ -163,7 +151,7 @@ def test_both_queues_are_on_one_page(boss: Browser) -> None:
 
 
 @one_store
-def test_why_jobs_wait_is_said(boss: Browser, queue: Queue) -> None:
+def test_why_jobs_wait_is_said(boss, queue):
     put(queue, "acme")
 
     boss.open(addresses.QUEUES)
@@ -188,9 +176,7 @@ return [around.scrollWidth, around.clientWidth];
 
 
 @pytest.mark.parametrize("width", [1200, 1024])
-def test_the_table_of_queues_fits_beside_the_sidebar(
-    boss: Browser, queue: Queue, width: int
-) -> None:
+def test_the_table_of_queues_fits_beside_the_sidebar(boss, queue, width):
     """With numbers as wide as those of a large site: the last column is not cut."""
     put(queue, "acme")
     boss.resize(width)

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
-
 import pytest
 
 from tests.browser import addresses
@@ -13,18 +10,14 @@ from tests.browser.looking import PHONE, is_too_wide
 from tests.races.waiting import until
 from vtrr_django import get_queue
 
-if TYPE_CHECKING:
-    from tests.browser.pages import Browser
-    from vtrr_django.queue import Queue
-
 
 @pytest.fixture
-def boss(unfold: Browser, person: Callable[..., Any]) -> Browser:
+def boss(unfold, person):
     unfold.sign_in(person("boss", superuser=True))
     return unfold
 
 
-def test_every_page_comes(boss: Browser) -> None:
+def test_every_page_comes(boss):
     queue = get_queue("orders")
     [done], [dead] = complete(queue, "acme"), fail(queue, "acme", reason=ValueError("no"))
     [live] = put(queue, "acme")
@@ -60,7 +53,7 @@ return [...document.querySelectorAll("#result_list tbody :is(td, th)")].filter((
 """
 
 
-def test_a_phone_is_wide_enough_for_long_names(boss: Browser) -> None:
+def test_a_phone_is_wide_enough_for_long_names(boss):
     queue = get_queue("orders")
     reason = ValueError(f"no such file {LONG_NAME} " * 9)
     [done] = complete(queue, LONG_NAME, task_name=LONG_NAME)
@@ -93,7 +86,7 @@ def test_a_phone_is_wide_enough_for_long_names(boss: Browser) -> None:
     assert not any(cut.values()), cut
 
 
-def test_buttons_work(boss: Browser, queue: Queue) -> None:
+def test_buttons_work(boss, queue):
     put(queue, "acme", "globex")
     boss.open(addresses.queue(queue.name))
 
@@ -112,7 +105,7 @@ def test_buttons_work(boss: Browser, queue: Queue) -> None:
     assert waiting(queue) == []
 
 
-def test_dead_letters_are_requeued(boss: Browser, queue: Queue) -> None:
+def test_dead_letters_are_requeued(boss, queue):
     one, two = fail(queue, "acme", "globex")
     boss.open(f"{addresses.FAILED}{queue.name}:{one}/change/")
     boss.press("Requeue")

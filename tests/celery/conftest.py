@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 from django.test import override_settings
-from pytest_django import DjangoDbBlocker
 
 from tests import services
 from tests.celery.project.plan import Plan
@@ -39,7 +38,7 @@ StartsSite = Callable[..., Site]
 
 
 @pytest.fixture
-def _django_db_helper() -> None:
+def _django_db_helper():
     """Neither roll back nor flush what pytest-django would: the workers are in there.
 
     The tests are marked for their databases to be made; queues have names of their own.
@@ -47,11 +46,7 @@ def _django_db_helper() -> None:
 
 
 @pytest.fixture(scope="module")
-def open_site(
-    django_db_setup: None,
-    django_db_blocker: DjangoDbBlocker,
-    tmp_path_factory: pytest.TempPathFactory,
-) -> Iterator[StartsSite]:
+def open_site(django_db_setup, django_db_blocker, tmp_path_factory):
     """Return what opens a site: a plan, its app and, on demand, its workers."""
     sites: list[Site] = []
     with django_db_blocker.unblock(), pytest.MonkeyPatch.context() as patch:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.celery.conftest import StartsSite, pairs
+from tests.celery.conftest import pairs
 from tests.races.waiting import until
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
@@ -26,7 +26,7 @@ CASES: dict[str, tuple[str, list[Any], list[tuple[str, str]]]] = {
 
 
 @pytest.mark.parametrize("pair", pairs)
-def test_what_went_wrong_before(pair: str, open_site: StartsSite) -> None:
+def test_what_went_wrong_before(pair, open_site):
     site = open_site(pair, QUEUES)
     ids = {name: site.enqueue(queue, name, *steps) for name, (queue, steps, _) in CASES.items()}
     site.worker("-c", "1")

@@ -7,7 +7,6 @@ import subprocess
 import sys
 import threading
 import uuid
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ClassVar
 
@@ -18,7 +17,6 @@ from celery import Celery, Task, signals
 from django.db import transaction
 from django.test import TestCase, override_settings
 from kombu.transport import virtual
-from pytest_django import DjangoDbBlocker
 
 from tests import services
 from tests.races.waiting import PATIENCE, until
@@ -28,26 +26,25 @@ from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.task import RetryKwargs, TriggerTask, weave
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.models import CompletedJob, Partition
-from vtrr_django.queue import Queue
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
 @pytest.fixture(autouse=True)
-def _database(django_db_setup: None, django_db_blocker: DjangoDbBlocker) -> Iterator[None]:
+def _database(django_db_setup, django_db_blocker):
     with django_db_blocker.unblock():
         yield
 
 
 @pytest.fixture
-def app() -> Iterator[Celery]:
+def app():
     app = Celery("declaring", broker="memory://", set_as_current=True)
     yield app
     app.close()
 
 
 @pytest.fixture
-def queue(app: Celery) -> Iterator[Queue]:
+def queue(app):
     name = f"d{uuid.uuid4().hex[:8]}"
     with override_settings(
         VTRR={"QUEUES": {name: {"CELERY_QUEUE": f"c-{name}", "RECLAIM_QUEUE": "elsewhere"}}}
@@ -56,7 +53,7 @@ def queue(app: Celery) -> Iterator[Queue]:
         station.end_all()  # what an eager task has started
 
 
-def test_task_is_declared_on_apps_old_and_new(app: Celery, queue: Queue) -> None:
+def test_task_is_declared_on_apps_old_and_new(app, queue):
     app.finalize()
 
     @queue.task(max_retries=7)
@@ -72,9 +69,7 @@ def test_task_is_declared_on_apps_old_and_new(app: Celery, queue: Queue) -> None
 
 
 @pytest.mark.parametrize("assigned", [None, {"mine": {"task": "x", "schedule": 1.0}}])
-def test_reclaim_is_on_the_schedule(
-    app: Celery, queue: Queue, assigned: dict[str, Any] | None
-) -> None:
+def test_reclaim_is_on_the_schedule(app, queue, assigned):
     if assigned is not None:
         app.config_from_object({"broker_url": "memory://", "beat_schedule": dict(assigned)})
 
@@ -91,7 +86,7 @@ def test_reclaim_is_on_the_schedule(
     assert set(assigned or ()) <= set(app.conf.beat_schedule)
 
 
-def test_second_task_is_refused(queue: Queue) -> None:
+def test_second_task_is_refused(queue):
     @queue.task
     def one(self: Any) -> None: ...
 
@@ -101,12 +96,12 @@ def test_second_task_is_refused(queue: Queue) -> None:
         def two(self: Any) -> None: ...
 
 
-def test_unsupported_option(queue: Queue) -> None:
+def test_unsupported_option(queue):
     with pytest.raises(TypeError, match=r"rate_limit; allowed are base, max_retries.*worker_lost$"):
         queue.task(rate_limit="1/s")
 
 
-def test_weave() -> None:
+def test_weave():
     class Own(Task):  # type: ignore[misc]
         abstract = True
 
@@ -117,7 +112,7 @@ def test_weave() -> None:
         weave(object)
 
 
-def test_options_of_a_retry_are_not_those_of_another_task(app: Celery, queue: Queue) -> None:
+def test_options_of_a_retry_are_not_those_of_another_task(app, queue):
     """Celery notes the countdown of one job in them, where it does not make a copy first."""
 
     class Own(Task):  # type: ignore[misc]
@@ -137,7 +132,7 @@ def test_options_of_a_retry_are_not_those_of_another_task(app: Celery, queue: Qu
     assert Own.retry_kwargs == {"max_retries": 1}
 
 
-def test_options_of_a_retry_are_not_those_of_another_thread() -> None:
+def test_options_of_a_retry_are_not_those_of_another_thread():
     options = RetryKwargs({"max_retries": 1})
     options["countdown"] = 10
     with ThreadPoolExecutor(1) as other:
@@ -147,8 +142,8 @@ def test_options_of_a_retry_are_not_those_of_another_thread() -> None:
 
 
 def test_who_sends_a_trigger_while_another_thread_declares_the_task(
-    app: Celery, queue: Queue, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+    app, queue, monkeypatch, caplog
+):
     app.finalize()
     coming, go = threading.Event(), threading.Event()
     declare = dispatch.declare
@@ -174,9 +169,7 @@ def test_who_sends_a_trigger_while_another_thread_declares_the_task(
     assert sent == 1, caplog.text
 
 
-def test_a_wake_that_could_not_be_sent_is_sent_by_the_next(
-    app: Celery, queue: Queue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_wake_that_could_not_be_sent_is_sent_by_the_next(app, queue, monkeypatch):
     @queue.task
     def job(self: Any) -> None: ...
 
@@ -197,7 +190,7 @@ def test_a_wake_that_could_not_be_sent_is_sent_by_the_next(
     assert sent == [30.0], "and once is enough"
 
 
-def test_default_task_class_of_the_app_and_its_options(queue: Queue) -> None:
+def test_default_task_class_of_the_app_and_its_options(queue):
     class Default(Task):  # type: ignore[misc]
         abstract = True
         max_retries = 11
@@ -213,7 +206,7 @@ def test_default_task_class_of_the_app_and_its_options(queue: Queue) -> None:
     own.close()
 
 
-def test_eager(app: Celery, queue: Queue) -> None:
+def test_eager(app, queue):
     """As projects run their tests: everything happens in the call."""
     app.conf.task_always_eager = True
     seen: list[int] = []
@@ -230,9 +223,7 @@ def test_eager(app: Celery, queue: Queue) -> None:
 
 
 @pytest.mark.parametrize("propagates", [False, True])
-def test_eager_retries_and_failures(
-    app: Celery, queue: Queue, caplog: pytest.LogCaptureFixture, propagates: bool
-) -> None:
+def test_eager_retries_and_failures(app, queue, caplog, propagates):
     """The enqueue is over by then: what a job raises is logged, and is a dead letter."""
     app.conf.update(task_always_eager=True, task_eager_propagates=propagates)
     runs: list[tuple[str, int]] = []
@@ -291,9 +282,7 @@ class _Unknown(virtual.Channel):  # type: ignore[misc]
         ("own", _Unknown, {"visibility_timeout": 5}, 5),
     ],
 )
-def test_when_the_broker_delivers_again(
-    broker: str, channel: Any, options: dict[str, Any], seconds: float | None
-) -> None:
+def test_when_the_broker_delivers_again(broker, channel, options, seconds):
     own = Celery("own", set_as_current=False)
     if channel is None:
         own.conf.broker_url = broker
@@ -308,7 +297,7 @@ def test_when_the_broker_delivers_again(
 # -- eager jobs are the caller's: its thread, its connections, its transaction -------------
 
 
-def test_eager_in_a_transaction_that_is_open(app: Celery, queue: Queue) -> None:
+def test_eager_in_a_transaction_that_is_open(app, queue):
     """As in a ``TestCase``, whose transaction is around everything."""
     app.conf.task_always_eager = True
     seen: list[bool] = []
@@ -329,7 +318,7 @@ def test_eager_in_a_transaction_that_is_open(app: Celery, queue: Queue) -> None:
 
 
 @pytest.mark.service("redis")
-def test_eager_on_redis_keeps_what_the_caller_has_written(app: Celery) -> None:
+def test_eager_on_redis_keeps_what_the_caller_has_written(app):
     app.conf.task_always_eager = True
     name = f"d{uuid.uuid4().hex[:8]}"
     url = services.SERVICES["redis"].url("redis")
@@ -350,9 +339,7 @@ def test_eager_on_redis_keeps_what_the_caller_has_written(app: Celery) -> None:
     assert Partition.objects.filter(queue=name).exists()
 
 
-def test_eager_job_that_breaks_the_transaction(
-    app: Celery, queue: Queue, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_eager_job_that_breaks_the_transaction(app, queue, caplog):
     """Its end cannot be stored, which is said; nothing is tried again and again."""
     app.conf.task_always_eager = True
     runs: list[str] = []
@@ -376,7 +363,7 @@ def test_eager_job_that_breaks_the_transaction(
     assert len(triggers) == 1
 
 
-def test_eager_coroutine(app: Celery, queue: Queue) -> None:
+def test_eager_coroutine(app, queue):
     app.conf.task_always_eager = True
     seen: list[tuple[int, bool]] = []
 
@@ -394,7 +381,7 @@ def test_eager_coroutine(app: Celery, queue: Queue) -> None:
     assert seen[2:] == [(0, False), (1, False)]
 
 
-def test_eager_coroutine_at_its_soft_limit(app: Celery, queue: Queue) -> None:
+def test_eager_coroutine_at_its_soft_limit(app, queue):
     app.conf.task_always_eager = True
 
     @queue.task(soft_time_limit=0.05)
@@ -406,7 +393,7 @@ def test_eager_coroutine_at_its_soft_limit(app: Celery, queue: Queue) -> None:
     assert failure["reason"] == "SoftTimeLimitExceeded: it ran for more than 0.05 s"
 
 
-def test_without_celery_everything_else_works() -> None:
+def test_without_celery_everything_else_works():
     code = (
         "import sys; sys.modules['celery'] = sys.modules['kombu'] = None\n"
         "import django; from django.conf import settings\n"
@@ -433,13 +420,13 @@ def test_without_celery_everything_else_works() -> None:
 
 
 @pytest.fixture
-def client() -> Iterator[redis.Redis]:
+def client():
     with redis.Redis.from_url(services.SERVICES["redis"].url("redis")) as client:
         yield client
 
 
 @pytest.mark.service("redis")
-def test_vtrr_queue(app: Celery, client: redis.Redis) -> None:
+def test_vtrr_queue(app, client):
     name = f"v{uuid.uuid4().hex[:8]}"
     vtrr = VTRRQueue(
         client, app, name=name, celery_queue=f"c-{name}", lease_seconds=30, reclaim_interval=5
@@ -467,7 +454,7 @@ def test_vtrr_queue(app: Celery, client: redis.Redis) -> None:
 
 
 @pytest.mark.service("redis")
-def test_vtrr_queue_counts_leases_that_ran_out(app: Celery, client: redis.Redis) -> None:
+def test_vtrr_queue_counts_leases_that_ran_out(app, client):
     vtrr = VTRRQueue(client, app, name=f"v{uuid.uuid4().hex[:8]}")
 
     @vtrr.task
@@ -485,13 +472,13 @@ def test_vtrr_queue_counts_leases_that_ran_out(app: Celery, client: redis.Redis)
     "wrong",
     [{"name": "a b"}, {"max_concurrency": 0}, {"lease_seconds": 0}, {"celery_queue": ""}],
 )
-def test_vtrr_queue_refuses(app: Celery, client: redis.Redis, wrong: dict[str, Any]) -> None:
+def test_vtrr_queue_refuses(app, client, wrong):
     with pytest.raises(ConfigurationError):
         VTRRQueue(client, app, **{"name": "good", **wrong})
 
 
 @pytest.mark.service("redis")
-def test_vtrr_queue_without_interval_has_no_beat_entry(app: Celery, client: redis.Redis) -> None:
+def test_vtrr_queue_without_interval_has_no_beat_entry(app, client):
     name = f"v{uuid.uuid4().hex[:8]}"
     vtrr = VTRRQueue(client, app, name=name)
 
@@ -503,6 +490,6 @@ def test_vtrr_queue_without_interval_has_no_beat_entry(app: Celery, client: redi
     assert f"vtrr_queue.reclaim.{name}" not in app.conf.beat_schedule
 
 
-def test_vtrr_queue_wants_a_client() -> None:
+def test_vtrr_queue_wants_a_client():
     with pytest.raises(ConfigurationError, match="redis-py"):
         VTRRQueue("redis://localhost", Celery("any", broker="memory://"), name="any")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.celery.conftest import StartsSite, pairs
+from tests.celery.conftest import pairs
 from tests.celery.site import Site
 from tests.races.standing import go_on, stand_still_at_rest
 from tests.races.waiting import PATIENCE, until
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
 @pytest.fixture(params=pairs)
-def site(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
+def site(request, open_site):
     return open_site(request.param, {"plain": {}})
 
 
@@ -21,7 +21,7 @@ one_pair = pytest.mark.parametrize("site", [pairs[0]], indirect=True)
 """What happens is between the worker and the queue, whatever its store."""
 
 
-def test_parent_killed(site: Site) -> None:
+def test_parent_killed(site):
     """The job of a worker that is gone runs again in another, without beat."""
     first = site.worker("-c", "1")
     job_id = site.enqueue("plain", "orphan", ["sleep", 60], ["end"])
@@ -36,7 +36,7 @@ def test_parent_killed(site: Site) -> None:
 
 
 @one_pair
-def test_warm_shutdown_and_what_waits_goes_on(site: Site) -> None:
+def test_warm_shutdown_and_what_waits_goes_on(site):
     first = site.worker("-c", "1")
     flag = site.flag()
     again = site.enqueue("plain", "again", ["retry", 0], ["end"])
@@ -58,7 +58,7 @@ def test_warm_shutdown_and_what_waits_goes_on(site: Site) -> None:
 
 
 @one_pair
-def test_retry_of_a_reclaimed_lease_is_dropped(site: Site) -> None:
+def test_retry_of_a_reclaimed_lease_is_dropped(site):
     worker = site.worker("-c", "1")
     job_id = site.enqueue("plain", "late", ["retry", 5.5], ["end"])
     until(lambda: worker.told("retry: Retry in 5.5s"), "the retry to be on its way")
@@ -75,7 +75,7 @@ def test_retry_of_a_reclaimed_lease_is_dropped(site: Site) -> None:
 
 
 @one_pair
-def test_lease_that_is_gone_is_not_retried(site: Site) -> None:
+def test_lease_that_is_gone_is_not_retried(site):
     worker = site.worker("-c", "1")
     flag = site.flag()
     job_id = site.enqueue("plain", "gone", ["wait and retry", str(flag)])
@@ -93,7 +93,7 @@ def test_lease_that_is_gone_is_not_retried(site: Site) -> None:
     assert site.starts("gone") == [(0, 0)]
 
 
-def test_beat_runs_what_has_no_trigger(site: Site) -> None:
+def test_beat_runs_what_has_no_trigger(site):
     """Nobody told the broker; beat's reclaim does."""
     job_id = site.enqueue("plain", "forgotten")
     purge(site)

@@ -6,7 +6,6 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from tests.celery.conftest import StartsSite
 from tests.races.waiting import until
 
 pytestmark = [
@@ -18,9 +17,7 @@ HEAVY, LIGHT, WORKERS = 1500, 500, 2
 TENANTS = [f"light-{number}" for number in range(19)]
 
 
-def test_light_tenants_start_within_the_bound_and_every_job_runs_once(
-    open_site: StartsSite,
-) -> None:
+def test_light_tenants_start_within_the_bound_and_every_job_runs_once(open_site):
     site = open_site(
         "redis-redis", {"plain": {"MAX_CONCURRENCY": WORKERS, "COMPLETED_RETENTION": None}}
     )

@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.celery.conftest import StartsSite, pairs
-from tests.celery.site import Site
+from tests.celery.conftest import pairs
 from tests.races.waiting import until
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import NewJob
@@ -36,7 +35,7 @@ QUEUES: dict[str, dict[str, Any]] = {
 
 
 @pytest.fixture(scope="module", params=pairs)
-def site(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
+def site(request, open_site):
     """All cases at once: most of the time each would wait for a lease to run out."""
     site = open_site(request.param, QUEUES)
     for name, (queue, steps, _, _) in CASES.items():
@@ -158,7 +157,7 @@ CASES: dict[str, tuple[str, list[Any], list[tuple[int, int]], str]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_end(site: Site, name: str) -> None:
+def test_end(site, name):
     queue, _, starts, end = CASES[name]
     assert site.end_of(queue, site.jobs[name]).rpartition(".")[2] == end
     assert site.starts(name) == starts
@@ -166,26 +165,26 @@ def test_end(site: Site, name: str) -> None:
 
 
 @pytest.mark.parametrize("queue", ["plain", "always", "async"])
-def test_snoozed(site: Site, queue: str) -> None:
+def test_snoozed(site, queue):
     label = f"{queue} snoozed"
     job_id = site.enqueue(queue, label, ["snooze once", str(site.flag())])
     assert site.end_of(queue, job_id) == "completed"
     assert site.starts(label) == [(0, 0), (0, 0)]
 
 
-def test_coroutine_knows_its_job(site: Site) -> None:
+def test_coroutine_knows_its_job(site):
     job_id = site.enqueue("async", "looks", ["request"])
     assert site.end_of("async", job_id) == "completed"
     assert site.heard("seen", "looks") == [("looks", [job_id], 2)]
 
 
-def test_coroutine_cleans_up_at_its_soft_limit(site: Site) -> None:
+def test_coroutine_cleans_up_at_its_soft_limit(site):
     job_id = site.enqueue("asynclimits", "long", ["sleep", 600])
     assert site.end_of("asynclimits", job_id).endswith("SoftTimeLimitExceeded")
     assert ("long",) in site.journal.said("cleaned"), "or it goes on beside its retry"
 
 
-def test_unknown_task(site: Site) -> None:
+def test_unknown_task(site):
     """It is put back, and uses no attempt."""
     queue = site.queue("plain")
     job = NewJob(id=new_job_id(), task_name="not.here", payload='{"args": [], "kwargs": {}}')
@@ -195,20 +194,20 @@ def test_unknown_task(site: Site) -> None:
     assert queue.cancel(job.id) == [job.id]
 
 
-def test_base_class_is_woven_in(site: Site) -> None:
+def test_base_class_is_woven_in(site):
     job_id = site.enqueue("woven", "woven", ["raise", "Wanted"])
     assert site.end_of("woven", job_id).endswith("Wanted")
     assert site.heard("called", "woven") == [("woven", ["raise", "Wanted"])]
     assert site.heard("hook") == [("Wanted", ["woven", ["raise", "Wanted"]])]
 
 
-def test_soft_limit_has_both_names(site: Site) -> None:
+def test_soft_limit_has_both_names(site):
     job_id = site.enqueue("limits", "both", ["patient"])
     assert site.end_of("limits", job_id) == "completed"
     assert site.heard("soft", "both") == [("both", True)]
 
 
-def test_many_jobs_run_once_each(site: Site) -> None:
+def test_many_jobs_run_once_each(site):
     labels = [f"many-{number}" for number in range(100)]
     ids = site.tasks["plain"].queue(
         partition_key="many", tasks=[{"args": [label]} for label in labels]

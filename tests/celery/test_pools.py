@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from django.conf import settings
 
-from tests.celery.conftest import PAIRS, StartsSite, pairs
+from tests.celery.conftest import PAIRS, pairs
 from tests.celery.site import Site
 from tests.races.waiting import until
 
@@ -18,7 +18,7 @@ DRAIN: dict[str, Any] = {"DRAIN_SECONDS": 1}
 
 
 @pytest.fixture(scope="module", params=["threads", "solo"])
-def site(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
+def site(request, open_site):
     queues = ("plain", "limits", "auto", "always", "async", "asyncauto", "asynclimits")
     site = open_site(PAIRS[0], {queue: {} for queue in queues})
     site.worker("-P", request.param, "-c", "2")
@@ -49,9 +49,7 @@ def site(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
         ("asynclimits", [["sleep", 600]], [(0, 0)], "SoftTimeLimitExceeded"),
     ],
 )
-def test_pool_in_one_process(
-    site: Site, queue: str, steps: list[Any], starts: list[tuple[int, int]], end: str
-) -> None:
+def test_pool_in_one_process(site, queue, steps, starts, end):
     label = f"{queue} {steps}"
     job_id = site.enqueue(queue, label, *steps)
     assert site.end_of(queue, job_id).rpartition(".")[2] == end
@@ -60,7 +58,7 @@ def test_pool_in_one_process(
 
 @pytest.mark.service("redis")
 @pytest.mark.parametrize("queue", ["plain", "auto"])
-def test_max_retries_of_one_job_are_not_those_of_the_next(site: Site, queue: str) -> None:
+def test_max_retries_of_one_job_are_not_those_of_the_next(site, queue):
     for most in (1, 3, 0):
         label = f"{queue} retries {most} times"
         job_id = site.enqueue(queue, label, ["retry or raise", most])
@@ -72,7 +70,7 @@ def test_max_retries_of_one_job_are_not_those_of_the_next(site: Site, queue: str
 
 
 @pytest.mark.service("redis")
-def test_a_wait_longer_than_the_brokers_is_no_failure_to_retry(site: Site) -> None:
+def test_a_wait_longer_than_the_brokers_is_no_failure_to_retry(site):
     """It goes through the store, by an exception that ``autoretry_for`` does not see."""
     job_id = site.enqueue("always", "patient", ["retry", 99999])
     queue = site.queue("always")
@@ -82,7 +80,7 @@ def test_a_wait_longer_than_the_brokers_is_no_failure_to_retry(site: Site) -> No
 
 
 @pytest.mark.service("redis")
-def test_a_retry_that_vtrr_queue_has_sent_is_not_lost(site: Site) -> None:
+def test_a_retry_that_vtrr_queue_has_sent_is_not_lost(site):
     label, task = f"old {site.plan.run}", site.tasks["plain"]
     payload = {"task_name": task.name, "args": [label], "kwargs": {}}
     site.app.send_task(
@@ -108,12 +106,12 @@ def _leave_context_behind(site: Site, queue: str, other: str) -> None:
 
 @pytest.mark.service("redis")
 @pytest.mark.parametrize("queue", ["plain", "async"])
-def test_context_of_one_job_is_not_that_of_the_next(site: Site, queue: str) -> None:
+def test_context_of_one_job_is_not_that_of_the_next(site, queue):
     _leave_context_behind(site, queue, "auto")
 
 
 @pytest.fixture(scope="module", params=ONE_PAIR)
-def drained(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
+def drained(request, open_site):
     site = open_site(
         request.param,
         {
@@ -127,7 +125,7 @@ def drained(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
     return site
 
 
-def test_drain_runs_many_jobs_a_trigger(drained: Site) -> None:
+def test_drain_runs_many_jobs_a_trigger(drained):
     blocked = drained.flag()
     drained.enqueue("plain", "blocker", ["wait", str(blocked)])
     drained.heard("start", "blocker")
@@ -146,7 +144,7 @@ def test_drain_runs_many_jobs_a_trigger(drained: Site) -> None:
     assert log.read_text().count("do_plain_drain") - told < 30
 
 
-def test_drain_keeps_limits_per_job(drained: Site) -> None:
+def test_drain_keeps_limits_per_job(drained):
     # Together longer than the soft limit, in one trigger too; each alone by far not.
     ids = [drained.enqueue("limits-drain", f"slow-{n}", ["sleep", 0.3]) for n in range(6)]
     last = drained.enqueue("limits-drain", "too slow", ["sleep", 30])
@@ -155,7 +153,7 @@ def test_drain_keeps_limits_per_job(drained: Site) -> None:
     assert drained.end_of("limits-drain", last).endswith("SoftTimeLimitExceeded")
 
 
-def test_drain_keeps_limits_of_coroutines(drained: Site) -> None:
+def test_drain_keeps_limits_of_coroutines(drained):
     first = drained.enqueue("asynclimits-drain", "sleep", ["sleep", 600])
     last = drained.enqueue("asynclimits-drain", "patient", ["patient"])
     assert drained.end_of("asynclimits-drain", first).endswith("SoftTimeLimitExceeded")
@@ -163,7 +161,7 @@ def test_drain_keeps_limits_of_coroutines(drained: Site) -> None:
     assert drained.journal.said("cleaned") == [("sleep",)]
 
 
-def test_drain_and_retry(drained: Site) -> None:
+def test_drain_and_retry(drained):
     jobs = [drained.enqueue("plain-drain", f"again-{n}", ["retry", 0.1], ["end"]) for n in range(3)]
     for number, job_id in enumerate(jobs):
         assert drained.end_of("plain-drain", job_id) == "completed"
@@ -181,15 +179,15 @@ def _run_out_of_memory(site: Site) -> None:
 
 
 @pytest.mark.service("redis")
-def test_a_job_without_memory_leaves_its_worker_alive(site: Site) -> None:
+def test_a_job_without_memory_leaves_its_worker_alive(site):
     _run_out_of_memory(site)
 
 
-def test_a_job_without_memory_leaves_its_pool_alive(drained: Site) -> None:
+def test_a_job_without_memory_leaves_its_pool_alive(drained):
     _run_out_of_memory(drained)
 
 
-def test_drain_failure_is_told(drained: Site) -> None:
+def test_drain_failure_is_told(drained):
     job_id = drained.enqueue("plain-drain", "fails", ["raise", "Wanted"])
     assert drained.end_of("plain-drain", job_id).endswith("Wanted")
     log = drained.folder / "worker.log"
@@ -209,12 +207,12 @@ def _queue_behind(site: Site, labels: list[str], step: str) -> None:
         site.heard("end", label)
 
 
-def test_drain_leaves_nothing_on_the_request(drained: Site) -> None:
+def test_drain_leaves_nothing_on_the_request(drained):
     labels = [f"leaves {number}" for number in range(5)]
     _queue_behind(drained, labels, "leave on the request")
     assert sorted(drained.journal.said("found")) == [(label, None, 0) for label in labels]
 
 
-def test_drain_leaves_no_context(drained: Site) -> None:
+def test_drain_leaves_no_context(drained):
     _queue_behind(drained, ["sets 0", "sets 1"], "set context")
     _leave_context_behind(drained, "plain-drain", "plain")

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.celery.conftest import PAIRS, StartsSite, pairs
+from tests.celery.conftest import PAIRS, pairs
 from tests.celery.site import Site
 from tests.races.waiting import until
 
@@ -16,9 +16,7 @@ pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 @pytest.mark.parametrize("pair", pairs)
-def test_a_retry_that_is_delivered_again_while_it_runs(
-    pair: str, pool: str, open_site: StartsSite
-) -> None:
+def test_a_retry_that_is_delivered_again_while_it_runs(pair, pool, open_site):
     """As by Redis after its visibility timeout, when the first one waited in a busy pool."""
     site = open_site(pair, {"plain": {"LEASE_SECONDS": 60}})
     worker, flag = site.worker("-P", pool, "-c", "2"), site.flag()
@@ -36,9 +34,7 @@ def test_a_retry_that_is_delivered_again_while_it_runs(
 
 @pytest.mark.service("redis")
 @pytest.mark.parametrize(("queue", "retries"), [("auto", 2), ("autonever", 0)])
-def test_max_retries_of_one_job_are_not_those_of_one_beside_it(
-    queue: str, retries: int, open_site: StartsSite
-) -> None:
+def test_max_retries_of_one_job_are_not_those_of_one_beside_it(queue, retries, open_site):
     """Celery notes them on the task, which the threads of a pool share."""
     site = open_site(PAIRS[0], {queue: {}})
     site.worker("-P", "threads", "-c", "2")
@@ -58,7 +54,7 @@ TWICE = [(0, 0), (1, 0)]
 
 
 @pytest.fixture(scope="module")
-def site(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
+def site(request, open_site):
     """A store and a broker, and a pool of two."""
     pair, pool = request.param
     site = open_site(pair, {"plain": {"LEASE_SECONDS": 60}})
@@ -80,7 +76,7 @@ def in_pools(pairs: list[Any]) -> Any:
 
 
 @in_pools(IN_A_DATABASE)
-def test_a_retry_in_a_transaction_that_is_broken(site: Site) -> None:
+def test_a_retry_in_a_transaction_that_is_broken(site):
     job_id = site.enqueue("plain", "broken", ["retry from a broken transaction"], ["end"])
     assert site.end_of("plain", job_id) == "completed"
     assert site.starts("broken") == TWICE
@@ -88,7 +84,7 @@ def test_a_retry_in_a_transaction_that_is_broken(site: Site) -> None:
 
 @in_pools(IN_A_DATABASE)
 @pytest.mark.parametrize("step", ["retry in a transaction", "retry and leave a transaction"])
-def test_a_lease_is_kept_though_a_transaction_is_rolled_back(site: Site, step: str) -> None:
+def test_a_lease_is_kept_though_a_transaction_is_rolled_back(site, step):
     job_id = site.enqueue("plain", step, [step, 600])
     until(lambda: _lasts(site, job_id, 300), "the lease to be kept")
 
@@ -102,7 +98,7 @@ def _lasts(site: Site, job_id: str, seconds: float) -> bool:
 
 
 @in_pools(pairs)
-def test_a_retry_waits_for_the_attempt_that_asked(site: Site) -> None:
+def test_a_retry_waits_for_the_attempt_that_asked(site):
     flag = site.flag()
     job_id = site.enqueue("plain", "cleans up", ["retry and clean up slowly", str(flag)], ["end"])
     site.heard("cleaning", "cleans up")
@@ -117,7 +113,7 @@ def test_a_retry_waits_for_the_attempt_that_asked(site: Site) -> None:
 
 
 @in_pools(pairs[:1])
-def test_a_retry_that_was_asked_for_happens_though_it_is_caught(site: Site) -> None:
+def test_a_retry_that_was_asked_for_happens_though_it_is_caught(site):
     job_id = site.enqueue("plain", "caught", ["retry and catch it"], ["end"])
     assert site.end_of("plain", job_id) == "completed"
     assert site.starts("caught") == TWICE
@@ -125,14 +121,14 @@ def test_a_retry_that_was_asked_for_happens_though_it_is_caught(site: Site) -> N
 
 @in_pools(pairs)
 @pytest.mark.parametrize("then", ["throw", "return", "raise"])
-def test_a_retry_whose_message_cannot_be_sent_goes_through_the_store(site: Site, then: str) -> None:
+def test_a_retry_whose_message_cannot_be_sent_goes_through_the_store(site, then):
     job_id = site.enqueue("plain", f"{then} away", ["retry without a broker", then], ["end"])
     assert site.end_of("plain", job_id) == "completed"
     assert site.starts(f"{then} away") == TWICE
 
 
 @in_pools(pairs)
-def test_each_attempt_gets_the_arguments_that_were_enqueued(site: Site) -> None:
+def test_each_attempt_gets_the_arguments_that_were_enqueued(site):
     given = [1, 2], {"nested": [3]}
     job_id = site.enqueue("plain", "spoils", ["retry and spoil", *given])
     assert site.end_of("plain", job_id) == "completed"
@@ -145,7 +141,7 @@ def test_each_attempt_gets_the_arguments_that_were_enqueued(site: Site) -> None:
     [{"__type__": "unknown", "__value__": 1}, {"__type__": "datetime", "__value__": "2026-11-29"}],
     ids=["unknown", "datetime"],
 )
-def test_arguments_are_not_what_json_of_celery_takes_them_for(site: Site, given: Any) -> None:
+def test_arguments_are_not_what_json_of_celery_takes_them_for(site, given):
     """It marks types of its own, and refuses marks it does not know; tenants may send anything."""
     label = f"marks {given['__type__']}"
     job_id = site.enqueue("plain", label, ["retry and tell", given])

@@ -6,16 +6,14 @@ import signal
 import threading
 import time
 import uuid
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 from celery import Celery
 from django.test import override_settings
-from pytest_django import DjangoDbBlocker
 
-from tests.celery.conftest import PAIRS, StartsSite
+from tests.celery.conftest import PAIRS
 from tests.celery.site import Site
 from tests.races.waiting import until
 from vtrr_django import get_queue
@@ -29,7 +27,7 @@ pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
 @pytest.fixture
-def queue(django_db_setup: None, django_db_blocker: DjangoDbBlocker) -> Iterator[Queue]:
+def queue(django_db_setup, django_db_blocker):
     name = f"s{uuid.uuid4().hex[:8]}"
     with (
         django_db_blocker.unblock(),
@@ -42,9 +40,7 @@ def queue(django_db_setup: None, django_db_blocker: DjangoDbBlocker) -> Iterator
         app.close()
 
 
-def test_threads_that_come_at_once_share_a_station(
-    queue: Queue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_threads_that_come_at_once_share_a_station(queue, monkeypatch):
     together = threading.Barrier(8)
     made: list[station.Station] = []
 
@@ -68,9 +64,7 @@ def test_threads_that_come_at_once_share_a_station(
     assert len(found) == len(made) == 1
 
 
-def test_no_lease_is_held_when_a_trigger_is_interrupted(
-    queue: Queue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_no_lease_is_held_when_a_trigger_is_interrupted(queue, monkeypatch):
     """It would be renewed for as long as the process lives."""
 
     @queue.task
@@ -85,9 +79,7 @@ def test_no_lease_is_held_when_a_trigger_is_interrupted(
     assert queue.stats()["completed"] == 1
 
 
-def test_no_lease_is_held_when_running_a_job_fails_in_the_worker_itself(
-    queue: Queue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_no_lease_is_held_when_running_a_job_fails_in_the_worker_itself(queue, monkeypatch):
     @queue.task
     def job(self: Any) -> None: ...
 
@@ -102,7 +94,7 @@ def test_no_lease_is_held_when_running_a_job_fails_in_the_worker_itself(
     assert queue.stats()["claimed"] == 1, "its lease runs out, then it runs again"
 
 
-def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one() -> None:
+def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one():
     assert threading.current_thread() is threading.main_thread()
     limit, handler = SoftLimit(), signal.getsignal(signal.SIGUSR1)
     limit.install()
@@ -119,7 +111,7 @@ def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one() -> None:
 
 
 @pytest.mark.service("redis")
-def test_soft_limit_is_kept_out_while_a_lease_of_any_queue_ends(open_site: StartsSite) -> None:
+def test_soft_limit_is_kept_out_while_a_lease_of_any_queue_ends(open_site):
     site = open_site(PAIRS[0], {"limits": {"LEASE_SECONDS": 60}, "limits-too": {}})
     site.worker("-P", "prefork", "-c", "1")
     for name in ("limits", "limits-too"):  # the last one's handler would stay
@@ -139,7 +131,7 @@ def _store(site: Site, *labels: str) -> None:
 
 @pytest.mark.service("redis")
 @pytest.mark.parametrize("pool", ["threads", "prefork"])
-def test_who_holds_a_lease_sends_triggers_for_others(open_site: StartsSite, pool: str) -> None:
+def test_who_holds_a_lease_sends_triggers_for_others(open_site, pool):
     site = open_site(PAIRS[0], {"plain": {}})
     site.worker("-P", pool, "-c", "2")
     flag = site.flag()
@@ -155,7 +147,7 @@ def test_who_holds_a_lease_sends_triggers_for_others(open_site: StartsSite, pool
 
 
 @pytest.mark.service("redis")
-def test_triggers_that_nobody_takes_do_not_pile_up(open_site: StartsSite) -> None:
+def test_triggers_that_nobody_takes_do_not_pile_up(open_site):
     site = open_site(PAIRS[0], {"plain": {"MAX_CONCURRENCY": 3}})
     site.worker("-P", "threads", "-c", "1")
     flag = site.flag()
@@ -175,7 +167,7 @@ def test_triggers_that_nobody_takes_do_not_pile_up(open_site: StartsSite) -> Non
 
 
 @pytest.mark.service("redis")
-def test_leases_are_renewed_while_something_else_hangs(open_site: StartsSite) -> None:
+def test_leases_are_renewed_while_something_else_hangs(open_site):
     """The database of the history, or the broker."""
     site = open_site(PAIRS[0], {"plain": {}})
     site.worker("-P", "prefork", "-c", "1")

@@ -7,18 +7,18 @@ import logging
 import pytest
 from django.db import transaction
 
-from tests.celery.conftest import StartsSite, pairs
+from tests.celery.conftest import pairs
 from tests.celery.site import Site
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
 @pytest.fixture(params=pairs)
-def site(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
+def site(request, open_site):
     return open_site(request.param, {"plain": {"MAX_CONCURRENCY": 4}})
 
 
-def test_at_most_max_concurrency_wait(site: Site) -> None:
+def test_at_most_max_concurrency_wait(site):
     site.enqueue("plain", "one")
     assert site.triggers("plain") == 1
     site.tasks["plain"].queue(partition_key="a", tasks=[{"args": ["x"]}] * 10)
@@ -28,7 +28,7 @@ def test_at_most_max_concurrency_wait(site: Site) -> None:
     assert site.triggers("plain") == 4
 
 
-def test_sent_after_the_commit(site: Site) -> None:
+def test_sent_after_the_commit(site):
     alias = site.queue("plain").engine.transaction_alias or "default"
     with transaction.atomic(using=alias):
         for label in ("one", "two", "three"):
@@ -38,7 +38,7 @@ def test_sent_after_the_commit(site: Site) -> None:
     assert site.triggers("plain") == 3
 
 
-def test_nothing_is_sent_after_a_rollback(site: Site) -> None:
+def test_nothing_is_sent_after_a_rollback(site):
     alias = site.queue("plain").engine.transaction_alias or "default"
     with pytest.raises(ZeroDivisionError), transaction.atomic(using=alias):
         site.enqueue("plain", "never")
@@ -47,7 +47,7 @@ def test_nothing_is_sent_after_a_rollback(site: Site) -> None:
     assert site.queue("plain").stats()["ready"] == 0
 
 
-def test_reclaim_and_dispatch_sends_what_waits(site: Site) -> None:
+def test_reclaim_and_dispatch_sends_what_waits(site):
     queue = site.queue("plain")
     queue.pause()
     site.tasks["plain"].queue(partition_key="a", tasks=[{"args": ["x"]}] * 2)
@@ -61,9 +61,7 @@ def test_reclaim_and_dispatch_sends_what_waits(site: Site) -> None:
     assert site.triggers("plain") == 2
 
 
-def test_broker_down_loses_no_job(
-    site: Site, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_broker_down_loses_no_job(site, caplog, monkeypatch):
     queue = site.queue("plain")
     monkeypatch.setattr(queue.dispatcher, "_app", None)
     down = type(site.app)("down", broker="redis://127.0.0.1:1/0", set_as_current=False)
@@ -76,7 +74,7 @@ def test_broker_down_loses_no_job(
     down.close()
 
 
-def test_piled_up_reclaims_are_no_triggers(site: Site) -> None:
+def test_piled_up_reclaims_are_no_triggers(site):
     if site.plan.broker.startswith("amqp"):
         pytest.skip("a broker that drops expired messages itself")
     name = f"vtrr_queue.reclaim.{site.plan.name_of('plain')}"
@@ -88,7 +86,7 @@ def test_piled_up_reclaims_are_no_triggers(site: Site) -> None:
     assert site.triggers("plain") == 6 + 4
 
 
-def test_messages_carry_no_arguments(site: Site) -> None:
+def test_messages_carry_no_arguments(site):
     with pytest.raises(TypeError, match="enqueue"):
         site.app.tasks[site.tasks["plain"].name].apply_async(["x"])
 

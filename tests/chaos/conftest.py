@@ -5,31 +5,12 @@ from __future__ import annotations
 import os
 import random
 import sys
-from collections.abc import Callable
 
 import pytest
 
-from tests.races.conftest import (
-    make_crew,
-    make_queue,
-    pytest_collection_modifyitems,
-    redis_to_harm,
-    size,
-    store,
-)
-
-__all__ = [
-    "make_crew",
-    "make_queue",
-    "pytest_collection_modifyitems",
-    "redis_to_harm",
-    "size",
-    "store",
-]
-
 
 @pytest.fixture
-def seed(capsys: pytest.CaptureFixture[str]) -> str:
+def seed(capsys):
     """What decides everything that is left to chance, but not which process is faster.
 
     Environment:
@@ -42,7 +23,7 @@ def seed(capsys: pytest.CaptureFixture[str]) -> str:
 
 
 @pytest.fixture
-def seconds(size: Callable[[int, int], int]) -> float:
+def seconds(size):
     """How long chaos reigns.
 
     Environment:

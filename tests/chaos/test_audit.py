@@ -69,7 +69,7 @@ def _problems(
     return audit.problems(history, live, stats, {"a": limit})
 
 
-def test_a_good_story() -> None:
+def test_a_good_story():
     assert _problems(_good(), _rows(), {}) == []
 
 
@@ -113,13 +113,13 @@ SPOILT: dict[str, Spoil] = {
 
 
 @pytest.mark.parametrize("problem", SPOILT)
-def test_a_spoilt_one(problem: str) -> None:
+def test_a_spoilt_one(problem):
     story, rows, live = _good(), _rows(), {}
     SPOILT[problem](story, rows, live)
     assert any(problem in found for found in _problems(story, rows, live))
 
 
-def test_what_was_cut_off_may_have_happened_or_not() -> None:
+def test_what_was_cut_off_may_have_happened_or_not():
     cut_off = [
         ("publishing", ["m6"]),
         ("leasing",),

@@ -6,14 +6,15 @@ import itertools
 import random
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+
+import pytest
 
 from tests.chaos.audit import Audit
 from tests.chaos.telling import Telling
 from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
 from tests.races.processes import Crew
 from tests.races.threads import Background
 from tests.races.waiting import until
@@ -145,13 +146,8 @@ def _drain(store: Store, queue: Queue, telling: Telling) -> None:
                 telling.end(OutcomeKind.ACK, job)
 
 
-def test_everything_adds_up(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    seed: str,
-    seconds: float,
-) -> None:
+@pytest.mark.disrupts_store
+def test_everything_adds_up(store, make_queue, make_crew, seed, seconds):
     rng = random.Random(seed)
     config, kills = rng.choice(CONFIGS), rng.random() < 0.7
     queue = make_queue(LEASE_SECONDS=LEASE, MAX_TIMEOUTS=3, COMPLETED_RETENTION=None, **config)

@@ -6,7 +6,6 @@ import copy
 import itertools
 import os
 import sqlite3
-from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -58,7 +57,7 @@ def queue(**options: Any) -> Any:
 
 
 @pytest.fixture
-def databases(monkeypatch: pytest.MonkeyPatch) -> Any:
+def databases(monkeypatch):
     """A function that sets DATABASES, for the checks alone."""
 
     def set_them(**more: Any) -> None:
@@ -73,17 +72,17 @@ def sqlite(name: str | Path = "x", **options: Any) -> dict[str, Any]:
     return {"ENGINE": "django.db.backends.sqlite3", "NAME": name, "OPTIONS": options}
 
 
-def test_without_settings_nothing_is_wrong() -> None:
+def test_without_settings_nothing_is_wrong():
     assert not hasattr(django_settings, "VTRR")
     assert found() == []
 
 
-def test_they_run_with_all_the_others(capsys: pytest.CaptureFixture[str]) -> None:
+def test_they_run_with_all_the_others(capsys):
     with queue(LEASE_SECONDS=0):
         assert "vtrr.E001" in [message.id for message in run_checks()]
 
 
-def test_the_tag(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_tag(capsys):
     call_command("check", "--tag=vtrr")
     assert "no issues" in capsys.readouterr().out
 
@@ -91,7 +90,7 @@ def test_the_tag(capsys: pytest.CaptureFixture[str]) -> None:
 # -- E001 to E004: VTRR itself -----------------------------------------------------------
 
 
-def test_e001_settings_are_wrong() -> None:
+def test_e001_settings_are_wrong():
     with queue(LEASE_SECOND=5):
         message = only()
     assert message.id == "vtrr.E001"
@@ -100,17 +99,17 @@ def test_e001_settings_are_wrong() -> None:
 
 
 @pytest.mark.parametrize("vtrr", [None, {"QUEUES": {}}, {"QUEUES": {"a b": {}}}, {"SECRET": 1}])
-def test_e001_stands_alone(vtrr: Any) -> None:
+def test_e001_stands_alone(vtrr):
     with override_settings(VTRR=vtrr):
         assert ids(databases=["default"]) == ["vtrr.E001"]
 
 
-def test_e001_reserve() -> None:
+def test_e001_reserve():
     with queue(RESERVE=8):
         assert "less than MAX_CONCURRENCY" in only().msg
 
 
-def test_e002_unknown_database() -> None:
+def test_e002_unknown_database():
     with queue(DATABASE="defautl"):
         message = only()
     assert message.id == "vtrr.E002"
@@ -120,7 +119,7 @@ def test_e002_unknown_database() -> None:
 
 
 @pytest.mark.parametrize("path", ["nowhere.Engine", "vtrr_django.engines.base.Motor"])
-def test_e003_engine_that_cannot_be_imported(path: str) -> None:
+def test_e003_engine_that_cannot_be_imported(path):
     with queue(ENGINE=path):
         message = only()
     assert message.id == "vtrr.E003"
@@ -129,14 +128,14 @@ def test_e003_engine_that_cannot_be_imported(path: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["vtrr_django.engines.base.UNSET", "vtrr_django.queue.Queue"])
-def test_e004_engine_that_is_none(path: str) -> None:
+def test_e004_engine_that_is_none(path):
     with queue(ENGINE=path):
         message = only()
     assert message.id == "vtrr.E004"
     assert path in message.msg
 
 
-def test_an_engine_of_ones_own() -> None:
+def test_an_engine_of_ones_own():
     with queue(ENGINE="vtrr_django.engines.orm.engine.OrmEngine"):
         assert found() == []
 
@@ -144,7 +143,7 @@ def test_an_engine_of_ones_own() -> None:
 # -- E005 to E008, W001: databases ---------------------------------------------------------
 
 
-def test_e005_a_kind_of_database_that_no_engine_speaks(databases: Any) -> None:
+def test_e005_a_kind_of_database_that_no_engine_speaks(databases):
     databases(other={"ENGINE": "django.db.backends.dummy"})
     with queue(DATABASE="other"):
         (message,) = (message for message in found() if message.id == "vtrr.E005")
@@ -153,7 +152,7 @@ def test_e005_a_kind_of_database_that_no_engine_speaks(databases: Any) -> None:
         assert found() == [], "no queue uses it"
 
 
-def test_e006_autocommit_off(databases: Any) -> None:
+def test_e006_autocommit_off(databases):
     databases(default=sqlite(**GOOD_SQLITE) | {"AUTOCOMMIT": False})
     with queue():
         message = only()
@@ -161,7 +160,7 @@ def test_e006_autocommit_off(databases: Any) -> None:
     assert message.obj == "settings.DATABASES['default']['AUTOCOMMIT']"
 
 
-def test_e007_sqlite_too_old(databases: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e007_sqlite_too_old(databases, monkeypatch):
     databases()
     monkeypatch.setattr(sqlite3.dbapi2, "sqlite_version_info", (3, 34, 1))
     with queue():
@@ -184,9 +183,7 @@ def test_e007_sqlite_too_old(databases: Any, monkeypatch: pytest.MonkeyPatch) ->
         (False, (8, 0, 36), True),
     ],
 )
-def test_e008_server_too_old(
-    monkeypatch: pytest.MonkeyPatch, mariadb: bool, version: tuple[int, ...], ok: bool
-) -> None:
+def test_e008_server_too_old(monkeypatch, mariadb, version, ok):
     server = SimpleNamespace(
         vendor="mysql",
         mysql_is_mariadb=mariadb,
@@ -215,7 +212,7 @@ class Closed(SimpleNamespace):
 
 
 @pytest.mark.django_db
-def test_e008_connects_only_when_told_to(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e008_connects_only_when_told_to(monkeypatch):
     closed = Closed(vendor="mysql", settings_dict={"AUTOCOMMIT": True})
     monkeypatch.setattr(vtrr_django.checks.databases, "connections", {"default": closed})
     with queue():
@@ -225,7 +222,7 @@ def test_e008_connects_only_when_told_to(monkeypatch: pytest.MonkeyPatch) -> Non
             run_checks(tags=["database"], databases=["default"])
 
 
-def test_e008_looks_only_at_databases_of_queues(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e008_looks_only_at_databases_of_queues(monkeypatch):
     good = SimpleNamespace(vendor="postgresql", settings_dict={"AUTOCOMMIT": True})
     handler = {"default": good, "other": Closed(vendor="mysql")}
     monkeypatch.setattr(vtrr_django.checks.databases, "connections", handler)
@@ -235,7 +232,7 @@ def test_e008_looks_only_at_databases_of_queues(monkeypatch: pytest.MonkeyPatch)
 
 @pytest.mark.service("mariadb")
 @pytest.mark.django_db(databases=["default", "mariadb"])
-def test_e008_is_quiet_about_the_server_of_the_tests() -> None:
+def test_e008_is_quiet_about_the_server_of_the_tests():
     with queue(DATABASE="mariadb"):
         assert "vtrr.E008" not in ids(databases=["mariadb"])
 
@@ -257,9 +254,7 @@ def test_e008_is_quiet_about_the_server_of_the_tests() -> None:
     ],
     ids=["none", "others", "no WAL", "deferred", "another command"],
 )
-def test_w001_names_the_options_that_sqlite_lacks(
-    databases: Any, options: dict[str, Any], hint: dict[str, str]
-) -> None:
+def test_w001_names_the_options_that_sqlite_lacks(databases, options, hint):
     databases(default=sqlite(**options))
     with queue():
         message = only()
@@ -274,13 +269,13 @@ def test_w001_names_the_options_that_sqlite_lacks(
     "command",
     ["PRAGMA journal_mode=WAL", "pragma Journal_Mode = 'wal';", 'PRAGMA journal_mode="wal"'],
 )
-def test_w001_reads_sql(databases: Any, command: str) -> None:
+def test_w001_reads_sql(databases, command):
     databases(default=sqlite(init_command=command, transaction_mode="immediate"))
     with queue():
         assert found() == []
 
 
-def test_w001_sees_a_file_that_was_switched_by_hand(databases: Any, tmp_path: Path) -> None:
+def test_w001_sees_a_file_that_was_switched_by_hand(databases, tmp_path):
     path = tmp_path / "db.sqlite3"
     databases(default=sqlite(path, transaction_mode="IMMEDIATE"))
     for mode, expected in (("delete", ["vtrr.W001"]), ("wal", [])):
@@ -293,13 +288,13 @@ def test_w001_sees_a_file_that_was_switched_by_hand(databases: Any, tmp_path: Pa
 
 
 @pytest.mark.parametrize("name", [":memory:", "file:memorydb_default?mode=memory&cache=shared"])
-def test_w001_is_quiet_about_memory(databases: Any, name: str) -> None:
+def test_w001_is_quiet_about_memory(databases, name):
     databases(default=sqlite(name))
     with queue():
         assert found() == []
 
 
-def test_databases_are_checked_once_and_only_if_a_queue_uses_them(databases: Any) -> None:
+def test_databases_are_checked_once_and_only_if_a_queue_uses_them(databases):
     databases(default=sqlite("x"), other=sqlite("y"))
     with override_settings(VTRR={"QUEUES": {"a": {}, "b": {}}}):
         assert only().obj == "settings.DATABASES['default']['OPTIONS']"
@@ -318,9 +313,7 @@ def test_databases_are_checked_once_and_only_if_a_queue_uses_them(databases: Any
         ({}, False),
     ],
 )
-def test_e009_without_heartbeat_a_task_ends_within_its_lease(
-    limits: dict[str, Any], ok: bool
-) -> None:
+def test_e009_without_heartbeat_a_task_ends_within_its_lease(limits, ok):
     name = f"checks-{os.getpid()}-{next(_numbers)}"
     with override_settings(VTRR={"QUEUES": {name: {"LEASE_SECONDS": 30, "HEARTBEAT": False}}}):
 
@@ -351,13 +344,7 @@ def test_e009_without_heartbeat_a_task_ends_within_its_lease(
     ],
     ids=str,
 )
-def test_e009_knows_the_limits_of_celery_s_settings(
-    conf: dict[str, Any],
-    own: dict[str, Any],
-    runner: str,
-    ok: bool,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_e009_knows_the_limits_of_celery_s_settings(conf, own, runner, ok, monkeypatch):
     celery = services.need_package("celery")
     app = celery.Celery(broker="memory://", set_as_current=False)
     app.conf.task_time_limit, app.conf.task_soft_time_limit = conf["hard"], conf.get("soft")
@@ -375,7 +362,7 @@ def test_e009_knows_the_limits_of_celery_s_settings(
         assert ("vtrr.E009" not in ids()) == ok
 
 
-def test_e009_looks_for_tasks_where_a_worker_does(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e009_looks_for_tasks_where_a_worker_does(monkeypatch):
     looked: list[str] = []
     monkeypatch.setattr(vtrr_django.checks.leases, "autodiscover_modules", looked.append)
     with queue():
@@ -387,7 +374,7 @@ def test_e009_looks_for_tasks_where_a_worker_does(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(4.9, ["vtrr.W002"]), (5, [])])
-def test_w002_short_lease(seconds: float, expected: list[str]) -> None:
+def test_w002_short_lease(seconds, expected):
     with queue(LEASE_SECONDS=seconds, RECLAIM_INTERVAL=1):
         assert ids() == expected
     with override_settings(
@@ -397,7 +384,7 @@ def test_w002_short_lease(seconds: float, expected: list[str]) -> None:
 
 
 @pytest.mark.parametrize(("interval", "expected"), [(31, ["vtrr.W003"]), (30, [])])
-def test_w003_reclaimed_late(interval: float, expected: list[str]) -> None:
+def test_w003_reclaimed_late(interval, expected):
     with queue(LEASE_SECONDS=30, RECLAIM_INTERVAL=interval):
         assert ids() == expected
 
@@ -415,9 +402,7 @@ def test_w003_reclaimed_late(interval: float, expected: list[str]) -> None:
         ({"PARTITION_LIMIT": 20, "CELERY_QUEUE": "c", "RESERVE": 1}, ["vtrr.W004"]),
     ],
 )
-def test_w004_limit_that_is_never_reached(
-    options: dict[str, Any], expected: list[str], celery_app: Callable[..., None]
-) -> None:
+def test_w004_limit_that_is_never_reached(options, expected, celery_app):
     with queue(MAX_CONCURRENCY=8, **options):
         assert ids() == expected
 
@@ -442,9 +427,7 @@ def test_w004_limit_that_is_never_reached(
     ],
     ids=str,
 )
-def test_w009_settings_without_effect(
-    options: dict[str, Any], key: str | None, celery_app: Callable[..., None]
-) -> None:
+def test_w009_settings_without_effect(options, key, celery_app):
     with queue(**options):
         if key is None:
             assert found() == []
@@ -458,7 +441,7 @@ def test_w009_settings_without_effect(
 # -- E010, E014, W005, W012, W013: Celery -----------------------------------------------------
 
 
-def test_e010_two_queues_on_one_celery_queue() -> None:
+def test_e010_two_queues_on_one_celery_queue():
     queues = {name: {"CELERY_QUEUE": where} for name, where in zip("abc", "xyx", strict=True)}
     with override_settings(VTRR={"QUEUES": queues}):
         messages = [message for message in found() if message.id == "vtrr.E010"]
@@ -469,7 +452,7 @@ def test_e010_two_queues_on_one_celery_queue() -> None:
 
 
 @pytest.fixture
-def celery_app(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+def celery_app(monkeypatch):
     """A function that says what Celery app is loaded, whatever other tests loaded."""
     services.need_package("celery")
 
@@ -484,7 +467,7 @@ def celery_app(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     return load
 
 
-def test_e014_celery_is_not_installed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e014_celery_is_not_installed(monkeypatch):
     monkeypatch.setattr(vtrr_django.checks.celery, "find_spec", lambda name: None)
     with queue(CELERY_QUEUE="c"):
         message = only()
@@ -492,7 +475,7 @@ def test_e014_celery_is_not_installed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "vtrr_worker --queue q" in str(message.hint)
 
 
-def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch):
     services.need_package("celery")
     from vtrr_django.contrib.celery import facts
 
@@ -507,7 +490,7 @@ def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch: pytest.MonkeyP
     assert message.hint
 
 
-def test_w005_no_celery_app(celery_app: Callable[..., None]) -> None:
+def test_w005_no_celery_app(celery_app):
     celery_app(fallback=True)
     with queue(CELERY_QUEUE="c"):
         assert only().id == "vtrr.W005"
@@ -515,15 +498,13 @@ def test_w005_no_celery_app(celery_app: Callable[..., None]) -> None:
         assert found() == []
 
 
-def test_w012_the_default_queue_of_celery(celery_app: Callable[..., None]) -> None:
+def test_w012_the_default_queue_of_celery(celery_app):
     with queue(CELERY_QUEUE="celery"):
         assert only().id == "vtrr.W012"
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(600.0, True), (3600.0, False), (None, False)])
-def test_w013_short_visibility_timeout(
-    celery_app: Callable[..., None], seconds: float | None, expected: bool
-) -> None:
+def test_w013_short_visibility_timeout(celery_app, seconds, expected):
     celery_app(visibility_timeout=seconds)
     with queue(CELERY_QUEUE="c"):
         assert ids() == (["vtrr.W013"] if expected else [])
@@ -545,7 +526,7 @@ class Elsewhere:
 
 
 @pytest.fixture
-def routed(monkeypatch: pytest.MonkeyPatch, databases: Any) -> Any:
+def routed(monkeypatch, databases):
     """A function that sets DATABASE_ROUTERS, beside two databases."""
 
     def set_them(*routers: str) -> None:
@@ -558,7 +539,7 @@ def routed(monkeypatch: pytest.MonkeyPatch, databases: Any) -> Any:
 OURS = "vtrr_django.routers.VTRRRouter"
 
 
-def test_e011_a_router_keeps_the_tables_away(routed: Any) -> None:
+def test_e011_a_router_keeps_the_tables_away(routed):
     routed(f"{__name__}.Nowhere")
     with queue():
         message = only()
@@ -569,7 +550,7 @@ def test_e011_a_router_keeps_the_tables_away(routed: Any) -> None:
         assert found() == [], "the hint is right"
 
 
-def test_w006_no_router(routed: Any) -> None:
+def test_w006_no_router(routed):
     routed()
     with queue(DATABASE="other"):
         message = only()
@@ -579,13 +560,13 @@ def test_w006_no_router(routed: Any) -> None:
 
 
 @pytest.mark.parametrize("router_path", [OURS, f"{__name__}.Elsewhere"])
-def test_w006_with_a_router(routed: Any, router_path: str) -> None:
+def test_w006_with_a_router(routed, router_path):
     routed(router_path)
     with queue(DATABASE="other"):
         assert found() == []
 
 
-def test_w006_several_databases(routed: Any) -> None:
+def test_w006_several_databases(routed):
     vtrr = {"QUEUES": {"a": {"DATABASE": "other"}, "b": {"DATABASE": "third"}}}
     routed()
     with override_settings(VTRR=vtrr):
@@ -595,7 +576,7 @@ def test_w006_several_databases(routed: Any) -> None:
         assert found() == []
 
 
-def test_w006_is_quiet_where_the_default_database_is_used_too(routed: Any) -> None:
+def test_w006_is_quiet_where_the_default_database_is_used_too(routed):
     routed()
     with override_settings(VTRR={"QUEUES": {"a": {}, "b": {"DATABASE": "other"}}}):
         assert found() == []
@@ -622,7 +603,7 @@ def secret(value: Any, **more: Any) -> Any:
         "дом под синей горой, где живёт филин",
     ],
 )
-def test_a_secret_that_is_long_and_random_is_one(value: Any) -> None:
+def test_a_secret_that_is_long_and_random_is_one(value):
     with secret(value):
         assert found() == []
 
@@ -644,7 +625,7 @@ def test_a_secret_that_is_long_and_random_is_one(value: Any) -> None:
         (django_settings.SECRET_KEY, "is Django's SECRET_KEY"),
     ],
 )
-def test_a_secret_that_is_none_is_an_error_which_does_not_tell_it(value: str, why: str) -> None:
+def test_a_secret_that_is_none_is_an_error_which_does_not_tell_it(value, why):
     with secret([GOOD_SECRET, value]):
         message = only()
     assert (message.id, message.obj) == ("vtrr.E016", "settings.VTRR['SECRET'][1]")
@@ -652,7 +633,7 @@ def test_a_secret_that_is_none_is_an_error_which_does_not_tell_it(value: str, wh
     assert value not in f"{message} {message.hint}"
 
 
-def test_a_secret_that_once_was_the_secret_key_is_none() -> None:
+def test_a_secret_that_once_was_the_secret_key_is_none():
     with override_settings(SECRET_KEY_FALLBACKS=[GOOD_SECRET]), secret(GOOD_SECRET):
         message = only()
     assert (message.id, message.obj) == ("vtrr.E016", "settings.VTRR['SECRET']")
@@ -660,7 +641,7 @@ def test_a_secret_that_once_was_the_secret_key_is_none() -> None:
 
 
 @pytest.mark.parametrize("value", [GOOD_SECRET[:16], GOOD_SECRET[:31]])
-def test_a_short_secret_is_warned_of(value: str) -> None:
+def test_a_short_secret_is_warned_of(value):
     with secret(value):
         message = only()
     assert (message.id, message.level) == ("vtrr.W016", 30)
@@ -668,7 +649,7 @@ def test_a_short_secret_is_warned_of(value: str) -> None:
     assert value not in f"{message} {message.hint}"
 
 
-def test_two_secrets_that_are_one_are_warned_of() -> None:
+def test_two_secrets_that_are_one_are_warned_of():
     with secret([GOOD_SECRET, GOOD_SECRET]):
         message = only()
     assert message.id == "vtrr.W016"
@@ -685,9 +666,7 @@ def test_two_secrets_that_are_one_are_warned_of() -> None:
         ({"ALLOW_LOOPBACK": 1}, ["vtrr.E001"]),
     ],
 )
-def test_an_api_that_is_open_to_this_machine_is_no_deployment(
-    vtrr: dict[str, Any], expected: list[str]
-) -> None:
+def test_an_api_that_is_open_to_this_machine_is_no_deployment(vtrr, expected):
     with override_settings(VTRR=vtrr):
         assert [one.id for one in run_checks(tags=["vtrr"], include_deployment_checks=True)] == (
             expected
@@ -699,8 +678,8 @@ def test_an_api_that_is_open_to_this_machine_is_no_deployment(
 
 
 @pytest.mark.django_db(transaction=True)
-@pytest.mark.parametrize("store", ["sqlite", "fakeredis"])
-def test_jobs_of_a_queue_that_was_renamed_are_told_of(store: str) -> None:
+@pytest.mark.parametrize("store", ["sqlite", "redis"])
+def test_jobs_of_a_queue_that_was_renamed_are_told_of(store):
     forget_all()
     made = STORES[store]()
     name = made.new_name()
@@ -719,7 +698,7 @@ def test_jobs_of_a_queue_that_was_renamed_are_told_of(store: str) -> None:
 
 
 @pytest.mark.django_db
-def test_a_database_without_our_tables_holds_no_such_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_database_without_our_tables_holds_no_such_jobs(monkeypatch):
     monkeypatch.setattr(connection.introspection, "table_names", lambda *args: ["auth_user"])
     monkeypatch.setattr("vtrr_django.strays.Store", None)
     assert vtrr_django.checks.check_databases_for_strays(databases=["default"]) == []

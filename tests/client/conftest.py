@@ -2,27 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import Any
-
 import pytest
 
 from tests.client.fakes import FakeApi
 from tests.client.processes import Server
-from tests.races.conftest import (
-    make_queue,
-    pytest_collection_modifyitems,
-    redis_to_harm,
-    store,
-)
 from vtrr_django.client import transport
-
-__all__ = ["make_queue", "pytest_collection_modifyitems", "redis_to_harm", "store"]
 
 
 @pytest.fixture
-def api(monkeypatch: pytest.MonkeyPatch) -> FakeApi:
+def api(monkeypatch):
     """The API in memory; between two tries almost no time passes."""
     monkeypatch.setattr(transport, "FIRST_PAUSE", 0.001)
     monkeypatch.setattr(transport, "LONGEST_PAUSE", 0.002)
@@ -30,7 +18,7 @@ def api(monkeypatch: pytest.MonkeyPatch) -> FakeApi:
 
 
 @pytest.fixture
-def start_server(tmp_path: Path, settings: Any) -> Iterator[Callable[[], Server]]:
+def start_server(tmp_path, settings):
     """Return what starts ``vtrr_serve`` with the settings of the test; it ends with the test."""
     servers: list[Server] = []
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -14,7 +13,6 @@ import pytest
 from django.core.handlers.wsgi import WSGIHandler
 from django.urls import include, path
 
-from tests.races.conftest import MakeQueue
 from vtrr_django import DuplicateJobError, RetryPolicy, StoreUnavailable, ValidationError
 from vtrr_django.client import RemoteQueue
 from vtrr_django.engines.base import Engine
@@ -39,7 +37,7 @@ class Pair:
 
 
 @pytest.fixture
-def connect(make_queue: MakeQueue, settings: Any) -> Callable[..., Pair]:
+def connect(make_queue, settings):
     """Return what makes a queue and a way to it: below a path of a project, below a path."""
 
     def make(secret: str = SECRET, **options: Any) -> Pair:
@@ -75,15 +73,15 @@ class _Below(httpx.BaseTransport):
 
 
 @pytest.fixture
-def pair(connect: Callable[..., Pair]) -> Pair:
+def pair(connect):
     return connect()
 
 
-stores = pytest.mark.parametrize("store", ["sqlite", "redis"], indirect=True)
+stores = pytest.mark.stores("sqlite", "redis")
 
 
 @stores
-def test_what_is_published_here_arrives_there_as_it_was(pair: Pair) -> None:
+def test_what_is_published_here_arrives_there_as_it_was(pair):
     remote, local = pair.remote, pair.local
 
     @remote.task
@@ -103,7 +101,7 @@ def test_what_is_published_here_arrives_there_as_it_was(pair: Pair) -> None:
 
 
 @stores
-def test_due_times_arrive(pair: Pair) -> None:
+def test_due_times_arrive(pair):
     due = datetime.now(UTC) + timedelta(hours=5)
     pair.remote.publish_many([(Note("a"), {"scheduled_at": due}), (Note("b"), {"delay": 60})])
     soon, late = pair.local.jobs("scheduled").jobs
@@ -111,7 +109,7 @@ def test_due_times_arrive(pair: Pair) -> None:
 
 
 @stores
-def test_ids_of_a_repeated_request_are_those_of_the_first(pair: Pair) -> None:
+def test_ids_of_a_repeated_request_are_those_of_the_first(pair):
     remote = pair.remote
     one = remote.publish(Note("a"), id="odd/id?%20", partition_key="acme")
     assert remote.publish(Note("a"), id="odd/id?%20", partition_key="acme") == one
@@ -123,7 +121,7 @@ def test_ids_of_a_repeated_request_are_those_of_the_first(pair: Pair) -> None:
 
 
 @stores
-def test_what_the_server_refuses_is_a_validation_error_of_the_callers(pair: Pair) -> None:
+def test_what_the_server_refuses_is_a_validation_error_of_the_callers(pair):
     with pytest.raises(ValidationError) as caught:
         pair.remote.publish_many([Note("a"), Note("b" * 3000)])
     assert caught.value.path == "messages[1]"
@@ -132,7 +130,7 @@ def test_what_the_server_refuses_is_a_validation_error_of_the_callers(pair: Pair
 
 
 @stores
-def test_leases_end_here_as_there(pair: Pair) -> None:
+def test_leases_end_here_as_there(pair):
     remote, local = pair.remote, pair.local
     assert remote.lease(wait=0.01) == []
     remote.publish_many([Note(str(number)) for number in range(5)], partition_key="acme")
@@ -157,8 +155,8 @@ def test_leases_end_here_as_there(pair: Pair) -> None:
 
 @stores
 def test_who_waits_by_hand_is_given_the_job_that_comes_where_nobody_may_wait(
-    pair: Pair, monkeypatch: pytest.MonkeyPatch, settings: Any
-) -> None:
+    pair, monkeypatch, settings
+):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": 0}
     remote, pauses = pair.remote, []
 
@@ -179,7 +177,7 @@ def test_who_waits_by_hand_is_given_the_job_that_comes_where_nobody_may_wait(
 
 
 @stores
-def test_a_worker_runs_what_is_there(connect: Callable[..., Pair]) -> None:
+def test_a_worker_runs_what_is_there(connect):
     pair = connect(retry=RetryPolicy(max_retries=1, base_delay=0))
     ran: list[str] = []
 
@@ -198,12 +196,8 @@ def test_a_worker_runs_what_is_there(connect: Callable[..., Pair]) -> None:
     assert sorted(ran) == ["again", "again", "bad", "bad", "good", "good"]
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
-def test_a_store_that_is_away_is_unavailable(
-    connect: Callable[..., Pair],
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+@pytest.mark.stores("sqlite")
+def test_a_store_that_is_away_is_unavailable(connect, monkeypatch, caplog):
     pair = connect(patience=0.1)
 
     def away(*args: Any, **options: Any) -> Any:
@@ -223,7 +217,7 @@ def test_a_store_that_is_away_is_unavailable(
     assert issubclass(type(pair.local.engine), Engine)
 
 
-@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+@pytest.mark.stores("sqlite")
 @pytest.mark.parametrize("secret", [SECRET, "another, older one"])
-def test_each_of_two_secrets_lets_in(connect: Callable[..., Pair], secret: str) -> None:
+def test_each_of_two_secrets_lets_in(connect, secret):
     assert connect(secret).remote.stats()["ready"] == 0

@@ -30,7 +30,7 @@ class Mail:
 # -- leases ----------------------------------------------------------------------------
 
 
-def test_a_lease_is_taken_renewed_and_ended(api: FakeApi) -> None:
+def test_a_lease_is_taken_renewed_and_ended(api):
     queue = api.queue("mails", visibility_timeout=45)
     ids = queue.publish_many([Mail("a"), Mail("b")], partition_key="acme")
     assert api.seen.pop().path == "/mails/jobs"
@@ -58,7 +58,7 @@ def test_a_lease_is_taken_renewed_and_ended(api: FakeApi) -> None:
     assert "ValueError: no" in fail["traceback"]
 
 
-def test_every_other_end_is_told(api: FakeApi) -> None:
+def test_every_other_end_is_told(api):
     queue = api.queue()
     queue.publish_many([Mail("a")] * 3)
     first, second, third = queue.lease(3)
@@ -69,7 +69,7 @@ def test_every_other_end_is_told(api: FakeApi) -> None:
     assert told == [("retry", 5, "later"), ("snooze", 7, None), ("release", None, None)]
 
 
-def test_a_claim_is_repeated_only_if_it_was_not_sent(api: FakeApi) -> None:
+def test_a_claim_is_repeated_only_if_it_was_not_sent(api):
     queue = api.queue()
     queue.publish_many([Mail("a")] * 3)
     api.faults.append(unsent)
@@ -80,9 +80,7 @@ def test_a_claim_is_repeated_only_if_it_was_not_sent(api: FakeApi) -> None:
     assert len(api.leases) == 2
 
 
-def test_an_end_whose_answer_was_lost_is_told_again_and_is_not_ours_any_more(
-    api: FakeApi,
-) -> None:
+def test_an_end_whose_answer_was_lost_is_told_again_and_is_not_ours_any_more(api):
     queue = api.queue()
     queue.publish(Mail("a"))
     [job] = queue.lease()
@@ -92,21 +90,21 @@ def test_an_end_whose_answer_was_lost_is_told_again_and_is_not_ours_any_more(
 
 
 @pytest.mark.parametrize("n", [0, 101, 1.0, "1"])
-def test_how_many_jobs_are_leased_is_checked_here(api: FakeApi, n: Any) -> None:
+def test_how_many_jobs_are_leased_is_checked_here(api, n):
     with pytest.raises(exceptions.ValidationError, match="n: expected"):
         api.queue().lease(n)
     assert not api.seen
 
 
 @pytest.mark.parametrize("body", [{}, {"jobs": None}, {"jobs": ["x"]}, {"jobs": [{"id": "x"}]}])
-def test_jobs_of_another_kind_are_said_to_be_so(api: FakeApi, body: Any) -> None:
+def test_jobs_of_another_kind_are_said_to_be_so(api, body):
     api.faults.append(says(200, body))
     with pytest.raises(exceptions.ConfigurationError, match=r"jobs.* same vtrr-django"):
         api.queue().lease()
 
 
 @pytest.mark.parametrize("done", [None, "x", [1], [], [True, True]])
-def test_ends_of_another_kind_are_said_to_be_so(api: FakeApi, done: Any) -> None:
+def test_ends_of_another_kind_are_said_to_be_so(api, done):
     queue = api.queue()
     queue.publish(Mail("a"))
     [job] = queue.lease()
@@ -115,7 +113,7 @@ def test_ends_of_another_kind_are_said_to_be_so(api: FakeApi, done: Any) -> None
         queue.ack(job)
 
 
-def test_answers_that_are_too_short_are_said_to_be_so(api: FakeApi) -> None:
+def test_answers_that_are_too_short_are_said_to_be_so(api):
     queue = api.queue()
     counts = dict.fromkeys(("ready", "claimed", "scheduled", "failed", "completed"), 0)
     noon = {**counts, "oldest_ready_at": "noon"}
@@ -135,7 +133,7 @@ def test_answers_that_are_too_short_are_said_to_be_so(api: FakeApi) -> None:
         {"ready": "0", "claimed": 0, "scheduled": 0, "failed": 0, "completed": 0},
     ],
 )
-def test_the_counts_of_another_service_are_none(api: FakeApi, told: dict[str, Any]) -> None:
+def test_the_counts_of_another_service_are_none(api, told):
     queue = api.queue()
     for look in (queue.stats, lambda: asyncio.run(queue.astats())):
         api.faults.append(says(200, told))
@@ -145,9 +143,7 @@ def test_the_counts_of_another_service_are_none(api: FakeApi, told: dict[str, An
 
 @pytest.mark.parametrize("verb", ["ack", "fail", "retry", "snooze", "release", "renew"])
 @pytest.mark.parametrize("job", ["an id", None, Mail("a")])
-def test_what_is_no_lease_is_refused_before_anything_is_sent(
-    api: FakeApi, verb: str, job: Any
-) -> None:
+def test_what_is_no_lease_is_refused_before_anything_is_sent(api, verb, job):
     queue = api.queue()
     more = ("no",) if verb == "fail" else ()
     for end in (getattr(queue, verb), lambda *a: asyncio.run(getattr(queue, f"a{verb}")(*a))):
@@ -175,7 +171,7 @@ class Clock(Still):
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch):
     made = Clock()
     monkeypatch.setattr(leases, "time", made)
     monkeypatch.setattr(talk, "time", made)
@@ -203,7 +199,7 @@ def full(clock: Clock, hint: float | None = 2, takes: float = 0.0) -> Fault:
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_claim_by_hand_may_wait_at_the_server(api: FakeApi, how: str, clock: Clock) -> None:
+def test_a_claim_by_hand_may_wait_at_the_server(api, how, clock):
     queue = api.queue(timeout=3)
     api.faults.append(full(clock, hint=None, takes=20))
     assert lease(queue, how, n=7, worker_id="me", lease_seconds=60, wait=20) == []
@@ -217,7 +213,7 @@ def test_a_claim_by_hand_may_wait_at_the_server(api: FakeApi, how: str, clock: C
 
 @pytest.mark.parametrize("how", ["sync", "async"])
 @pytest.mark.parametrize("wait", [-1, 20.5, "2", None, True, float("nan")])
-def test_a_wait_that_is_none_is_refused(api: FakeApi, how: str, wait: Any) -> None:
+def test_a_wait_that_is_none_is_refused(api, how, wait):
     with pytest.raises(exceptions.ValidationError, match="wait: expected"):
         lease(api.queue(), how, wait=wait)
     assert not api.seen
@@ -237,14 +233,8 @@ def test_a_wait_that_is_none_is_refused(api: FakeApi, how: str, wait: Any) -> No
     ],
 )
 def test_who_waits_by_hand_asks_at_once_and_again_when_the_server_says(
-    api: FakeApi,
-    how: str,
-    clock: Clock,
-    wait: float,
-    hint: float | None,
-    told: list[float],
-    paused: list[float],
-) -> None:
+    api, how, clock, wait, hint, told, paused
+):
     queue = api.queue()
     for _ in range(2):  # what the server said before holds up no other lease
         api.faults.extend([full(clock, hint)] * len(told))
@@ -256,7 +246,7 @@ def test_who_waits_by_hand_asks_at_once_and_again_when_the_server_says(
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_look_that_took_long_is_taken_off_the_wait(api: FakeApi, how: str, clock: Clock) -> None:
+def test_a_look_that_took_long_is_taken_off_the_wait(api, how, clock):
     queue = api.queue()
     api.faults.extend([full(clock, takes=3.5), full(clock, None, takes=4.5)])
     assert lease(queue, how, wait=10) == []
@@ -267,7 +257,7 @@ def test_a_look_that_took_long_is_taken_off_the_wait(api: FakeApi, how: str, clo
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_job_that_comes_meanwhile_is_leased(api: FakeApi, how: str, clock: Clock) -> None:
+def test_a_job_that_comes_meanwhile_is_leased(api, how, clock):
     queue = api.queue()
     api.faults.extend([full(clock)] * 2)
     clock.meanwhile = [lambda: None, lambda: queue.publish(Mail("a"))]
@@ -281,7 +271,7 @@ def test_a_job_that_comes_meanwhile_is_leased(api: FakeApi, how: str, clock: Clo
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_who_waits_by_hand_may_be_closed_meanwhile(api: FakeApi, how: str, clock: Clock) -> None:
+def test_who_waits_by_hand_may_be_closed_meanwhile(api, how, clock):
     queue = api.queue()
     api.faults.extend([full(clock)] * 3)
     clock.meanwhile = [queue.close]
@@ -290,7 +280,7 @@ def test_who_waits_by_hand_may_be_closed_meanwhile(api: FakeApi, how: str, clock
     queue.close()
 
 
-def test_a_task_that_waits_by_hand_may_be_cancelled(api: FakeApi) -> None:
+def test_a_task_that_waits_by_hand_may_be_cancelled(api):
     queue = api.queue()
     api.faults.append(says(200, {"jobs": [], "retry_after": 60}))
 
@@ -308,7 +298,7 @@ def test_a_task_that_waits_by_hand_may_be_cancelled(api: FakeApi) -> None:
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_worker_of_the_same_queue_rests_for_itself(api: FakeApi, how: str, clock: Clock) -> None:
+def test_a_worker_of_the_same_queue_rests_for_itself(api, how, clock):
     queue = api.queue()
     queue.wait = 2.0
     api.faults.extend([full(clock, 30)] * 3)
@@ -321,7 +311,7 @@ def test_a_worker_of_the_same_queue_rests_for_itself(api: FakeApi, how: str, clo
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_claim_that_waits_is_not_repeated_either(api: FakeApi, how: str) -> None:
+def test_a_claim_that_waits_is_not_repeated_either(api, how):
     queue = api.queue()
     queue.publish(Mail("a"))
     api.faults.append(lost)
@@ -330,7 +320,7 @@ def test_a_claim_that_waits_is_not_repeated_either(api: FakeApi, how: str) -> No
     assert len(api.leases) == 1
 
 
-def test_a_worker_of_ones_own_may_be_async(api: FakeApi) -> None:
+def test_a_worker_of_ones_own_may_be_async(api):
     """Requests and answers are those of the verbs without an ``a``."""
     queue = api.queue(visibility_timeout=45)
 
@@ -391,9 +381,7 @@ def _without_names(body: Any) -> str:
         ("apublish", {"message": 7}),
     ],
 )
-def test_an_async_verb_takes_the_arguments_of_the_other(
-    api: FakeApi, verb: str, wrong: dict[str, Any]
-) -> None:
+def test_an_async_verb_takes_the_arguments_of_the_other(api, verb, wrong):
     queue = api.queue()
     for call in (
         getattr(queue, verb[1:]),

@@ -13,7 +13,6 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.client.fakes import FakeApi
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.remote import RemoteQueue
 
@@ -28,7 +27,7 @@ def connections_of(queue: RemoteQueue) -> Connections:
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")
-def test_a_process_that_is_forked_during_the_first_use_has_connections_of_its_own() -> None:
+def test_a_process_that_is_forked_during_the_first_use_has_connections_of_its_own():
     ended = subprocess.run(
         [sys.executable, "-W", "error", "-m", "tests.client.forked"],
         cwd=ROOT,
@@ -45,7 +44,7 @@ def test_a_process_that_is_forked_during_the_first_use_has_connections_of_its_ow
 # -- closing ---------------------------------------------------------------------------
 
 
-def test_it_can_be_used_again_after_it_was_closed(api: FakeApi) -> None:
+def test_it_can_be_used_again_after_it_was_closed(api):
     with api.queue() as queue:
         queue.stats()
         client = connections_of(queue).of_threads()
@@ -54,7 +53,7 @@ def test_it_can_be_used_again_after_it_was_closed(api: FakeApi) -> None:
     queue.close()
 
 
-def test_what_was_closed_is_let_go(api: FakeApi) -> None:
+def test_what_was_closed_is_let_go(api):
     queue = api.queue()
     clients = []
     for _ in range(20):
@@ -65,7 +64,7 @@ def test_what_was_closed_is_let_go(api: FakeApi) -> None:
     assert [one() for one in clients] == [None] * 20
 
 
-def test_a_queue_that_nobody_closed_closes_its_connections(api: FakeApi) -> None:
+def test_a_queue_that_nobody_closed_closes_its_connections(api):
     queue = api.queue()
     queue.stats()
     client = connections_of(queue).of_threads()
@@ -75,9 +74,7 @@ def test_a_queue_that_nobody_closed_closes_its_connections(api: FakeApi) -> None
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_whoever_is_about_to_send_when_it_is_closed_opens_new_ones(
-    api: FakeApi, how: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_whoever_is_about_to_send_when_it_is_closed_opens_new_ones(api, how, monkeypatch):
     queue = api.queue(patience=0)
     to_close = [queue]
     send, asend = httpx.Client.send, httpx.AsyncClient.send
@@ -101,7 +98,7 @@ def test_whoever_is_about_to_send_when_it_is_closed_opens_new_ones(
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_other_trouble_is_not_taken_for_that(how: str) -> None:
+def test_other_trouble_is_not_taken_for_that(how):
     def broken(request: httpx.Request) -> httpx.Response:
         raise RuntimeError("a fault of a transport")
 
@@ -119,7 +116,7 @@ async def look(queue: RemoteQueue) -> httpx.AsyncClient:
     return await connections_of(queue).of_loop()
 
 
-def test_each_event_loop_has_a_client_that_ends_with_it(api: FakeApi) -> None:
+def test_each_event_loop_has_a_client_that_ends_with_it(api):
     queue = api.queue()
     one, other = asyncio.run(look(queue)), asyncio.run(look(queue))
     assert one is not other
@@ -128,7 +125,7 @@ def test_each_event_loop_has_a_client_that_ends_with_it(api: FakeApi) -> None:
 
 
 @pytest.mark.parametrize("how", ["by the next loop", "by close()"])
-def test_a_loop_that_was_closed_without_ado_is_let_go(api: FakeApi, how: str) -> None:
+def test_a_loop_that_was_closed_without_ado_is_let_go(api, how):
     queue = api.queue()
     loop = asyncio.new_event_loop()
     loop.run_until_complete(queue.astats())
@@ -142,7 +139,7 @@ def test_a_loop_that_was_closed_without_ado_is_let_go(api: FakeApi, how: str) ->
     assert loop() is None
 
 
-def test_an_event_loop_may_close_what_is_its_own(api: FakeApi) -> None:
+def test_an_event_loop_may_close_what_is_its_own(api):
     async def main() -> None:
         async with api.queue() as queue:
             client = await look(queue)
@@ -156,7 +153,7 @@ def test_an_event_loop_may_close_what_is_its_own(api: FakeApi) -> None:
     asyncio.run(main())
 
 
-def test_a_queue_that_nobody_closed_closes_those_of_a_loop_that_goes_on(api: FakeApi) -> None:
+def test_a_queue_that_nobody_closed_closes_those_of_a_loop_that_goes_on(api):
     async def main() -> None:
         queue = api.queue()
         client = await look(queue)

@@ -10,7 +10,7 @@ import httpx
 import pytest
 from django.test import override_settings
 
-from tests.client.fakes import SECRET, FakeApi, no_thread, silent
+from tests.client.fakes import SECRET, no_thread, silent
 from vtrr_django import ConfigurationError, StoreUnavailable, ValidationError, get_queue
 from vtrr_django.client import Liteworks, RemoteQueue
 
@@ -22,7 +22,7 @@ class Parcel:
     to: str
 
 
-def test_settings_win_over_the_arguments_where_they_declare_the_queue() -> None:
+def test_settings_win_over_the_arguments_where_they_declare_the_queue():
     with override_settings(VTRR=VTRR):
         works = Liteworks("declared", visibility_timeout=99, completed_retention=5)
         assert works.queue is get_queue("declared")
@@ -30,12 +30,12 @@ def test_settings_win_over_the_arguments_where_they_declare_the_queue() -> None:
         assert works.queue.config.completed_retention == 1000
 
 
-def test_without_vtrr_settings_declare_a_default_queue() -> None:
+def test_without_vtrr_settings_declare_a_default_queue():
     with override_settings(VTRR={}):
         assert Liteworks().queue is get_queue("default")
 
 
-def test_the_arguments_count_for_a_queue_that_settings_do_not_declare() -> None:
+def test_the_arguments_count_for_a_queue_that_settings_do_not_declare():
     with override_settings(VTRR=VTRR):
         config = Liteworks("other", visibility_timeout=45, completed_retention=None).queue.config
     assert (config.lease_seconds, config.completed_retention) == (45, None)
@@ -44,7 +44,7 @@ def test_the_arguments_count_for_a_queue_that_settings_do_not_declare() -> None:
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("name", ["declared", "other"])
-def test_a_local_queue_publishes_and_runs(name: str) -> None:
+def test_a_local_queue_publishes_and_runs(name):
     with override_settings(VTRR=VTRR):
         works, sent = Liteworks(name), []
 
@@ -78,9 +78,7 @@ def test_a_local_queue_publishes_and_runs(name: str) -> None:
         assert get_queue_again.stats()["completed"] == 6
 
 
-def test_with_a_base_url_it_is_a_remote_queue(
-    api: FakeApi, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_with_a_base_url_it_is_a_remote_queue(api, monkeypatch):
     works = Liteworks(
         "mails",
         "http://jobs.test",
@@ -126,7 +124,7 @@ def test_with_a_base_url_it_is_a_remote_queue(
 @pytest.mark.parametrize(
     "option", [{"timeout": 3}, {"patience": 0}, {"retry": None}, {"http_options": None}]
 )
-def test_what_is_about_requests_needs_a_base_url(option: dict[str, Any]) -> None:
+def test_what_is_about_requests_needs_a_base_url(option):
     [name] = option
     with pytest.raises(ConfigurationError, match=f"^{name}: expected it with a base_url"):
         Liteworks(**option)
@@ -134,13 +132,13 @@ def test_what_is_about_requests_needs_a_base_url(option: dict[str, Any]) -> None
 
 @pytest.mark.parametrize("base_url", [None, "https://jobs.test"])
 @pytest.mark.parametrize("name", ["colour", "name", "path"])
-def test_an_argument_that_there_is_not_is_refused(base_url: str | None, name: str) -> None:
+def test_an_argument_that_there_is_not_is_refused(base_url, name):
     with pytest.raises(TypeError, match=f"unexpected keyword argument '{name}'"):
         Liteworks(base_url=base_url, **{name: 1})
 
 
 @pytest.mark.parametrize("base_url", [None, "https://jobs.test"])
 @pytest.mark.parametrize("wrong", [{"queue": "no name"}, {"visibility_timeout": 0}])
-def test_wrong_arguments_are_refused(base_url: str | None, wrong: dict[str, Any]) -> None:
+def test_wrong_arguments_are_refused(base_url, wrong):
     with override_settings(VTRR=VTRR), pytest.raises(ConfigurationError, match="expected"):
         Liteworks(**{"queue": "other", "base_url": base_url, **wrong})

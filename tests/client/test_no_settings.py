@@ -79,7 +79,7 @@ def python(code: str) -> str:
     return ended.stdout
 
 
-def test_all_works_without_settings() -> None:
+def test_all_works_without_settings():
     assert python(RUN).splitlines() == [
         "kept a",
         "shouted b 0",
@@ -89,7 +89,7 @@ def test_all_works_without_settings() -> None:
     ]
 
 
-def test_what_is_missing_is_said() -> None:
+def test_what_is_missing_is_said():
     no_httpx, no_settings = python(NO_HTTPX).splitlines()
     assert 'pip install "vtrr-django[client]"' in no_httpx
     assert "DJANGO_SETTINGS_MODULE" in no_settings
@@ -97,5 +97,5 @@ def test_what_is_missing_is_said() -> None:
 
 
 @pytest.mark.parametrize("module", ["vtrr_django", "vtrr_django.client", "vtrr_django.tasks"])
-def test_importing_needs_no_settings(module: str) -> None:
+def test_importing_needs_no_settings(module):
     assert python(f"import {module}; print({module}.__name__)").strip() == module

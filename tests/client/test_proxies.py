@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Iterator
 from dataclasses import dataclass
 
 import httpx
 import pytest
 
-from tests.client.fakes import SECRET, FakeApi, Fault, says
+from tests.client.fakes import SECRET, FakeApi, says
 from tests.client.proxies import LARGEST, page, proxy_before
 from vtrr_django import ConfigurationError, StoreUnavailable
 from vtrr_django.client.remote import RemoteQueue
@@ -25,7 +24,7 @@ class Scan:
 
 
 @pytest.fixture
-def queue(api: FakeApi) -> Iterator[RemoteQueue]:
+def queue(api):
     """A queue behind a proxy that lets pass what nginx does by default."""
     with (
         proxy_before(api) as url,
@@ -34,7 +33,7 @@ def queue(api: FakeApi) -> Iterator[RemoteQueue]:
         yield queue
 
 
-def test_bulks_pass_a_proxy_that_nobody_has_configured(api: FakeApi, queue: RemoteQueue) -> None:
+def test_bulks_pass_a_proxy_that_nobody_has_configured(api, queue):
     scans = [Scan("x" * size) for size in [3_000] * 700 + [600_000] * 3 + [1_040_000]]
     ids = queue.publish_many(scans, partition_key="acme")
     assert list(api.jobs) == ids
@@ -46,7 +45,7 @@ def test_bulks_pass_a_proxy_that_nobody_has_configured(api: FakeApi, queue: Remo
     assert len(asyncio.run(publish_more())) == 5
 
 
-def test_ends_pass_it_too(api: FakeApi, queue: RemoteQueue) -> None:
+def test_ends_pass_it_too(api, queue):
     ids = queue.publish_many([Scan("x")] * 100)
     ends = [
         Outcome(kind=OutcomeKind.FAIL, job_id=job.id, token=job.token, traceback="é" * 16_000)
@@ -56,7 +55,7 @@ def test_ends_pass_it_too(api: FakeApi, queue: RemoteQueue) -> None:
     assert [one["id"] for one in api.outcomes] == ids
 
 
-def test_a_job_that_it_does_not_let_pass_is_told_with_the_setting(queue: RemoteQueue) -> None:
+def test_a_job_that_it_does_not_let_pass_is_told_with_the_setting(queue):
     for publish in (queue.publish, lambda scan: asyncio.run(queue.apublish(scan))):
         with pytest.raises(ConfigurationError, match=r"nginx: client_max_body_size 16m") as caught:
             publish(Scan("x" * LARGEST))
@@ -75,16 +74,14 @@ def test_a_job_that_it_does_not_let_pass_is_told_with_the_setting(queue: RemoteQ
         ("522 Connection timed out", "status 522 of a proxy"),
     ],
 )
-def test_a_page_that_says_later_is_told_with_what_may_be_wrong(
-    api: FakeApi, title: str, cure: str
-) -> None:
+def test_a_page_that_says_later_is_told_with_what_may_be_wrong(api, title, cure):
     api.faults.append(says(int(title[:3]), page(title), **HTML))
     with pytest.raises(StoreUnavailable, match=cure) as caught:
         api.queue(patience=0).stats()
     assert f"status {title[:3]} of a proxy" in str(caught.value)
 
 
-def test_what_the_api_says_itself_is_told_as_it_is(api: FakeApi) -> None:
+def test_what_the_api_says_itself_is_told_as_it_is(api):
     api.faults.append(says(503, {"error": "the store does not answer"}))
     with pytest.raises(StoreUnavailable, match=r"moment: the store does not answer$"):
         api.queue(patience=0).stats()
@@ -100,7 +97,7 @@ def test_what_the_api_says_itself_is_told_as_it_is(api: FakeApi) -> None:
         (says(404, page("404 Not Found")), "status 404 .*: give as base_url where vtrr_serve"),
     ],
 )
-def test_a_page_that_says_no_is_told_with_the_cure(api: FakeApi, fault: Fault, cure: str) -> None:
+def test_a_page_that_says_no_is_told_with_the_cure(api, fault, cure):
     api.faults.append(fault)
     with pytest.raises(ConfigurationError, match=cure):
         api.queue().stats()
@@ -118,9 +115,7 @@ def test_a_page_that_says_no_is_told_with_the_cure(api: FakeApi, fault: Fault, c
         ("https://[", "is served"),
     ],
 )
-def test_a_redirect_is_told_with_the_base_url_that_it_means_if_any(
-    location: str, cure: str
-) -> None:
+def test_a_redirect_is_told_with_the_base_url_that_it_means_if_any(location, cure):
     api = FakeApi(prefix="/site")
     api.faults.append(says(301, page("301 Moved Permanently"), location=location))
     with pytest.raises(ConfigurationError) as caught:
@@ -137,7 +132,7 @@ def test_a_redirect_is_told_with_the_base_url_that_it_means_if_any(
         (OSError("refused"), "refused$"),
     ],
 )
-def test_trouble_with_tls_is_told_with_the_cure(api: FakeApi, error: Exception, cure: str) -> None:
+def test_trouble_with_tls_is_told_with_the_cure(api, error, cure):
     def fail(answer: object) -> httpx.Response:
         raise httpx.ConnectError(str(error)) from error
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.client.fakes import FakeApi, lost, no_thread, says, unsent
+from tests.client.fakes import lost, no_thread, says, unsent
 from vtrr_django import exceptions
 from vtrr_django.client import wire
 from vtrr_django.client.remote import RemoteQueue
@@ -29,7 +29,7 @@ def outcome(job: Any, kind: OutcomeKind = OutcomeKind.ACK) -> Outcome:
 # -- coming in -------------------------------------------------------------------------
 
 
-def test_a_message_is_one_job(api: FakeApi) -> None:
+def test_a_message_is_one_job(api):
     due = datetime(2027, 1, 1, 2, tzinfo=UTC).astimezone()
     job_id = api.queue().publish(
         Mail("a@b.c"),
@@ -57,7 +57,7 @@ def test_a_message_is_one_job(api: FakeApi) -> None:
     }
 
 
-def test_a_lost_answer_makes_no_second_job(api: FakeApi) -> None:
+def test_a_lost_answer_makes_no_second_job(api):
     queue = api.queue()
     api.faults.extend([lost, unsent, lost])
     job_id = queue.publish(Mail("a@b.c"))
@@ -70,7 +70,7 @@ def test_a_lost_answer_makes_no_second_job(api: FakeApi) -> None:
     assert api.jobs[other]["partition_key"] == "acme"
 
 
-def test_many_messages_have_common_and_own_options(api: FakeApi) -> None:
+def test_many_messages_have_common_and_own_options(api):
     queue = api.queue()
     messages = [Mail("a"), (Mail("b"), {"partition_key": "globex", "msg_id": "b"})]
     ids = queue.publish_many(messages, partition_key="acme", weight=2)
@@ -80,7 +80,7 @@ def test_many_messages_have_common_and_own_options(api: FakeApi) -> None:
     assert list(api.jobs) == ids
 
 
-def test_bulks_are_sent_in_bounded_requests(api: FakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bulks_are_sent_in_bounded_requests(api, monkeypatch):
     queue = api.queue()
     ids = queue.publish_many([Mail("x")] * 1001)
     assert [len(one.body["jobs"]) for one in api.seen] == [500, 500, 1]
@@ -107,16 +107,14 @@ def test_bulks_are_sent_in_bounded_requests(api: FakeApi, monkeypatch: pytest.Mo
         ([Mail("a"), Mail("b\0")], {}, "messages[1].kwargs.to"),
     ],
 )
-def test_what_is_wrong_is_refused_before_anything_is_sent(
-    api: FakeApi, messages: list[object], options: dict[str, Any], path: str
-) -> None:
+def test_what_is_wrong_is_refused_before_anything_is_sent(api, messages, options, path):
     with pytest.raises(exceptions.ValidationError) as caught:
         api.queue().publish_many(messages, **options)
     assert caught.value.path == path
     assert not api.seen
 
 
-def test_what_the_server_refuses_is_named_as_the_caller_knows_it(api: FakeApi) -> None:
+def test_what_the_server_refuses_is_named_as_the_caller_knows_it(api):
     queue = api.queue()
     too_large = says(400, {"error": "jobs[2].kwargs: too large", "path": "jobs[2].kwargs"})
     queue.publish_many([Mail("x")] * 3)
@@ -130,7 +128,7 @@ def test_what_the_server_refuses_is_named_as_the_caller_knows_it(api: FakeApi) -
         queue.publish(Mail("x"))
 
 
-def test_tasks_are_enqueued_as_on_a_local_queue(api: FakeApi) -> None:
+def test_tasks_are_enqueued_as_on_a_local_queue(api):
     queue = api.queue()
 
     @queue.task
@@ -145,9 +143,7 @@ def test_tasks_are_enqueued_as_on_a_local_queue(api: FakeApi) -> None:
     assert {job["task"] for job in api.jobs.values()} == {resize.name}
 
 
-def test_tasks_are_enqueued_from_async_code_without_a_thread(
-    api: FakeApi, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_tasks_are_enqueued_from_async_code_without_a_thread(api, monkeypatch):
     queue = api.queue()
     monkeypatch.setattr("asgiref.sync.SyncToAsync.__call__", no_thread)
 
@@ -184,7 +180,7 @@ def test_tasks_are_enqueued_from_async_code_without_a_thread(
         ({"on_commit": True}, "on_commit"),
     ],
 )
-def test_a_wrong_call_of_a_task_is_refused(api: FakeApi, wrong: dict[str, Any], path: str) -> None:
+def test_a_wrong_call_of_a_task_is_refused(api, wrong, path):
     queue = api.queue()
 
     @queue.task
@@ -201,7 +197,7 @@ def test_a_wrong_call_of_a_task_is_refused(api: FakeApi, wrong: dict[str, Any], 
 # -- looking ---------------------------------------------------------------------------
 
 
-def test_stats_have_moments(api: FakeApi) -> None:
+def test_stats_have_moments(api):
     queue = api.queue()
     moment = datetime(2026, 11, 30, 12, tzinfo=UTC)
     for stats in (queue.stats(), asyncio.run(queue.astats())):
@@ -213,7 +209,7 @@ def test_stats_have_moments(api: FakeApi) -> None:
 # -- what a worker says ----------------------------------------------------------------
 
 
-def test_ends_and_a_claim_are_one_request(api: FakeApi) -> None:
+def test_ends_and_a_claim_are_one_request(api):
     queue = api.queue()
     queue.publish_many([Mail("a"), Mail("b")])
     _, jobs = queue.finish_and_lease([], 1, worker_id="w")
@@ -226,7 +222,7 @@ def test_ends_and_a_claim_are_one_request(api: FakeApi) -> None:
     assert api.seen[-1].body["claim"] is None
 
 
-def test_many_ends_are_told_in_bounded_requests(api: FakeApi) -> None:
+def test_many_ends_are_told_in_bounded_requests(api):
     queue = api.queue()
     queue.publish_many([Mail("a")] * 251)
     jobs = [job for _ in range(3) for job in queue.lease(100)]
@@ -242,7 +238,7 @@ def test_many_ends_are_told_in_bounded_requests(api: FakeApi) -> None:
 
 
 @pytest.mark.parametrize("n", [0, 1])
-def test_a_worker_tries_once_and_has_patience_of_its_own(api: FakeApi, n: int) -> None:
+def test_a_worker_tries_once_and_has_patience_of_its_own(api, n):
     queue = api.queue()
     queue.publish(Mail("a"))
     [job] = queue.lease()
@@ -258,7 +254,7 @@ def test_a_worker_tries_once_and_has_patience_of_its_own(api: FakeApi, n: int) -
     assert len(api.seen) == 3
 
 
-def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api: FakeApi) -> None:
+def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api):
     queue = api.queue(timeout=3)
     queue.publish_many([Mail("a")] * 2)
     queue.wait = 2.0
@@ -282,12 +278,12 @@ def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api: FakeApi) -
         ({"visibility_timeout": 86_401}, "visibility_timeout: expected"),
     ],
 )
-def test_wrong_arguments_are_named(wrong: dict[str, Any], message: str) -> None:
+def test_wrong_arguments_are_named(wrong, message):
     with pytest.raises(exceptions.ConfigurationError, match=message):
         RemoteQueue(**{"base_url": "http://jobs.test", **wrong})
 
 
-def test_a_second_handler_of_a_message_is_refused(api: FakeApi) -> None:
+def test_a_second_handler_of_a_message_is_refused(api):
     queue = api.queue()
 
     @queue.handler

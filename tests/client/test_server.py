@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
@@ -14,8 +14,6 @@ import pytest
 
 from tests.client.processes import SECRET, RemoteProcess, Server
 from tests.client.remote import Upload
-from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
 from tests.races.journal import Journal
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import ConfigurationError, StoreUnavailable, UnknownQueueError
@@ -30,21 +28,16 @@ StartsServer = Callable[[], Server]
 
 
 @pytest.fixture
-def journal(tmp_path: Path) -> Iterator[Journal]:
+def journal(tmp_path):
     made = Journal(tmp_path / "journal")
     yield made
     made.close()
 
 
-@pytest.mark.parametrize("store", ["sqlite", "postgres", "redis"], indirect=True)
+@pytest.mark.stores("sqlite", "postgres", "redis")
 def test_all_jobs_end_once_and_fairly_whoever_is_killed(
-    store: Store,
-    make_queue: MakeQueue,
-    start_server: StartsServer,
-    settings: Any,
-    tmp_path: Path,
-    journal: Journal,
-) -> None:
+    store, make_queue, start_server, settings, tmp_path, journal
+):
     name = make_queue(COMPLETED_RETENTION=None, RECLAIM_INTERVAL=0.5).name
     settings.VTRR = {**settings.VTRR, "SECRET": SECRET}
     server = start_server()
@@ -132,9 +125,7 @@ def check_fairness(starts: list[tuple[str, int]], late: set[tuple[str, int]]) ->
                 assert ranks[tenant][place] <= most, (tenant, place)
 
 
-def test_a_wrong_secret_and_an_unknown_queue_are_said(
-    transactional_db: None, start_server: StartsServer, settings: Any
-) -> None:
+def test_a_wrong_secret_and_an_unknown_queue_are_said(transactional_db, start_server, settings):
     settings.VTRR = {"SECRET": SECRET}
     server = start_server()
     with pytest.raises(ConfigurationError, match="secret= has to be"):
@@ -148,8 +139,8 @@ def test_a_wrong_secret_and_an_unknown_queue_are_said(
 
 
 def test_publishers_and_ends_sit_out_a_restart_and_nothing_happens_twice(
-    transactional_db: None, start_server: StartsServer, settings: Any
-) -> None:
+    transactional_db, start_server, settings
+):
     settings.VTRR = {"SECRET": SECRET}
     server = start_server()
     with RemoteQueue(base_url=server.url, secret=SECRET) as queue, ThreadPoolExecutor(3) as pool:
@@ -173,8 +164,8 @@ def test_publishers_and_ends_sit_out_a_restart_and_nothing_happens_twice(
 
 
 def test_a_publish_whose_server_is_killed_on_the_way_is_one_job(
-    transactional_db: None, start_server: StartsServer, settings: Any
-) -> None:
+    transactional_db, start_server, settings
+):
     settings.VTRR = {"SECRET": SECRET}
     server = start_server()
     ended = threading.Event()
@@ -198,7 +189,7 @@ def test_a_publish_whose_server_is_killed_on_the_way_is_one_job(
         assert queue.stats()["ready"] == len(set(ids)) == len(ids)
 
 
-def test_without_patience_a_publisher_is_told_at_once(start_server: StartsServer) -> None:
+def test_without_patience_a_publisher_is_told_at_once(start_server):
     with (
         RemoteQueue(base_url="http://127.0.0.1:9", patience=0) as queue,
         pytest.raises(StoreUnavailable),
@@ -207,8 +198,8 @@ def test_without_patience_a_publisher_is_told_at_once(start_server: StartsServer
 
 
 def test_all_who_wait_by_hand_are_given_a_job_where_nobody_may_wait(
-    transactional_db: None, start_server: StartsServer, settings: Any
-) -> None:
+    transactional_db, start_server, settings
+):
     settings.VTRR = {"SECRET": SECRET, "LONG_POLLS": 0}
     server, looks = start_server(), threading.Semaphore(0)
     hooks = {"response": [lambda response: looks.release()]}

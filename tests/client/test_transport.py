@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.client.fakes import SECRET, FakeApi, Fault, lost, says, silent, unsent
+from tests.client.fakes import SECRET, FakeApi, lost, says, silent, unsent
 from tests.clock import Clock
 from vtrr_django import exceptions
 from vtrr_django.client import transport
@@ -42,7 +42,7 @@ class WallClock(Clock):
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch):
     clock = WallClock()
     monkeypatch.setattr(transport, "time", clock)
     return clock
@@ -53,7 +53,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 @pytest.mark.parametrize("prefix", ["", "/vtrr", "/a%20b/j%C3%B6bs/x%2Fy"])
 @pytest.mark.parametrize("slash", ["", "/"])
-def test_the_whole_path_is_signed_as_the_server_decodes_it(prefix: str, slash: str) -> None:
+def test_the_whole_path_is_signed_as_the_server_decodes_it(prefix, slash):
     answer = way_to(_Below(prefix), f"http://jobs.test{prefix}{slash}").call(STATS)
     assert answer["queue"] == "default"
 
@@ -68,19 +68,19 @@ class _Below(FakeApi):
         return httpx.Response(200, json={"queue": "default"})
 
 
-def test_every_try_is_signed_anew(api: FakeApi) -> None:
+def test_every_try_is_signed_anew(api):
     api.faults.extend([lost, lost])
     call(api)
     told = [(one.headers[signature.NONCE], one.headers[signature.SIGNATURE]) for one in api.seen]
     assert len(set(told)) == len(told) == 3
 
 
-def test_without_a_secret_nothing_is_signed() -> None:
+def test_without_a_secret_nothing_is_signed():
     api = FakeApi(secret=None)
     assert call(api)["queue"] == "default"
 
 
-def test_a_wrong_secret_is_named_as_one_of_the_reasons(api: FakeApi) -> None:
+def test_a_wrong_secret_is_named_as_one_of_the_reasons(api):
     wrong = Transport(
         "http://jobs.test", "guess", http_options={"transport": httpx.MockTransport(api.handle)}
     )
@@ -89,7 +89,7 @@ def test_a_wrong_secret_is_named_as_one_of_the_reasons(api: FakeApi) -> None:
     assert len(api.seen) == 1
 
 
-def test_a_server_with_a_secret_asks_for_one(api: FakeApi) -> None:
+def test_a_server_with_a_secret_asks_for_one(api):
     api.faults.append(says(401, {"error": "unauthorized"}))
     none = Transport(
         "http://jobs.test", http_options={"transport": httpx.MockTransport(api.handle)}
@@ -98,7 +98,7 @@ def test_a_server_with_a_secret_asks_for_one(api: FakeApi) -> None:
         none.call(STATS)
 
 
-def test_the_secret_shows_nowhere(api: FakeApi, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_secret_shows_nowhere(api, caplog):
     caplog.set_level(logging.DEBUG)
     queue = api.queue()
     shown = [repr(queue), str(queue), repr(queue._transport), repr(queue.config)]
@@ -112,7 +112,7 @@ def test_the_secret_shows_nowhere(api: FakeApi, caplog: pytest.LogCaptureFixture
 
 
 @pytest.mark.parametrize("secret", ["", b"bytes", 7, "\udc80"])
-def test_a_secret_that_is_none_is_refused_and_not_shown(secret: Any) -> None:
+def test_a_secret_that_is_none_is_refused_and_not_shown(secret):
     with pytest.raises(exceptions.ConfigurationError, match="secret: expected") as caught:
         Transport("http://jobs.test", secret)
     assert "bytes" not in str(caught.value).replace("got a bytes", "")
@@ -129,12 +129,12 @@ def test_a_secret_that_is_none_is_refused_and_not_shown(secret: Any) -> None:
         *(None, 7, b"http://jobs.test"),
     ],
 )
-def test_a_base_url_that_is_none_is_refused(base_url: Any) -> None:
+def test_a_base_url_that_is_none_is_refused(base_url):
     with pytest.raises(exceptions.ConfigurationError, match="base_url: expected"):
         Transport(base_url)
 
 
-def test_a_password_in_the_base_url_is_refused_and_not_shown() -> None:
+def test_a_password_in_the_base_url_is_refused_and_not_shown():
     with pytest.raises(exceptions.ConfigurationError, match="secret=") as caught:
         Transport(f"http://vtrr:{SECRET.replace(' ', '')}@jobs.test")
     assert "opensesame" not in str(caught.value)
@@ -147,9 +147,7 @@ def test_a_password_in_the_base_url_is_refused_and_not_shown() -> None:
     "fault",
     [unsent, silent, lost, *(says(status, {"error": "x"}) for status in (500, 502, 503, 504, 429))],
 )
-def test_what_may_be_done_twice_is_tried_again_as_long_as_is_said(
-    clock: Clock, fault: Fault
-) -> None:
+def test_what_may_be_done_twice_is_tried_again_as_long_as_is_said(clock, fault):
     api = FakeApi(faults=deque([fault] * 8))
     assert call(api)["queue"] == "default"
     assert len(api.seen) == 9
@@ -167,21 +165,19 @@ def test_what_may_be_done_twice_is_tried_again_as_long_as_is_said(
 
 
 @pytest.mark.parametrize("fault", [silent, lost, says(503, {"error": "x"}), says(502, b"")])
-def test_what_may_not_be_done_twice_is_tried_once(api: FakeApi, fault: Fault) -> None:
+def test_what_may_not_be_done_twice_is_tried_once(api, fault):
     api.faults.append(fault)
     with pytest.raises(exceptions.StoreUnavailable):
         call(api, repeatable=False)
     assert len(api.seen) == 1
 
 
-def test_what_has_not_been_sent_is_tried_again_whatever_it_is(api: FakeApi) -> None:
+def test_what_has_not_been_sent_is_tried_again_whatever_it_is(api):
     api.faults.append(unsent)
     assert call(api, repeatable=False)["queue"] == "default"
 
 
-def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(
-    clock: Clock,
-) -> None:
+def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(clock):
     api, pauses = FakeApi(), clock.pauses
     api.faults.extend([unsent] * 3 + [says(503, {"error": "x"}, retry_after="2")])
     call(api)
@@ -228,9 +224,7 @@ def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(
         ),
     ],
 )
-def test_errors_are_those_of_a_local_queue_and_say_the_cure(
-    api: FakeApi, fault: Fault, kind: type[Exception], message: str
-) -> None:
+def test_errors_are_those_of_a_local_queue_and_say_the_cure(api, fault, kind, message):
     api.faults.append(fault)
     with pytest.raises(kind, match=message) as caught:
         call(api)
@@ -238,7 +232,7 @@ def test_errors_are_those_of_a_local_queue_and_say_the_cure(
     assert len(api.seen) == 1
 
 
-def test_the_path_of_what_was_refused_is_kept(api: FakeApi) -> None:
+def test_the_path_of_what_was_refused_is_kept(api):
     api.faults.append(says(400, {"error": "weight: expected 1", "path": "weight"}))
     with pytest.raises(exceptions.ValidationError) as caught:
         call(api)
@@ -246,13 +240,13 @@ def test_the_path_of_what_was_refused_is_kept(api: FakeApi) -> None:
 
 
 @pytest.mark.parametrize("timeout", [0, -1, "10", float("inf"), None])
-def test_a_timeout_that_is_none_is_refused(timeout: Any) -> None:
+def test_a_timeout_that_is_none_is_refused(timeout):
     with pytest.raises(exceptions.ConfigurationError, match="timeout: expected"):
         Transport("http://jobs.test", timeout=timeout)
 
 
 @pytest.mark.parametrize("patience", [-1, "10", float("inf"), None])
-def test_a_patience_that_is_none_is_refused(patience: Any) -> None:
+def test_a_patience_that_is_none_is_refused(patience):
     with pytest.raises(exceptions.ConfigurationError, match="patience: expected"):
         RemoteQueue(base_url="http://jobs.test", patience=patience)
 
@@ -260,7 +254,7 @@ def test_a_patience_that_is_none_is_refused(patience: Any) -> None:
 # -- in event loops --------------------------------------------------------------------
 
 
-def test_async_requests_are_tried_again_too(api: FakeApi) -> None:
+def test_async_requests_are_tried_again_too(api):
     queue = api.queue()
     api.faults.extend([lost, unsent, says(503, {"error": "x"})])
     assert asyncio.run(queue.astats())["queue"] == "default"
@@ -270,7 +264,7 @@ def test_async_requests_are_tried_again_too(api: FakeApi) -> None:
     assert 5 < len(api.seen) < 500
 
 
-def test_redirects_are_not_followed_whatever_the_options_say(api: FakeApi) -> None:
+def test_redirects_are_not_followed_whatever_the_options_say(api):
     api.faults.append(says(302, b"", location="http://jobs.test/default/stats"))
     options = {"transport": httpx.MockTransport(api.handle), "follow_redirects": True}
     queue = RemoteQueue(base_url="http://jobs.test", secret=SECRET, http_options=options)

@@ -33,7 +33,7 @@ def publish(queue: RemoteQueue, *whats: str) -> list[str]:
 # -- how jobs end ----------------------------------------------------------------------
 
 
-def test_jobs_end_as_under_a_local_worker(api: FakeApi) -> None:
+def test_jobs_end_as_under_a_local_worker(api):
     queue = api.queue(retry=RetryPolicy(max_retries=0))
 
     @queue.handler(policy=RetryPolicy(max_retries=1, backoff="constant", jitter=False))
@@ -79,14 +79,14 @@ def test_jobs_end_as_under_a_local_worker(api: FakeApi) -> None:
     assert (summary.succeeded, summary.snoozed, summary.retried, summary.failed) == (1, 1, 2, 3)
 
 
-def test_an_unknown_task_is_put_back(api: FakeApi) -> None:
+def test_an_unknown_task_is_put_back(api):
     queue = api.queue()
     publish(queue, "x")
     assert queue.worker(**FAST).run_burst().snoozed == 1
     assert api.outcomes[0]["kind"] == "snooze"
 
 
-def test_leases_are_renewed_while_a_job_runs(api: FakeApi) -> None:
+def test_leases_are_renewed_while_a_job_runs(api):
     queue = api.queue(visibility_timeout=1)
 
     @queue.handler
@@ -100,7 +100,7 @@ def test_leases_are_renewed_while_a_job_runs(api: FakeApi) -> None:
     assert {one["visibility_timeout"] for one in api.renewals} == {1}
 
 
-def test_several_slots_share_the_connections(api: FakeApi) -> None:
+def test_several_slots_share_the_connections(api):
     queue = api.queue()
     together = threading.Barrier(3)
 
@@ -115,7 +115,7 @@ def test_several_slots_share_the_connections(api: FakeApi) -> None:
 @pytest.mark.parametrize(
     "fault", [says(401, {"error": "unauthorized"}), says(404, {"error": "no queue"})]
 )
-def test_a_worker_that_is_not_let_in_says_so_at_once(api: FakeApi, fault: Any) -> None:
+def test_a_worker_that_is_not_let_in_says_so_at_once(api, fault):
     worker = api.queue().worker(**FAST)
     for run in (worker.run, worker.run_burst):
         api.faults.append(fault)
@@ -128,9 +128,7 @@ def test_a_worker_that_is_not_let_in_says_so_at_once(api: FakeApi, fault: Any) -
 
 
 @pytest.mark.parametrize("fault", [unsent, silent, says(503, {"error": "x"}), says(502, b"")])
-def test_an_outage_is_sat_out_and_ends_are_told_again(
-    api: FakeApi, fault: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_outage_is_sat_out_and_ends_are_told_again(api, fault, monkeypatch, caplog):
     monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.01)
     queue = api.queue()
 
@@ -150,9 +148,7 @@ def test_an_outage_is_sat_out_and_ends_are_told_again(
     assert not any(record.exc_info for record in caplog.records)
 
 
-def test_an_end_whose_answer_was_lost_counts_as_lost_and_has_happened_once(
-    api: FakeApi, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_end_whose_answer_was_lost_counts_as_lost_and_has_happened_once(api, monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.01)
     queue = api.queue()
 
@@ -176,7 +172,7 @@ def waits(api: FakeApi) -> list[float]:
     return [one.body["wait"] for one in api.seen if "wait" in (one.body or {})]
 
 
-def test_an_idle_worker_waits_at_the_server(api: FakeApi) -> None:
+def test_an_idle_worker_waits_at_the_server(api):
     queue = api.queue()
     api.faults.append(unsent)  # it waits for the server, too
     run = Running(queue.worker(wait=1.5, **FAST))
@@ -188,7 +184,7 @@ def test_an_idle_worker_waits_at_the_server(api: FakeApi) -> None:
 
 
 @pytest.mark.parametrize("how", ["burst", "run_burst"])
-def test_a_burst_does_not_wait(api: FakeApi, how: str) -> None:
+def test_a_burst_does_not_wait(api, how):
     queue = api.queue()
     if how == "burst":
         queue.worker(burst=True, **FAST).run()
@@ -198,9 +194,7 @@ def test_a_burst_does_not_wait(api: FakeApi, how: str) -> None:
     assert set(waits(api)) == {0.0}
 
 
-def test_a_worker_asks_again_when_the_server_says(
-    api: FakeApi, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
     queue, pauses = api.queue(), []
     monkeypatch.setattr(leases.time, "sleep", pauses.append)
     queue.wait = 2.0
@@ -222,12 +216,12 @@ def test_a_worker_asks_again_when_the_server_says(
 
 
 @pytest.mark.parametrize("said", [None, "5", True, -1, [], float("1e300")])
-def test_what_is_no_time_to_come_back_is_passed_over(said: Any) -> None:
+def test_what_is_no_time_to_come_back_is_passed_over(said):
     assert rest_of({"retry_after": said}) == (60.0 if said == 1e300 else 0.0)
     assert rest_of({}) == 0.0
 
 
-def test_a_worker_of_several_queues_does_not_wait(api: FakeApi) -> None:
+def test_a_worker_of_several_queues_does_not_wait(api):
     from vtrr_django.worker import Worker
 
     run = Running(Worker([api.queue("a"), api.queue("b")], **FAST))
@@ -238,12 +232,12 @@ def test_a_worker_of_several_queues_does_not_wait(api: FakeApi) -> None:
 
 
 @pytest.mark.parametrize("wait", [-1, 20.5, "2", None])
-def test_a_wait_that_is_none_is_refused(api: FakeApi, wait: Any) -> None:
+def test_a_wait_that_is_none_is_refused(api, wait):
     with pytest.raises(ConfigurationError, match="wait: expected"):
         api.queue().worker(wait=wait)
 
 
-def test_what_is_declared_after_the_worker_was_made_is_run(api: FakeApi) -> None:
+def test_what_is_declared_after_the_worker_was_made_is_run(api):
     queue = api.queue()
     worker, ran = queue.worker(**FAST), itertools.count()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import pytest
@@ -27,13 +26,13 @@ def send(self: Any, number: int = 0) -> None:
 
 
 @pytest.fixture
-def shop(transactional_db: None) -> Iterator[Shop]:
+def shop(transactional_db):
     with override_settings(VTRR=VTRR):
         mails, uploads = get_queue("mails"), get_queue("uploads")
         yield Shop(mails, mails.task(send), uploads)
 
 
 @pytest.fixture
-def only_mails(shop: Shop) -> Iterator[Shop]:
+def only_mails(shop):
     with override_settings(VTRR={"QUEUES": {"mails": VTRR["QUEUES"]["mails"]}}):
         yield shop

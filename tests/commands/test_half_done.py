@@ -9,7 +9,6 @@ from django.core.management import CommandError, call_command
 
 from tests.admin.test_half_done import fail_at
 from tests.aging import age_history
-from tests.commands.conftest import Shop
 from tests.commands.manage import call
 from tests.commands.test_steering import bury, expire, put
 from vtrr_django.engines.orm import engine as orm
@@ -31,12 +30,8 @@ WHY = "the store went away"
     ],
 )
 def test_the_steps_before_one_that_failed_are_told(
-    only_mails: Shop,
-    monkeypatch: pytest.MonkeyPatch,
-    arguments: list[str],
-    method: str,
-    told: str,
-) -> None:
+    only_mails, monkeypatch, arguments, method, told
+):
     monkeypatch.setattr(orm, "_CANCEL_CHUNK", 2)
     monkeypatch.setattr(vtrr_requeue, "BATCH", 2)
     requeues = method == "_requeue"
@@ -47,7 +42,7 @@ def test_the_steps_before_one_that_failed_are_told(
         call(*arguments, *(ids if arguments == ["vtrr_cancel"] else ()))
 
 
-def test_leases_that_came_back_are_told(only_mails: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leases_that_came_back_are_told(only_mails, monkeypatch):
     put(only_mails, 3)
     expire(only_mails.mails.lease(3))
     fail_at(monkeypatch, Queue, "reclaim_and_dispatch", 2)
@@ -57,9 +52,7 @@ def test_leases_that_came_back_are_told(only_mails: Shop, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("command", [["vtrr_prune"], ["vtrr_reclaim", "--prune"]])
-def test_what_was_removed_from_the_history_is_told(
-    only_mails: Shop, monkeypatch: pytest.MonkeyPatch, settings: Any, command: list[str]
-) -> None:
+def test_what_was_removed_from_the_history_is_told(only_mails, monkeypatch, settings, command):
     bury(only_mails, 2)
     put(only_mails, 3)
     for job in only_mails.mails.lease(3):
@@ -89,13 +82,8 @@ def test_what_was_removed_from_the_history_is_told(
     ],
 )
 def test_a_queue_whose_store_is_away_keeps_no_other_from_its_turn(
-    shop: Shop,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-    command: list[str],
-    verb: str,
-    told: str,
-) -> None:
+    shop, monkeypatch, capsys, command, verb, told
+):
     fail_at(monkeypatch, Queue, verb, 1)
     measured: list[str] = []
     if verb != "measure":
@@ -108,7 +96,7 @@ def test_a_queue_whose_store_is_away_keeps_no_other_from_its_turn(
     assert measured == (["uploads"] if command[0] == "vtrr_reclaim" and verb != "measure" else [])
 
 
-def test_each_queue_that_failed_is_told(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_queue_that_failed_is_told(shop, monkeypatch):
     put(shop, 3)
     expire(shop.mails.lease(3))
     for verb, call_number in (("reclaim_and_dispatch", 2), ("archive", 1)):
@@ -123,7 +111,7 @@ def test_each_queue_that_failed_is_told(shop: Shop, monkeypatch: pytest.MonkeyPa
     ]
 
 
-def test_what_is_done_once_is_told(only_mails: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_is_done_once_is_told(only_mails, monkeypatch):
     put(only_mails)
     for command, told in (("vtrr_pause", "paused"), ("vtrr_resume", "resumed")):
         with monkeypatch.context() as patch:
@@ -136,9 +124,7 @@ def test_what_is_done_once_is_told(only_mails: Shop, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.parametrize("command", ["vtrr_pause", "vtrr_resume"])
 @pytest.mark.parametrize("of", [[], ["--partition=acme"]])
-def test_a_look_that_fails_afterwards_undoes_no_news(
-    only_mails: Shop, monkeypatch: pytest.MonkeyPatch, command: str, of: list[str]
-) -> None:
+def test_a_look_that_fails_afterwards_undoes_no_news(only_mails, monkeypatch, command, of):
     put(only_mails)
     for look in ("stats", "partitions"):
         fail_at(monkeypatch, Queue, look, 1)
@@ -149,9 +135,7 @@ def test_a_look_that_fails_afterwards_undoes_no_news(
     assert f"what waits could not be seen ({WHY})." in told
 
 
-def test_a_share_is_set_though_it_cannot_be_seen(
-    only_mails: Shop, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_share_is_set_though_it_cannot_be_seen(only_mails, monkeypatch):
     put(only_mails)
 
     def set_and_look(*arguments: Any) -> str:

@@ -58,29 +58,25 @@ ANY_QUEUES = [("vtrr_stats",), ("vtrr_reclaim",), ("vtrr_prune",)]
 
 
 @pytest.mark.parametrize("command", ONE_QUEUE, ids=lambda command: command[0])
-def test_a_queue_must_be_named_where_several_are_declared(
-    shop: Shop, command: tuple[str, ...]
-) -> None:
+def test_a_queue_must_be_named_where_several_are_declared(shop, command):
     with pytest.raises(CommandError, match=r"expected --queue NAME, .* mails, uploads"):
         call(*command)
 
 
 @pytest.mark.parametrize("command", [*ONE_QUEUE, *ANY_QUEUES], ids=lambda command: command[0])
-def test_an_unknown_queue_is_refused_with_the_nearest_name(
-    shop: Shop, command: tuple[str, ...]
-) -> None:
+def test_an_unknown_queue_is_refused_with_the_nearest_name(shop, command):
     with pytest.raises(CommandError, match="got 'uplods'; did you mean 'uploads'"):
         call(*command, "--queue=uplods")
 
 
 @pytest.mark.parametrize("command", ["vtrr_pause", "vtrr_resume", "vtrr_purge", "vtrr_share"])
-def test_a_partition_key_that_cannot_be_is_refused(shop: Shop, command: str) -> None:
+def test_a_partition_key_that_cannot_be_is_refused(shop, command):
     more = {"interactive": False} if command == "vtrr_purge" else {}
     with pytest.raises(CommandError, match="partition_key: expected"):
         call(command, queue="mails", partition="x" * 256, **more)
 
 
-def test_quiet(only_mails: Shop) -> None:
+def test_quiet(only_mails):
     assert call("vtrr_pause", verbosity=0) == ""
     assert only_mails.mails.stats()["paused"]
 
@@ -88,7 +84,7 @@ def test_quiet(only_mails: Shop) -> None:
 # -- stats -------------------------------------------------------------------------------
 
 
-def test_stats_prints_a_table_with_a_line_for_each_queue(shop: Shop) -> None:
+def test_stats_prints_a_table_with_a_line_for_each_queue(shop):
     put(shop, 1200)
     put(shop, 1, "other", delay=60)
     shop.mails.lease(3)
@@ -102,12 +98,12 @@ def test_stats_prints_a_table_with_a_line_for_each_queue(shop: Shop) -> None:
     assert mails[column] == "1".rjust(len("scheduled")), "numbers are aligned to the right"
 
 
-def test_stats_of_one_queue(shop: Shop) -> None:
+def test_stats_of_one_queue(shop):
     assert "uploads" not in call("vtrr_stats", "--queue=mails")
     assert call("vtrr_stats", queue="mails") == call("vtrr_stats", queue=["mails"])
 
 
-def test_stats_tell_of_jobs_that_a_rename_left_behind(shop: Shop, settings: Any) -> None:
+def test_stats_tell_of_jobs_that_a_rename_left_behind(shop, settings):
     put(shop, 2)
     queues = settings.VTRR["QUEUES"]
     settings.VTRR = {**settings.VTRR, "QUEUES": {"uploads": queues["uploads"]}}
@@ -115,7 +111,7 @@ def test_stats_tell_of_jobs_that_a_rename_left_behind(shop: Shop, settings: Any)
     assert "mails" not in call("vtrr_stats", "--queue=uploads")
 
 
-def test_stats_with_partitions(shop: Shop) -> None:
+def test_stats_with_partitions(shop):
     put(shop, 3)
     put(shop, 1, "p" * 100)
     shop.mails.set_partition("acme", share=2.5, limit=4)
@@ -130,13 +126,13 @@ def test_stats_with_partitions(shop: Shop) -> None:
     assert "Queue uploads has no partitions" in out
 
 
-def test_the_partition_of_jobs_without_a_key_can_be_seen_and_typed(shop: Shop) -> None:
+def test_the_partition_of_jobs_without_a_key_can_be_seen_and_typed(shop):
     shop.mails.pause("")
     assert '\n""  ' in call("vtrr_stats", "--partitions", "--queue=mails")
 
 
 @pytest.fixture
-def half_away(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> Shop:
+def half_away(shop, monkeypatch):
     """The store of uploads' history does not answer."""
 
     def away() -> None:
@@ -148,7 +144,7 @@ def half_away(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> Shop:
     return shop
 
 
-def test_a_store_that_is_away_hides_no_other(half_away: Shop, capsys: Any) -> None:
+def test_a_store_that_is_away_hides_no_other(half_away, capsys):
     with pytest.raises(CommandError, match=r"^queue uploads: database 'history' did not answer"):
         call_command("vtrr_stats", "--partitions")
     out = capsys.readouterr().out
@@ -159,9 +155,7 @@ def test_a_store_that_is_away_hides_no_other(half_away: Shop, capsys: Any) -> No
     assert "acme" in out
 
 
-def test_a_queue_of_which_nothing_can_be_told(
-    half_away: Shop, monkeypatch: pytest.MonkeyPatch, capsys: Any
-) -> None:
+def test_a_queue_of_which_nothing_can_be_told(half_away, monkeypatch, capsys):
     monkeypatch.setattr(half_away.uploads.engine, "depth", half_away.uploads.engine.stats)
     with pytest.raises(CommandError, match=r"^queue uploads: "):
         call_command("vtrr_stats", "--json", "--partitions")
@@ -176,7 +170,7 @@ def test_a_queue_of_which_nothing_can_be_told(
         call_command("vtrr_stats", "--queue=uploads")
 
 
-def test_stats_as_json(shop: Shop) -> None:
+def test_stats_as_json(shop):
     put(shop, 2)
     mails, uploads = json.loads(call("vtrr_stats", "--json", "--partitions"))
     assert (mails["queue"], mails["ready"], uploads["ready"]) == ("mails", 2, 0)
@@ -187,7 +181,7 @@ def test_stats_as_json(shop: Shop) -> None:
     assert "partitions" not in json.loads(call("vtrr_stats", "--json"))[0]
 
 
-def test_watching_goes_on_until_ctrl_c(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watching_goes_on_until_ctrl_c(shop, monkeypatch):
     naps: list[float] = []
 
     def sleep(seconds: float) -> None:
@@ -206,9 +200,7 @@ def test_watching_goes_on_until_ctrl_c(shop: Shop, monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
-def test_watching_survives_a_connection_that_breaks(
-    settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_watching_survives_a_connection_that_breaks(settings, monkeypatch):
     settings.VTRR = {"QUEUES": {"mails": {"DATABASE": "postgres"}}}
     naps: list[float] = []
 
@@ -223,12 +215,12 @@ def test_watching_survives_a_connection_that_breaks(
 
 
 @pytest.mark.parametrize("seconds", ["0", "-1", "nan", "1e9"])
-def test_watching_needs_a_time(shop: Shop, seconds: str) -> None:
+def test_watching_needs_a_time(shop, seconds):
     with pytest.raises(CommandError, match="--watch: expected"):
         call("vtrr_stats", f"--watch={seconds}")
 
 
-def test_stats_either_as_json_or_watched(shop: Shop) -> None:
+def test_stats_either_as_json_or_watched(shop):
     with pytest.raises(CommandError, match="not allowed with"):
         call("vtrr_stats", "--json", "--watch")
 
@@ -236,9 +228,7 @@ def test_stats_either_as_json_or_watched(shop: Shop) -> None:
 # -- reclaim, prune ------------------------------------------------------------------------
 
 
-def test_reclaim_brings_back_every_lease_that_ran_out(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_reclaim_brings_back_every_lease_that_ran_out(shop, monkeypatch):
     shop.mails.set_partition("acme", limit=100)
     put(shop, 5)
     expire(shop.mails.lease(5))
@@ -250,7 +240,7 @@ def test_reclaim_brings_back_every_lease_that_ran_out(
     assert counts(shop.mails, "ready", "claimed") == [5, 0]
 
 
-def test_prune_trims_the_history(shop: Shop, settings: Any) -> None:
+def test_prune_trims_the_history(shop, settings):
     bury(shop, 3)
     put(shop, 1)
     shop.mails.ack(shop.mails.lease()[0])
@@ -261,7 +251,7 @@ def test_prune_trims_the_history(shop: Shop, settings: Any) -> None:
     assert (CompletedJob.objects.count(), FailedJob.objects.count()) == (0, 1)
 
 
-def test_reclaim_prunes_when_told(shop: Shop, settings: Any) -> None:
+def test_reclaim_prunes_when_told(shop, settings):
     bury(shop, 2)
     settings.VTRR = {"QUEUES": {"mails": {"FAILED_RETENTION": 0}}}
     age_history("mails")
@@ -274,7 +264,7 @@ def test_reclaim_prunes_when_told(shop: Shop, settings: Any) -> None:
 # -- pause, resume, share --------------------------------------------------------------------
 
 
-def test_pause_and_resume_a_queue(only_mails: Shop) -> None:
+def test_pause_and_resume_a_queue(only_mails):
     put(only_mails, 2)
     put(only_mails, 1, delay=60)
     assert call("vtrr_pause") == "Paused queue mails: 2 jobs ready, 1 scheduled.\n"
@@ -283,7 +273,7 @@ def test_pause_and_resume_a_queue(only_mails: Shop) -> None:
     assert only_mails.mails.lease() != []
 
 
-def test_pause_and_resume_a_partition(only_mails: Shop) -> None:
+def test_pause_and_resume_a_partition(only_mails):
     put(only_mails, 1)
     put(only_mails, 1, "other")
     said = call("vtrr_pause", "--partition=acme")
@@ -293,17 +283,17 @@ def test_pause_and_resume_a_partition(only_mails: Shop) -> None:
     assert [job.partition_key for job in only_mails.mails.lease(2)] == ["acme"]
 
 
-def test_resuming_a_partition_of_a_paused_queue_says_so(only_mails: Shop) -> None:
+def test_resuming_a_partition_of_a_paused_queue_says_so(only_mails):
     only_mails.mails.pause()
     assert "Queue mails itself is paused" in call("vtrr_resume", "--partition=acme")
 
 
-def test_the_partition_without_a_key_is_one_like_others(only_mails: Shop) -> None:
+def test_the_partition_without_a_key_is_one_like_others(only_mails):
     assert call("vtrr_pause", "--partition=").startswith('Paused partition "" of queue mails')
     assert not only_mails.mails.stats()["paused"]
 
 
-def test_share_prints_what_is_in_force_and_writes_nothing(only_mails: Shop) -> None:
+def test_share_prints_what_is_in_force_and_writes_nothing(only_mails):
     assert call("vtrr_share", "--partition=Big One") == (
         "Partition Big One of queue mails: share 1, limit 7; 0 jobs ready, 0 scheduled, 0 leased.\n"
     )
@@ -311,7 +301,7 @@ def test_share_prints_what_is_in_force_and_writes_nothing(only_mails: Shop) -> N
     assert only_mails.mails.partitions() == []
 
 
-def test_share_sets_and_unsets(only_mails: Shop) -> None:
+def test_share_sets_and_unsets(only_mails):
     put(only_mails, 2, "big")
     said = call("vtrr_share", "--partition=big", "--share=2.5", "--limit=3")
     assert "share 2.5, limit 3; 2 jobs ready" in said
@@ -321,7 +311,7 @@ def test_share_sets_and_unsets(only_mails: Shop) -> None:
     assert "limit 7, paused;" in call("vtrr_share", "--partition=big")
 
 
-def test_share_without_a_limit(shop: Shop) -> None:
+def test_share_without_a_limit(shop):
     assert "share 1, no limit;" in call("vtrr_share", "--partition=acme", "--queue=uploads")
 
 
@@ -336,13 +326,13 @@ def test_share_without_a_limit(shop: Shop) -> None:
         (["--share=much"], "invalid float value"),
     ],
 )
-def test_share_refuses(only_mails: Shop, arguments: list[str], why: str) -> None:
+def test_share_refuses(only_mails, arguments, why):
     with pytest.raises(CommandError, match=why):
         call("vtrr_share", "--partition=acme", *arguments)
     assert only_mails.mails.partitions() == []
 
 
-def test_share_needs_a_partition(only_mails: Shop) -> None:
+def test_share_needs_a_partition(only_mails):
     with pytest.raises(CommandError, match="--partition"):
         call("vtrr_share")
 
@@ -350,28 +340,26 @@ def test_share_needs_a_partition(only_mails: Shop) -> None:
 # -- requeue, cancel, purge --------------------------------------------------------------------
 
 
-def test_requeue_by_id(only_mails: Shop) -> None:
+def test_requeue_by_id(only_mails):
     first, second, _ = bury(only_mails, 3)
     assert call("vtrr_requeue", second, first) == "Requeued 2 jobs of queue mails.\n"
     assert counts(only_mails.mails, "ready", "failed") == [2, 1]
 
 
-def test_requeue_names_the_ids_that_are_no_dead_letters(only_mails: Shop) -> None:
+def test_requeue_names_the_ids_that_are_no_dead_letters(only_mails):
     (dead,) = bury(only_mails, 1)
     with pytest.raises(CommandError, match="got others too: nobody"):
         call("vtrr_requeue", dead, "nobody")
     assert counts(only_mails.mails, "ready", "failed") == [1, 0], "the others are"
 
 
-def test_requeue_all_in_batches(only_mails: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_requeue_all_in_batches(only_mails, monkeypatch):
     monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 2)
     bury(only_mails, 5)
     assert call("vtrr_requeue", "--all") == "Requeued 5 jobs of queue mails.\n"
 
 
-def test_requeue_all_goes_on_behind_letters_whose_jobs_are_live(
-    only_mails: Shop, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_requeue_all_goes_on_behind_letters_whose_jobs_are_live(only_mails, monkeypatch):
     monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 2)
     dead, live = bury(only_mails, 3), put(only_mails, 5)
     [values] = FailedJob.objects.filter(id=dead[0]).values()
@@ -382,9 +370,7 @@ def test_requeue_all_goes_on_behind_letters_whose_jobs_are_live(
     assert counts(only_mails.mails, "ready", "failed") == [8, 0]
 
 
-def test_requeue_all_brings_each_back_once(
-    only_mails: Shop, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_requeue_all_brings_each_back_once(only_mails, monkeypatch):
     monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 1)
     bury(only_mails, 2)
     mails, requeue = only_mails.mails, only_mails.mails.requeue
@@ -399,7 +385,7 @@ def test_requeue_all_brings_each_back_once(
     assert call("vtrr_requeue", "--all") == "Requeued 2 jobs of queue mails.\n"
 
 
-def test_requeue_no_more_than_told(only_mails: Shop) -> None:
+def test_requeue_no_more_than_told(only_mails):
     oldest, *_ = bury(only_mails, 3)
     assert call("vtrr_requeue", "--all", "--limit=1") == "Requeued 1 job of queue mails.\n"
     assert [job.id for job in only_mails.mails.lease(5)] == [oldest]
@@ -415,14 +401,14 @@ def test_requeue_no_more_than_told(only_mails: Shop) -> None:
         (["no id"], r"ids\[0\]: expected"),
     ],
 )
-def test_requeue_refuses(only_mails: Shop, arguments: list[str], why: str) -> None:
+def test_requeue_refuses(only_mails, arguments, why):
     bury(only_mails, 1)
     with pytest.raises(CommandError, match=why):
         call("vtrr_requeue", *arguments)
     assert counts(only_mails.mails, "failed") == [1]
 
 
-def test_cancel(only_mails: Shop) -> None:
+def test_cancel(only_mails):
     first, second = put(only_mails, 2)
     assert call("vtrr_cancel", second) == "Cancelled 1 job of queue mails.\n"
     assert [job.id for job in only_mails.mails.lease(5)] == [first]
@@ -432,7 +418,7 @@ def test_cancel(only_mails: Shop) -> None:
         call_command("vtrr_cancel")
 
 
-def test_purge_asks_and_names_the_number(only_mails: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_purge_asks_and_names_the_number(only_mails, monkeypatch):
     put(only_mails, 2)
     put(only_mails, 1, delay=60)
     put(only_mails, 1, "other")
@@ -445,9 +431,7 @@ def test_purge_asks_and_names_the_number(only_mails: Shop, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("answer", ["", "no", "y"])
-def test_purge_wants_a_whole_yes(
-    only_mails: Shop, monkeypatch: pytest.MonkeyPatch, answer: str
-) -> None:
+def test_purge_wants_a_whole_yes(only_mails, monkeypatch, answer):
     put(only_mails, 2)
     monkeypatch.setattr(builtins, "input", lambda prompt: answer)
     with pytest.raises(CommandError, match="not purged"):
@@ -455,7 +439,7 @@ def test_purge_wants_a_whole_yes(
     assert counts(only_mails.mails, "ready") == [2]
 
 
-def test_purge_where_nobody_can_answer(only_mails: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_purge_where_nobody_can_answer(only_mails, monkeypatch):
     put(only_mails, 2)
 
     def nobody(prompt: str) -> str:
@@ -467,17 +451,17 @@ def test_purge_where_nobody_can_answer(only_mails: Shop, monkeypatch: pytest.Mon
     assert counts(only_mails.mails, "ready") == [2]
 
 
-def test_purge_without_asking(only_mails: Shop) -> None:
+def test_purge_without_asking(only_mails):
     put(only_mails, 2)
     assert call("vtrr_purge", "--no-input") == "Removed 2 jobs from queue mails.\n"
     assert counts(only_mails.mails, "ready") == [0]
 
 
-def test_purge_of_nothing_asks_nothing(only_mails: Shop) -> None:
+def test_purge_of_nothing_asks_nothing(only_mails):
     assert call("vtrr_purge") == "Nothing waits in queue mails.\n"
 
 
-def test_jobs_of_a_queue_that_was_renamed_are_told_of(shop: Shop) -> None:
+def test_jobs_of_a_queue_that_was_renamed_are_told_of(shop):
     put(shop, 3)
     assert "Left behind" not in call("vtrr_stats")
     with override_settings(VTRR={"QUEUES": {"letters": {}}}):

@@ -9,7 +9,7 @@ import os
 import signal
 import textwrap
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +19,6 @@ from django.db import connection, transaction
 from django.test import override_settings
 
 from tests.app import tasks
-from tests.commands.conftest import Shop
 from tests.commands.manage import call, manage, run
 from tests.worker.fakes import wait_until
 from vtrr_django import get_queue
@@ -29,7 +28,7 @@ from vtrr_django.worker import Worker, WorkerSummary
 
 
 @pytest.fixture
-def files(tmp_path: Path, transactional_db: None) -> Path:
+def files(tmp_path, transactional_db):
     """A folder for what jobs write."""
     folder = tmp_path / "files"
     folder.mkdir()
@@ -37,7 +36,7 @@ def files(tmp_path: Path, transactional_db: None) -> Path:
 
 
 @pytest.fixture
-def waiting(files: Path) -> tuple[Path, Path]:
+def waiting(files):
     """A job that says when it began, and ends when it is told to."""
     began, go = files / "began", files / "go"
     tasks.wait.enqueue(str(began), str(go), partition_key="acme")
@@ -52,7 +51,7 @@ def write(folder: Path, *names: str, partition: str = "acme") -> None:
 # -- a burst -----------------------------------------------------------------------------
 
 
-def test_a_burst_runs_what_is_there_and_says_what_it_did(tmp_path: Path, files: Path) -> None:
+def test_a_burst_runs_what_is_there_and_says_what_it_did(tmp_path, files):
     write(files, "a", "b", "c")
     tasks.give_up.enqueue(partition_key="acme")
     ended = run(tmp_path, "vtrr_worker", "--burst", "--concurrency=2", "--worker-id=me")
@@ -65,7 +64,7 @@ def test_a_burst_runs_what_is_there_and_says_what_it_did(tmp_path: Path, files: 
     assert "as told" in ended.err
 
 
-def test_a_burst_with_nothing_to_do(tmp_path: Path, files: Path) -> None:
+def test_a_burst_with_nothing_to_do(tmp_path, files):
     ended = run(tmp_path, "vtrr_worker", "--burst", "--verbosity=0")
     assert (ended.status, ended.out) == (0, "")
     # Somebody misspelt a name in tests.app.tasks; that is worth a warning.
@@ -74,14 +73,14 @@ def test_a_burst_with_nothing_to_do(tmp_path: Path, files: Path) -> None:
     assert "did you mean 'default'?" in said
 
 
-def test_the_most_jobs(tmp_path: Path, files: Path) -> None:
+def test_the_most_jobs(tmp_path, files):
     write(files, "a", "b", "c")
     ended = run(tmp_path, "vtrr_worker", "--max-jobs=2")
     assert (ended.status, ended.out) == (0, "Ran 2 jobs: 2 succeeded.\n")
     assert get_queue().stats()["ready"] == 1
 
 
-def test_at_debug_every_step_is_said_once(tmp_path: Path, files: Path) -> None:
+def test_at_debug_every_step_is_said_once(tmp_path, files):
     write(files, "a")
     ended = run(tmp_path, "vtrr_worker", "--burst", "--verbosity=2")
     assert ended.status == 0, ended.err
@@ -92,7 +91,7 @@ def test_at_debug_every_step_is_said_once(tmp_path: Path, files: Path) -> None:
     ]
 
 
-def test_a_project_that_configures_its_logs_keeps_them(tmp_path: Path, files: Path) -> None:
+def test_a_project_that_configures_its_logs_keeps_them(tmp_path, files):
     ended = run(tmp_path, "vtrr_worker", "--burst", env={"VTRR_TEST_HANDLER": "1"})
     assert ended.status == 0
     assert ended.err.count(" starts:") == 1
@@ -103,9 +102,7 @@ def test_a_project_that_configures_its_logs_keeps_them(tmp_path: Path, files: Pa
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_lets_the_running_job_finish(
-    tmp_path: Path, waiting: tuple[Path, Path], files: Path, number: int
-) -> None:
+def test_a_signal_lets_the_running_job_finish(tmp_path, waiting, files, number):
     began, go = waiting
     write(files, "not-begun")
     with manage(tmp_path, "vtrr_worker", "--poll-interval=0.05") as worker:
@@ -120,7 +117,7 @@ def test_a_signal_lets_the_running_job_finish(
     assert (stats["completed"], stats["ready"], stats["claimed"]) == (1, 1, 0)
 
 
-def test_a_second_signal_gives_the_job_back(tmp_path: Path, waiting: tuple[Path, Path]) -> None:
+def test_a_second_signal_gives_the_job_back(tmp_path, waiting):
     began, _ = waiting
     with manage(tmp_path, "vtrr_worker") as worker:
         worker.wait_for_file(began)
@@ -132,7 +129,7 @@ def test_a_second_signal_gives_the_job_back(tmp_path: Path, waiting: tuple[Path,
     assert (stats["ready"], stats["claimed"]) == (1, 0)
 
 
-def test_a_stuck_job_replaces_the_process(tmp_path: Path, files: Path) -> None:
+def test_a_stuck_job_replaces_the_process(tmp_path, files):
     began = files / "began"
     tasks.get_stuck.enqueue(str(began), partition_key="acme")
     vtrr = {"QUEUES": {"default": {"LEASE_SECONDS": 1, "RECLAIM_INTERVAL": 0.1}}}
@@ -150,7 +147,7 @@ def test_a_stuck_job_replaces_the_process(tmp_path: Path, files: Path) -> None:
 
 
 @pytest.fixture
-def own_app(files: Path) -> tuple[Path, dict[str, str]]:
+def own_app(files):
     """An installed app outside the checkout, and the environment that installs it."""
     app = files / "reloaded_app"
     app.mkdir()
@@ -196,8 +193,8 @@ def enqueue_to(task_name: str, path: Path) -> None:
 
 
 def test_new_code_starts_the_worker_anew_and_gives_back_the_running_job(
-    tmp_path: Path, waiting: tuple[Path, Path], own_app: tuple[Path, dict[str, str]], files: Path
-) -> None:
+    tmp_path, waiting, own_app, files
+):
     began, go = waiting
     module, env = own_app
     define(module, "before")
@@ -216,7 +213,7 @@ def test_new_code_starts_the_worker_anew_and_gives_back_the_running_job(
 
 
 @pytest.mark.parametrize("more", ["--burst", "--max-jobs=1"])
-def test_reload_never_ends(more: str) -> None:
+def test_reload_never_ends(more):
     with pytest.raises(CommandError, match="--reload never ends"):
         call("vtrr_worker", "--reload", more)
 
@@ -226,7 +223,7 @@ def test_reload_never_ends(more: str) -> None:
 VTRR = {"QUEUES": {"default": {}, "mails": {}, "celery": {"CELERY_QUEUE": "c"}}}
 
 
-def test_all_queues_that_celery_does_not_run(tmp_path: Path, files: Path) -> None:
+def test_all_queues_that_celery_does_not_run(tmp_path, files):
     ended = run(tmp_path, "vtrr_worker", "--burst", vtrr=VTRR)
     assert ended.status == 0
     assert "queues default, mails, concurrency" in ended.err
@@ -234,7 +231,7 @@ def test_all_queues_that_celery_does_not_run(tmp_path: Path, files: Path) -> Non
     assert ended.err.count("vtrr.W005") == 1, "checks are run, once"
 
 
-def test_the_queues_that_are_named(tmp_path: Path, files: Path) -> None:
+def test_the_queues_that_are_named(tmp_path, files):
     arguments = ["--queue", "mails", "celery", "--queue=mails", "--skip-checks"]
     ended = run(tmp_path, "vtrr_worker", "--burst", *arguments, vtrr=VTRR)
     assert ended.status == 0
@@ -243,14 +240,14 @@ def test_the_queues_that_are_named(tmp_path: Path, files: Path) -> None:
 
 
 @pytest.mark.parametrize("more", [[], ["--reload"]], ids=["plain", "reload"])
-def test_an_unknown_queue(tmp_path: Path, files: Path, more: list[str]) -> None:
+def test_an_unknown_queue(tmp_path, files, more):
     ended = run(tmp_path, "vtrr_worker", "--queue=defualt", *more)
     assert ended.status == 1
     assert ended.err.startswith("CommandError: expected a queue declared in VTRR['QUEUES']")
     assert "did you mean 'default'?" in ended.err
 
 
-def test_celery_runs_them_all() -> None:
+def test_celery_runs_them_all():
     vtrr = {"QUEUES": {"celery": {"CELERY_QUEUE": "c"}}}
     with override_settings(VTRR=vtrr), pytest.raises(CommandError, match="expected --queue NAME"):
         call("vtrr_worker", "--burst")
@@ -269,12 +266,12 @@ def test_celery_runs_them_all() -> None:
         (["--concurrency=many"], "invalid int value"),
     ],
 )
-def test_options_that_cannot_be(arguments: list[str], why: str) -> None:
+def test_options_that_cannot_be(arguments, why):
     with pytest.raises(CommandError, match=why):
         call("vtrr_worker", *arguments)
 
 
-def test_wrong_settings_are_no_traceback(tmp_path: Path, files: Path) -> None:
+def test_wrong_settings_are_no_traceback(tmp_path, files):
     vtrr = {"QUEUES": {"default": {"LEASE_SECOND": 1}}}
     for command in ("vtrr_worker", "vtrr_stats"):
         ended = run(tmp_path, command, vtrr=vtrr)
@@ -284,7 +281,7 @@ def test_wrong_settings_are_no_traceback(tmp_path: Path, files: Path) -> None:
         assert "Traceback" not in ended.err
 
 
-def test_tasks_are_checked_before_they_run(tmp_path: Path, files: Path) -> None:
+def test_tasks_are_checked_before_they_run(tmp_path, files):
     vtrr = {"QUEUES": {"default": {"HEARTBEAT": False}}}
     ended = run(tmp_path, "vtrr_worker", "--burst", vtrr=vtrr)
     assert ended.status == 1
@@ -292,7 +289,7 @@ def test_tasks_are_checked_before_they_run(tmp_path: Path, files: Path) -> None:
 
 
 @pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
-def test_a_database_without_tables(tmp_path: Path, files: Path, command: str) -> None:
+def test_a_database_without_tables(tmp_path, files, command):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"])
     databases["default"] = str(tmp_path / "empty.sqlite3")
     ended = run(tmp_path, command, env={"VTRR_TEST_DATABASES": json.dumps(databases)})
@@ -303,9 +300,7 @@ def test_a_database_without_tables(tmp_path: Path, files: Path, command: str) ->
     )
 
 
-def test_a_database_without_tables_keeps_no_other_queue_from_its_turn(
-    tmp_path: Path, files: Path
-) -> None:
+def test_a_database_without_tables_keeps_no_other_queue_from_its_turn(tmp_path, files):
     env = {"VTRR_TEST_FILES": json.dumps({"empty": str(tmp_path / "empty.sqlite3")})}
     env["VTRR_TEST_ROUTERS"] = "vtrr_django.routers.VTRRRouter"
     queues = {"first": {"DATABASE": "empty"}, "second": {"DATABASE": "empty"}, "third": {}}
@@ -320,7 +315,7 @@ def test_a_database_without_tables_keeps_no_other_queue_from_its_turn(
 
 @pytest.mark.service("postgres")
 @pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
-def test_a_server_without_tables(tmp_path: Path, files: Path, command: str) -> None:
+def test_a_server_without_tables(tmp_path, files, command):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "template1"}
     ended = run(
         tmp_path,
@@ -334,7 +329,7 @@ def test_a_server_without_tables(tmp_path: Path, files: Path, command: str) -> N
 
 
 @pytest.mark.service("postgres")
-def test_a_database_that_does_not_answer(tmp_path: Path, files: Path) -> None:
+def test_a_database_that_does_not_answer(tmp_path, files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}
     ended = run(
         tmp_path,
@@ -348,7 +343,7 @@ def test_a_database_that_does_not_answer(tmp_path: Path, files: Path) -> None:
 
 
 @pytest.mark.service("postgres")
-def test_a_worker_waits_for_a_database_that_does_not_answer(tmp_path: Path, files: Path) -> None:
+def test_a_worker_waits_for_a_database_that_does_not_answer(tmp_path, files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}
     with manage(
         tmp_path,
@@ -365,19 +360,19 @@ def test_a_worker_waits_for_a_database_that_does_not_answer(tmp_path: Path, file
 
 
 @pytest.fixture
-def signals_restored() -> Iterator[None]:
+def signals_restored():
     before = signal.getsignal(signal.SIGTERM)
     yield
     assert signal.getsignal(signal.SIGTERM) is before
 
 
-def test_it_may_be_called_from_code(shop: Shop, signals_restored: None) -> None:
+def test_it_may_be_called_from_code(shop, signals_restored):
     shop.send.queue(partition_key="acme", tasks=[{}] * 3)
     assert call("vtrr_worker", "--burst", queue=["mails"]) == "Ran 3 jobs: 3 succeeded.\n"
     assert connection.connection is None, "the worker's threads have their own"
 
 
-def test_what_a_job_leaves_open_is_closed_before_it_is_acked(shop: Shop) -> None:
+def test_what_a_job_leaves_open_is_closed_before_it_is_acked(shop):
     @shop.uploads.task
     def leave_a_transaction_open(self: Any) -> None:
         transaction.atomic().__enter__()
@@ -387,9 +382,7 @@ def test_what_a_job_leaves_open_is_closed_before_it_is_acked(shop: Shop) -> None
     assert shop.uploads.stats()["completed"] == 1
 
 
-def test_an_idle_queue_is_never_polled_more_often_than_told(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_idle_queue_is_never_polled_more_often_than_told(shop, monkeypatch):
     workers: list[Worker] = []
 
     def run(worker: Worker) -> WorkerSummary:
@@ -413,16 +406,14 @@ def test_an_idle_queue_is_never_polled_more_often_than_told(
         ),
     ],
 )
-def test_the_summary_as_a_sentence(summary: dict[str, Any], sentence: str) -> None:
+def test_the_summary_as_a_sentence(summary, sentence):
     assert vtrr_worker._sentence(WorkerSummary(**summary)) == sentence
 
 
 @pytest.mark.parametrize(
     ("verbosity", "level"), [(0, logging.WARNING), (1, logging.INFO), (3, logging.DEBUG)]
 )
-def test_the_level_of_logs_follows_verbosity(
-    monkeypatch: pytest.MonkeyPatch, verbosity: int, level: int
-) -> None:
+def test_the_level_of_logs_follows_verbosity(monkeypatch, verbosity, level):
     package = logging.getLogger("vtrr_django")
     monkeypatch.setattr(package, "propagate", False)
     before = package.level, list(package.handlers)
@@ -432,7 +423,7 @@ def test_the_level_of_logs_follows_verbosity(
     assert (package.level, package.handlers) == before
 
 
-def test_a_level_that_the_project_has_set_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_level_that_the_project_has_set_stays(monkeypatch):
     package = logging.getLogger("vtrr_django")
     monkeypatch.setattr(package, "propagate", False)
     package.setLevel(logging.ERROR)

@@ -1,4 +1,4 @@
-"""The Redis engine under test: on the real server, and on a fake in this process."""
+"""The Redis engine under test: on a real server, or on fakeredis if there is none."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 import fakeredis
 import redis
 
+from tests import services
 from tests.contract.stores import Store
 from tests.own_redis import OwnRedis
 from tests.races.faults import RedisServer, Server
@@ -64,30 +65,30 @@ class FakeRedisEngine(RedisEngine):
 class RedisStore(Store):
     """The Redis engine, its history in the default database of ``tests.settings``."""
 
-    databases = ("default",)
+    name = "redis"
     joins = False
 
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.services = ("redis",) if name == "redis" else ()
-        self.shared = name == "redis"
+    def __init__(self) -> None:
+        # CI never falls back to fakeredis: a missing server must fail there.
+        self.shared = services.in_ci() or services.why_missing("redis") is None
+        self.services = ("redis",) if self.shared else ()
         self._place: dict[str, Any] = {"CACHE": "vtrr"}
         self._own: OwnRedis | None = None
         self._queues: set[str] = set()
 
     def settings(self, **more: Any) -> dict[str, Any]:
-        if self.services:
+        if self.shared:
             return {"ENGINE": "redis", **self._place, **more}
         path = f"{FakeRedisEngine.__module__}.{FakeRedisEngine.__qualname__}"
         return {"ENGINE": path, **more}
 
-    def move(self, own_server: Callable[[], OwnRedis]) -> None:
-        if self.services:
-            self._own = own_server()
-            self._place = {"URL": f"{self._own.url()}?socket_timeout=3"}
+    def use_own_server(self, start: Callable[[], OwnRedis]) -> None:
+        self._own = start()
+        self.shared = True
+        self._place = {"URL": f"{self._own.url()}?socket_timeout=3"}
 
     def server(self) -> Server:
-        assert self._own is not None, "this server is not ours to harm"
+        assert self._own is not None, "Mark this test with disrupts_store."
         return RedisServer(self._own)
 
     def new_name(self) -> str:
@@ -99,7 +100,7 @@ class RedisStore(Store):
         return self.engine_named(self.new_name(), **config)
 
     def engine_named(self, name: str, **config: Any) -> RedisEngine:
-        if self.services:
+        if self.shared:
             return RedisEngine(name, QueueConfig(options=self._place, **config))
         return FakeRedisEngine(name, QueueConfig(**config))
 

@@ -87,8 +87,8 @@ class Store(ABC):
     def remembered(self, queue: str) -> set[str]:
         """Return the partitions the store keeps anything about."""
 
-    def move(self, own_server: Callable[[], OwnRedis]) -> None:  # noqa: B027 - most stay
-        """Leave, before it is used, a server that others use too, so that tests may harm it."""
+    def use_own_server(self, start: Callable[[], OwnRedis]) -> None:  # noqa: B027 - optional
+        """Switch to a server that no other test process uses, so that a test may disrupt it."""
 
     def server(self) -> Server:
         """Return the server behind it, as somebody who may do it harm."""
@@ -150,18 +150,17 @@ class OrmStore(Store):
         return set(self._rows(Partition, queue).values_list("partition_key", flat=True))
 
 
-def _redis(name: str) -> Store:
+def _redis() -> Store:
     from tests.contract import redis_store  # it needs this module
 
-    return redis_store.RedisStore(name)
+    return redis_store.RedisStore()
 
 
 STORES = {
     "sqlite": lambda: OrmStore("sqlite", "default"),
     "postgres": lambda: OrmStore("postgres", "postgres"),
     "mariadb": lambda: OrmStore("mariadb", "mariadb"),
-    "fakeredis": lambda: _redis("fakeredis"),
-    "redis": lambda: _redis("redis"),
+    "redis": _redis,
 }
 
 SQL_STORES = ("sqlite", "postgres", "mariadb")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from tests.contract.jobs import end, put, take
-from tests.contract.stores import Store
 from vtrr_django.domain.fairness import INITIAL_ESTIMATE
 from vtrr_django.engines.base import Engine
 
@@ -25,7 +24,7 @@ def charged(engine: Engine, key: str) -> float:
     return after.virtual_time - before.virtual_time
 
 
-def test_averages_are_forgotten_with_their_tenant_and_not_before(store: Store) -> None:
+def test_averages_are_forgotten_with_their_tenant_and_not_before(store):
     engine = store.engine(cost="runtime")
     put(engine, "a", "a", *["b"] * 9)
     run(engine, "a", 10.0)

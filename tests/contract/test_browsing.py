@@ -10,7 +10,7 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import all_pages, drain, end, job, put, take
-from tests.contract.stores import SQL_STORES, OrmStore, Store
+from tests.contract.stores import SQL_STORES, OrmStore
 from tests.races.threads import Background
 from vtrr_django.domain.job import JobInfo, OutcomeKind
 from vtrr_django.domain.states import State
@@ -52,9 +52,7 @@ def fill(engine: Engine, seed: int = 1) -> int:
 
 
 @pytest.mark.parametrize("limit", [17, 100, 1000])
-def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(
-    store: Store, limit: int
-) -> None:
+def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store, limit):
     engine = store.engine()
     assert fill(engine) == 1234
     found = all_pages(engine, READY, limit=limit)
@@ -64,7 +62,7 @@ def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(
     assert ids_of(found) == [one.id for key in KEYS for one in ran if one.partition_key == key]
 
 
-def test_one_partitions_ready_jobs(store: Store) -> None:
+def test_one_partitions_ready_jobs(store):
     engine = store.engine()
     fill(engine)
     everything = all_pages(engine, READY)
@@ -75,7 +73,7 @@ def test_one_partitions_ready_jobs(store: Store) -> None:
     assert all_pages(engine, READY, partition_key="a%_") == []
 
 
-def test_pages_are_full_and_the_last_has_no_next(store: Store) -> None:
+def test_pages_are_full_and_the_last_has_no_next(store):
     engine = store.engine()
     assert engine.jobs(READY) == engine.jobs(SCHEDULED) == engine.jobs(LEASED)
     assert (engine.jobs(READY).jobs, engine.jobs(READY).next) == ([], None)
@@ -92,9 +90,7 @@ def test_pages_are_full_and_the_last_has_no_next(store: Store) -> None:
 
 @pytest.mark.parametrize("gone", ["cancelled", "leased"])
 @pytest.mark.parametrize("length", [31, 320])
-def test_it_goes_on_where_it_stopped_when_those_before_have_gone(
-    store: Store, gone: str, length: int
-) -> None:
+def test_it_goes_on_where_it_stopped_when_those_before_have_gone(store, gone, length):
     engine = store.engine()
     ids = put(engine, *["a"] * length)
     page = engine.jobs(READY, limit=20)
@@ -110,7 +106,7 @@ def test_it_goes_on_where_it_stopped_when_those_before_have_gone(
 # -- scheduled ---------------------------------------------------------------------
 
 
-def test_scheduled_jobs_come_as_they_fall_due(store: Store) -> None:
+def test_scheduled_jobs_come_as_they_fall_due(store):
     engine = store.engine()
     rng = random.Random(5)
     moment = datetime(2031, 5, 6, 7, 8, 9, 123456, tzinfo=UTC)
@@ -132,9 +128,7 @@ def test_scheduled_jobs_come_as_they_fall_due(store: Store) -> None:
 
 
 @pytest.mark.parametrize("key", [None, "a"])
-def test_scheduled_jobs_of_one_moment_come_once_though_some_have_gone(
-    store: Store, key: str | None
-) -> None:
+def test_scheduled_jobs_of_one_moment_come_once_though_some_have_gone(store, key):
     engine = store.engine()
     due = datetime(2031, 1, 1, tzinfo=UTC)
     engine.enqueue([job("a", due_at=due) for _ in range(400)], {})
@@ -149,8 +143,8 @@ def test_scheduled_jobs_of_one_moment_come_once_though_some_have_gone(
     assert ids_of(rest) == expected[300:380]
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
-def test_a_scheduled_job_that_goes_while_its_page_is_read_ends_no_listing(store: Store) -> None:
+@pytest.mark.stores(*SQL_STORES)
+def test_a_scheduled_job_that_goes_while_its_page_is_read_ends_no_listing(store):
     assert isinstance(store, OrmStore)
     engine = store.engine()
     ids = [put(engine, "a", delay=60.0 + number)[0] for number in range(12)]
@@ -170,7 +164,7 @@ def test_a_scheduled_job_that_goes_while_its_page_is_read_ends_no_listing(store:
 # -- leased ------------------------------------------------------------------------
 
 
-def test_leased_jobs_come_as_their_leases_run_out(store: Store) -> None:
+def test_leased_jobs_come_as_their_leases_run_out(store):
     engine = store.engine()
     put(engine, *["a", "%"] * 60)
     for number, seconds in enumerate((300.0, 30.0, 3000.0)):
@@ -188,7 +182,7 @@ def test_leased_jobs_come_as_their_leases_run_out(store: Store) -> None:
 # -- one job -----------------------------------------------------------------------
 
 
-def test_what_is_told_of_a_job_in_each_state(store: Store) -> None:
+def test_what_is_told_of_a_job_in_each_state(store):
     engine = store.engine(max_timeouts=None)
     new = job(
         "ten ant",
@@ -243,7 +237,7 @@ def test_what_is_told_of_a_job_in_each_state(store: Store) -> None:
     assert engine.job("nobody") is None
 
 
-def test_a_job_of_another_queue_is_not_told_of(store: Store) -> None:
+def test_a_job_of_another_queue_is_not_told_of(store):
     engine, other = store.engine(), store.engine()
     [job_id] = put(engine, "a")
     put(engine, "a", delay=60.0)
@@ -258,12 +252,12 @@ def test_a_job_of_another_queue_is_not_told_of(store: Store) -> None:
     "bad", ["", "x", "ü", "e30", "W10", "bnVsbA", "WyJSRUFEWSJd", "=" * 9, "a" * 9999]
 )
 @pytest.mark.parametrize("state", [READY, SCHEDULED, LEASED])
-def test_what_is_no_cursor_is_refused(store: Store, bad: str, state: State) -> None:
+def test_what_is_no_cursor_is_refused(store, bad, state):
     with pytest.raises(ValidationError, match="after: expected the `next` of an earlier page"):
         store.engine().jobs(state, after=bad)
 
 
-def test_a_cursor_of_another_listing_is_refused(store: Store) -> None:
+def test_a_cursor_of_another_listing_is_refused(store):
     engine = store.engine()
     put(engine, *"aaabbb")
     put(engine, *"aaa", delay=60.0)
@@ -283,7 +277,7 @@ def test_a_cursor_of_another_listing_is_refused(store: Store) -> None:
 # -- while others are at work ------------------------------------------------------
 
 
-def test_pages_turn_while_jobs_move(store: Store) -> None:
+def test_pages_turn_while_jobs_move(store):
     engine = store.engine()
     stay = put(engine, *["stay"] * 150)
     engine.pause("stay")

@@ -8,12 +8,11 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import drain, end, job, put, take
-from tests.contract.stores import Store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import DuplicateJobError
 
 
-def test_a_job_comes_out_as_it_went_in(store: Store) -> None:
+def test_a_job_comes_out_as_it_went_in(store):
     engine = store.engine()
     new = job(
         "Ünï \N{ROCKET} key",
@@ -39,9 +38,7 @@ def test_a_job_comes_out_as_it_went_in(store: Store) -> None:
 
 @pytest.mark.parametrize("names", [{}, {"given_id": True, "msg_id": "m"}], ids=["fresh", "named"])
 @pytest.mark.parametrize("due", [{}, {"due_at": datetime(2026, 1, 1, tzinfo=UTC)}], ids=str)
-def test_attempts_used_elsewhere_count(
-    store: Store, names: dict[str, Any], due: dict[str, Any]
-) -> None:
+def test_attempts_used_elsewhere_count(store, names, due):
     engine = store.engine()
     [job_id] = put(engine, "a", delivery_count=3, **names, **due)
     assert store.live(engine.name)[job_id]["delivery_count"] == 3
@@ -61,7 +58,7 @@ def test_attempts_used_elsewhere_count(
 
 
 @pytest.mark.parametrize("given_id", [False, True])
-def test_attempts_used_elsewhere_count_in_a_bulk(store: Store, given_id: bool) -> None:
+def test_attempts_used_elsewhere_count_in_a_bulk(store, given_id):
     engine = store.engine()
     new = [
         job("a", delivery_count=i % 3, given_id=given_id, parent_id="p" if i % 2 else None)
@@ -79,9 +76,7 @@ PAST = datetime.now(UTC) - timedelta(seconds=50)
 @pytest.mark.parametrize(
     "when", [{"delay": 0.0}, {"delay": 1e-7}, {"due_at": PAST}], ids=["zero", "hardly", "past"]
 )
-def test_what_is_due_already_is_ready_at_once(
-    store: Store, names: dict[str, Any], when: dict[str, Any]
-) -> None:
+def test_what_is_due_already_is_ready_at_once(store, names, when):
     engine = store.engine()
     [job_id] = put(engine, "a", **names, **when)
     assert store.live(engine.name)[job_id]["state"] == "ready"
@@ -94,7 +89,7 @@ def test_what_is_due_already_is_ready_at_once(
     assert leased.ready_at > PAST + timedelta(seconds=20)  # since it joined the line
 
 
-def test_what_is_due_already_goes_behind_what_waits(store: Store) -> None:
+def test_what_is_due_already_goes_behind_what_waits(store):
     engine = store.engine()
     whens: list[dict[str, Any]] = [{}, {"due_at": PAST}, {"delay": 30.0}, {"delay": 0.0}]
     whens += [{"due_at": PAST - timedelta(days=9)}, {"due_at": PAST + timedelta(hours=1)}, {}]
@@ -106,14 +101,14 @@ def test_what_is_due_already_goes_behind_what_waits(store: Store) -> None:
     assert engine.stats().scheduled == 2
 
 
-def test_a_bulk_keeps_the_order_given_within_a_partition(store: Store) -> None:
+def test_a_bulk_keeps_the_order_given_within_a_partition(store):
     engine = store.engine()
     new = [job("a", id=f"x{9999 - i}", given_id=True) for i in range(1200)]
     assert engine.enqueue(new, {}) == [one.id for one in new]
     assert [one.id for one in drain(engine, 100)] == [one.id for one in new]
 
 
-def test_keys_that_look_alike_are_different_partitions(store: Store) -> None:
+def test_keys_that_look_alike_are_different_partitions(store):
     engine = store.engine()
     keys = ["abc", "ABC", "abc ", " abc", "àbc", "a\u0300bc", "straße", "strasse", ""]
     put(engine, *keys)
@@ -121,7 +116,7 @@ def test_keys_that_look_alike_are_different_partitions(store: Store) -> None:
     assert [one.partition_key for one in drain(engine)] == keys
 
 
-def test_ids_and_msg_ids_that_look_alike_are_different(store: Store) -> None:
+def test_ids_and_msg_ids_that_look_alike_are_different(store):
     engine = store.engine()
     ids = engine.enqueue(
         [job(id="a", given_id=True, msg_id="m"), job(id="A", given_id=True, msg_id="M ")], {}
@@ -132,9 +127,7 @@ def test_ids_and_msg_ids_that_look_alike_are_different(store: Store) -> None:
     assert [one.id for one in drain(engine)] == ["a"]
 
 
-def test_a_msg_id_returns_the_first_job_while_it_lives_and_while_it_is_remembered(
-    store: Store,
-) -> None:
+def test_a_msg_id_returns_the_first_job_while_it_lives_and_while_it_is_remembered(store):
     engine = store.engine()
     [first] = put(engine, "a", msg_id="m")
     assert put(engine, "a", msg_id="m") == [first]
@@ -146,7 +139,7 @@ def test_a_msg_id_returns_the_first_job_while_it_lives_and_while_it_is_remembere
     assert take(engine) == []
 
 
-def test_a_msg_id_of_a_dead_letter_returns_the_dead_letter(store: Store) -> None:
+def test_a_msg_id_of_a_dead_letter_returns_the_dead_letter(store):
     engine = store.engine()
     [first] = put(engine, "a", msg_id="m")
     end(engine, take(engine)[0], OutcomeKind.FAIL, reason="broken")
@@ -156,7 +149,7 @@ def test_a_msg_id_of_a_dead_letter_returns_the_dead_letter(store: Store) -> None
     assert [one.id for one in drain(engine)] == [first]
 
 
-def test_a_msg_id_is_free_again_when_its_job_was_cancelled_or_forgotten(store: Store) -> None:
+def test_a_msg_id_is_free_again_when_its_job_was_cancelled_or_forgotten(store):
     engine = store.engine(completed_retention=0)
     [first] = put(engine, "a", msg_id="m")
     engine.cancel([first])
@@ -167,7 +160,7 @@ def test_a_msg_id_is_free_again_when_its_job_was_cancelled_or_forgotten(store: S
     assert third not in (first, second)
 
 
-def test_two_items_of_one_call_with_one_msg_id_are_one_job(store: Store) -> None:
+def test_two_items_of_one_call_with_one_msg_id_are_one_job(store):
     engine = store.engine()
     new = [job("a", msg_id="m"), job("a"), job("a", msg_id="m"), job("a", msg_id="n")]
     ids = engine.enqueue(new, {})
@@ -175,7 +168,7 @@ def test_two_items_of_one_call_with_one_msg_id_are_one_job(store: Store) -> None
     assert [one.id for one in drain(engine)] == [new[0].id, new[1].id, new[3].id]
 
 
-def test_a_given_id_of_the_same_job_is_returned_and_stored_once(store: Store) -> None:
+def test_a_given_id_of_the_same_job_is_returned_and_stored_once(store):
     engine = store.engine()
     same = {"id": "order-17", "given_id": True}
     assert put(engine, "a", **same) == ["order-17"]
@@ -194,9 +187,7 @@ def test_a_given_id_of_the_same_job_is_returned_and_stored_once(store: Store) ->
     ],
 )
 @pytest.mark.parametrize("when", ["live", "history"])
-def test_a_given_id_of_another_job_is_refused_and_nothing_is_written(
-    store: Store, other: dict[str, str], when: str
-) -> None:
+def test_a_given_id_of_another_job_is_refused_and_nothing_is_written(store, other, when):
     engine = store.engine()
     put(engine, "a", id="order-17", given_id=True)
     if when == "history":
@@ -207,7 +198,7 @@ def test_a_given_id_of_another_job_is_refused_and_nothing_is_written(
     assert [one.partition_key for one in drain(engine)] == (["a"] if when == "live" else [])
 
 
-def test_a_delayed_job_is_not_leased_before_it_is_due(store: Store) -> None:
+def test_a_delayed_job_is_not_leased_before_it_is_due(store):
     engine = store.engine()
     [late] = put(engine, "a", delay=60.0)
     assert take(engine) == []
@@ -216,7 +207,7 @@ def test_a_delayed_job_is_not_leased_before_it_is_due(store: Store) -> None:
     assert [one.id for one in take(engine)] == [late]
 
 
-def test_a_job_due_in_the_past_runs_at_once_and_one_in_the_future_later(store: Store) -> None:
+def test_a_job_due_in_the_past_runs_at_once_and_one_in_the_future_later(store):
     engine = store.engine()
     now = datetime.now(UTC)
     [past] = put(engine, "", due_at=now - timedelta(days=3))
@@ -226,7 +217,7 @@ def test_a_job_due_in_the_past_runs_at_once_and_one_in_the_future_later(store: S
     assert [one.id for one in drain(engine)] == [future]
 
 
-def test_a_job_that_falls_due_joins_the_end_of_its_line(store: Store) -> None:
+def test_a_job_that_falls_due_joins_the_end_of_its_line(store):
     engine = store.engine()
     [late] = put(engine, "a", delay=10.0)
     first = put(engine, "a", "a")
@@ -236,20 +227,20 @@ def test_a_job_that_falls_due_joins_the_end_of_its_line(store: Store) -> None:
     assert [one.id for one in drain(engine)] == [first[1], late, after]
 
 
-def test_many_jobs_falling_due_at_once_all_come_in_the_order_they_were_due(store: Store) -> None:
+def test_many_jobs_falling_due_at_once_all_come_in_the_order_they_were_due(store):
     engine = store.engine()
     ids = [put(engine, "a", delay=float(600 - i))[0] for i in range(300)]
     store.advance(engine.name, 601)
     assert [one.id for one in drain(engine, 50)] == ids[::-1]
 
 
-def test_enqueueing_nothing_is_nothing(store: Store) -> None:
+def test_enqueueing_nothing_is_nothing(store):
     engine = store.engine()
     assert engine.enqueue([], {}) == []
     assert take(engine) == []
 
 
-def test_large_payloads_pass_in_bulk(store: Store) -> None:
+def test_large_payloads_pass_in_bulk(store):
     engine = store.engine()
     text = "\N{ROCKET}" * 250_000
     new = [job("a", payload=f'{{"args": ["{text}"], "kwargs": {{}}}}') for _ in range(12)]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any
 
 import pytest
 
@@ -20,12 +19,11 @@ from tests.contract.jobs import (
     put,
     take,
 )
-from tests.contract.stores import Store
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 
 
-def test_a_completed_job_is_history(store: Store) -> None:
+def test_a_completed_job_is_history(store):
     engine = store.engine()
     [job_id] = put(engine, "a", weight=3, priority=7, msg_id="m", parent_id="p")
     [leased] = take(engine, worker_id="worker-1")
@@ -40,7 +38,7 @@ def test_a_completed_job_is_history(store: Store) -> None:
     assert engine.stats().completed == 1
 
 
-def test_a_failed_job_is_a_dead_letter_with_its_reason(store: Store) -> None:
+def test_a_failed_job_is_a_dead_letter_with_its_reason(store):
     engine = store.engine()
     put(engine, "a")
     reason = "it broke \N{ROCKET} </pre><script>"
@@ -60,7 +58,7 @@ def test_a_failed_job_is_a_dead_letter_with_its_reason(store: Store) -> None:
 
 
 @pytest.mark.parametrize("kind", list(OutcomeKind))
-def test_every_finishing_verb_is_fenced(store: Store, kind: OutcomeKind) -> None:
+def test_every_finishing_verb_is_fenced(store, kind):
     engine = store.engine()
     put(engine, "a")
     [old] = take(engine)
@@ -74,7 +72,7 @@ def test_every_finishing_verb_is_fenced(store: Store, kind: OutcomeKind) -> None
     assert not end(engine, new, kind)
 
 
-def test_a_lease_that_is_not_ours_cannot_be_renewed(store: Store) -> None:
+def test_a_lease_that_is_not_ours_cannot_be_renewed(store):
     engine = store.engine()
     put(engine, "a")
     [old] = take(engine)
@@ -84,7 +82,7 @@ def test_a_lease_that_is_not_ours_cannot_be_renewed(store: Store) -> None:
     assert engine.renew(renewals, lease_seconds=LEASE_SECONDS) == [False, True]
 
 
-def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(store: Store) -> None:
+def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(store):
     engine = store.engine()
     put(engine, "a")
     [leased] = take(engine)
@@ -99,9 +97,7 @@ def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(stor
 @pytest.mark.parametrize(
     "fields", [{}, {"delivery_count": 1, "msg_id": "m", "parent_id": "p", "given_id": True}]
 )
-def test_attempts_used_under_a_lease_are_counted_by_its_renewal(
-    store: Store, fields: dict[str, Any]
-) -> None:
+def test_attempts_used_under_a_lease_are_counted_by_its_renewal(store, fields):
     engine = store.engine()
     [job_id] = put(engine, "a", priority=3, **fields)
     [old] = take(engine)
@@ -141,9 +137,7 @@ def test_attempts_used_under_a_lease_are_counted_by_its_renewal(
 
 
 @pytest.mark.parametrize("kind", list(OutcomeKind))
-def test_a_lease_that_was_taken_over_is_its_old_holders_no_more(
-    store: Store, kind: OutcomeKind
-) -> None:
+def test_a_lease_that_was_taken_over_is_its_old_holders_no_more(store, kind):
     engine = store.engine()
     put(engine, "a", "b")
     old, other = take(engine, 2)
@@ -165,7 +159,7 @@ def test_a_lease_that_was_taken_over_is_its_old_holders_no_more(
     assert not take_over("first", "fourth")
 
 
-def test_a_lease_that_was_taken_over_runs_out(store: Store) -> None:
+def test_a_lease_that_was_taken_over_runs_out(store):
     engine = store.engine()
     put(engine, "a")
     [old] = take(engine)
@@ -179,7 +173,7 @@ def test_a_lease_that_was_taken_over_runs_out(store: Store) -> None:
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.ACK, OutcomeKind.FAIL])
-def test_many_large_jobs_end_in_one_batch(store: Store, kind: OutcomeKind) -> None:
+def test_many_large_jobs_end_in_one_batch(store, kind):
     """MariaDB takes no statement over 16 MiB, unless told otherwise."""
     engine = store.engine()
     payload = json.dumps({"args": ["x" * 900_000], "kwargs": {}})
@@ -192,14 +186,14 @@ def test_many_large_jobs_end_in_one_batch(store: Store, kind: OutcomeKind) -> No
     assert {row["payload"] for row in rows} == {payload}
 
 
-def test_tokens_of_one_batch_are_each_their_own(store: Store) -> None:
+def test_tokens_of_one_batch_are_each_their_own(store):
     engine = store.engine()
     put(engine, *"abcab")
     leased = take(engine, 5)
     assert len({one.token for one in leased}) == 5
 
 
-def test_outcomes_that_carry_each_others_tokens_end_nothing(store: Store) -> None:
+def test_outcomes_that_carry_each_others_tokens_end_nothing(store):
     engine = store.engine()
     put(engine, "a", "b", "c")
     a, b, c = take(engine, 3)
@@ -212,7 +206,7 @@ def test_outcomes_that_carry_each_others_tokens_end_nothing(store: Store) -> Non
     assert ack_all(engine, [a, b]) == [True, True]
 
 
-def test_one_bad_outcome_does_not_spoil_the_others(store: Store) -> None:
+def test_one_bad_outcome_does_not_spoil_the_others(store):
     engine = store.engine()
     put(engine, *"abcd")
     a, b, c, d = take(engine, 4)
@@ -230,7 +224,7 @@ def test_one_bad_outcome_does_not_spoil_the_others(store: Store) -> None:
     assert done == [True, False, True, True, False, True]
 
 
-def test_a_retry_uses_an_attempt_and_a_snooze_does_not(store: Store) -> None:
+def test_a_retry_uses_an_attempt_and_a_snooze_does_not(store):
     engine = store.engine()
     put(engine, "a")
     for kind, attempts in [
@@ -246,7 +240,7 @@ def test_a_retry_uses_an_attempt_and_a_snooze_does_not(store: Store) -> None:
         assert row["delivery_count"] == attempts
 
 
-def test_a_retried_job_waits_its_delay_and_joins_the_end(store: Store) -> None:
+def test_a_retried_job_waits_its_delay_and_joins_the_end(store):
     engine = store.engine()
     first, second = put(engine, "a", "a")
     end(engine, take(engine)[0], OutcomeKind.RETRY, delay=30.0)
@@ -258,9 +252,7 @@ def test_a_retried_job_waits_its_delay_and_joins_the_end(store: Store) -> None:
 
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZE])
 @pytest.mark.parametrize("delay", [0.0, 1e-7])
-def test_a_job_put_off_for_no_time_is_ready_at_the_end_of_its_line(
-    store: Store, kind: OutcomeKind, delay: float
-) -> None:
+def test_a_job_put_off_for_no_time_is_ready_at_the_end_of_its_line(store, kind, delay):
     engine = store.engine(partition_limit=2)
     first, second, third = put(engine, "a", "a", "a")
     [other] = put(engine, "b")
@@ -284,7 +276,7 @@ def test_a_job_put_off_for_no_time_is_ready_at_the_end_of_its_line(
     assert [one.delivery_count for one in again] == [0, *[int(kind is OutcomeKind.RETRY)] * 2]
 
 
-def test_a_job_put_off_for_no_time_can_be_the_next_of_the_same_call(store: Store) -> None:
+def test_a_job_put_off_for_no_time_can_be_the_next_of_the_same_call(store):
     engine = store.engine()
     [job_id] = put(engine, "a")
     [leased] = take(engine)
@@ -296,7 +288,7 @@ def test_a_job_put_off_for_no_time_can_be_the_next_of_the_same_call(store: Store
     assert again[0].token != leased.token
 
 
-def test_a_job_put_off_for_no_time_makes_its_partition_a_candidate(store: Store) -> None:
+def test_a_job_put_off_for_no_time_makes_its_partition_a_candidate(store):
     engine = store.engine()
     put(engine, "a")
     [leased] = take(engine)
@@ -305,7 +297,7 @@ def test_a_job_put_off_for_no_time_makes_its_partition_a_candidate(store: Store)
     assert (part.ready, part.candidate) == (1, True)
 
 
-def test_a_job_put_off_for_no_time_goes_before_those_of_lower_priority(store: Store) -> None:
+def test_a_job_put_off_for_no_time_goes_before_those_of_lower_priority(store):
     engine = store.engine()
     [first] = put(engine, "a", priority=10)
     [other] = put(engine, "b")
@@ -316,7 +308,7 @@ def test_a_job_put_off_for_no_time_goes_before_those_of_lower_priority(store: St
     assert [one.id for one in drain(engine)] == [other, first, second]
 
 
-def test_a_lease_that_runs_out_is_reclaimed_once_and_counted(store: Store) -> None:
+def test_a_lease_that_runs_out_is_reclaimed_once_and_counted(store):
     engine = store.engine()
     first, second = put(engine, "a", "a")
     take(engine)
@@ -328,7 +320,7 @@ def test_a_lease_that_runs_out_is_reclaimed_once_and_counted(store: Store) -> No
     assert [(one.id, one.timeouts) for one in drain(engine)] == [(second, 0), (first, 1)]
 
 
-def test_a_job_whose_lease_runs_out_too_often_is_a_dead_letter(store: Store) -> None:
+def test_a_job_whose_lease_runs_out_too_often_is_a_dead_letter(store):
     engine = store.engine(max_timeouts=3)
     [job_id] = put(engine, "a")
     for _ in range(3):
@@ -340,7 +332,7 @@ def test_a_job_whose_lease_runs_out_too_often_is_a_dead_letter(store: Store) -> 
     assert "3 times" in row["reason"]
 
 
-def test_without_max_timeouts_a_job_comes_back_for_ever(store: Store) -> None:
+def test_without_max_timeouts_a_job_comes_back_for_ever(store):
     engine = store.engine(max_timeouts=None)
     put(engine, "a")
     for count in range(12):
@@ -349,7 +341,7 @@ def test_without_max_timeouts_a_job_comes_back_for_ever(store: Store) -> None:
         store.advance(engine.name, 60)
 
 
-def test_reclaim_is_bounded_per_call_and_reaches_everything(store: Store) -> None:
+def test_reclaim_is_bounded_per_call_and_reaches_everything(store):
     engine = store.engine()
     put(engine, *["a"] * 30)
     take(engine, 30)
@@ -357,7 +349,7 @@ def test_reclaim_is_bounded_per_call_and_reaches_everything(store: Store) -> Non
     assert [len(engine.reclaim(limit=20)) for _ in range(3)] == [20, 10, 0]
 
 
-def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store: Store) -> None:
+def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store):
     engine = store.engine(completed_retention=5, failed_retention=2)
     ids = put(engine, *["a"] * 20)
     leased = take(engine, 16)
@@ -374,7 +366,7 @@ def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store: Store) ->
 
 
 @pytest.mark.parametrize("younger", [2, 5, 7])
-def test_what_has_just_ended_is_not_trimmed(store: Store, younger: int) -> None:
+def test_what_has_just_ended_is_not_trimmed(store, younger):
     """An enqueue whose answer was lost is repeated; its job may have run meanwhile."""
     engine = store.engine(completed_retention=5, failed_retention=0)
     ids = put(engine, *["a"] * (4 + younger))
@@ -392,14 +384,14 @@ def test_what_has_just_ended_is_not_trimmed(store: Store, younger: int) -> None:
     assert [one.id for one in drain(engine)] == ids[:gone]
 
 
-def test_no_history_is_kept_with_a_retention_of_none_at_all(store: Store) -> None:
+def test_no_history_is_kept_with_a_retention_of_none_at_all(store):
     engine = store.engine(completed_retention=0)
     put(engine, "a")
     drain(engine)
     assert store.history(engine.name)["completed"] == []
 
 
-def test_a_requeued_dead_letter_is_as_new_and_keeps_what_it_was(store: Store) -> None:
+def test_a_requeued_dead_letter_is_as_new_and_keeps_what_it_was(store):
     engine = store.engine(max_timeouts=2)
     [job_id] = put(engine, "a", weight=4, priority=9, msg_id="m", parent_id="p")
     end(engine, take(engine)[0], OutcomeKind.RETRY)
@@ -413,7 +405,7 @@ def test_a_requeued_dead_letter_is_as_new_and_keeps_what_it_was(store: Store) ->
     assert store.history(engine.name)["failed"] == []
 
 
-def test_requeue_of_all_takes_the_oldest_first(store: Store) -> None:
+def test_requeue_of_all_takes_the_oldest_first(store):
     engine = store.engine()
     ids = put(engine, *["a"] * 5)
     for one in take(engine, 5):
@@ -423,7 +415,7 @@ def test_requeue_of_all_takes_the_oldest_first(store: Store) -> None:
     assert [one.id for one in drain(engine)] == ids
 
 
-def test_cancel_removes_what_waits_and_leaves_what_runs(store: Store) -> None:
+def test_cancel_removes_what_waits_and_leaves_what_runs(store):
     engine = store.engine()
     running, ready = put(engine, "a", "a")
     [scheduled] = put(engine, "b", delay=60.0)
@@ -434,7 +426,7 @@ def test_cancel_removes_what_waits_and_leaves_what_runs(store: Store) -> None:
     assert take(engine) == []
 
 
-def test_purge_empties_one_partition_or_all(store: Store) -> None:
+def test_purge_empties_one_partition_or_all(store):
     engine = store.engine()
     put(engine, *["a"] * 1500, *["b"] * 3)
     put(engine, "a", delay=60.0)
@@ -445,7 +437,7 @@ def test_purge_empties_one_partition_or_all(store: Store) -> None:
     assert end(engine, leased)
 
 
-def test_ack_and_lease_next_in_one_call(store: Store) -> None:
+def test_ack_and_lease_next_in_one_call(store):
     engine = store.engine(partition_limit=1)
     put(engine, "a", "a", "b")
     [first] = take(engine)

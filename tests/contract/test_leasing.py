@@ -7,7 +7,6 @@ from collections import Counter
 import pytest
 
 from tests.contract.jobs import ack_all, drain, end, job, put, take
-from tests.contract.stores import Store
 from vtrr_django.domain.job import OutcomeKind
 
 
@@ -15,7 +14,7 @@ def keys(leased: list) -> str:
     return "".join(one.partition_key for one in leased)
 
 
-def test_partitions_take_turns_however_much_each_has_queued(store: Store) -> None:
+def test_partitions_take_turns_however_much_each_has_queued(store):
     engine = store.engine()
     put(engine, *"aaaaaaaaaa")
     put(engine, *"bb")
@@ -24,7 +23,7 @@ def test_partitions_take_turns_however_much_each_has_queued(store: Store) -> Non
 
 
 @pytest.mark.parametrize("batch", [1, 2, 3, 7, 100])
-def test_a_batch_takes_the_jobs_that_single_leases_would_take(store: Store, batch: int) -> None:
+def test_a_batch_takes_the_jobs_that_single_leases_would_take(store, batch):
     def fill() -> object:
         engine = store.engine(completed_retention=0)
         for index in range(60):
@@ -39,7 +38,7 @@ def test_a_batch_takes_the_jobs_that_single_leases_would_take(store: Store, batc
     assert len(single) == 60
 
 
-def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store: Store) -> None:
+def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store):
     engine = store.engine()
     put(engine, *["heavy"] * 500)
     others = [f"t{i}" for i in range(20)]
@@ -50,21 +49,21 @@ def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store: Store)
     assert order.index("newcomer") <= len(others) + 1
 
 
-def test_ties_go_to_the_older_job(store: Store) -> None:
+def test_ties_go_to_the_older_job(store):
     engine = store.engine()
     for number, key in [(3, "c"), (1, "a"), (2, "b")]:
         put(engine, key, id=f"id-{number}", given_id=True)
     assert [one.id for one in drain(engine)] == ["id-1", "id-2", "id-3"]
 
 
-def test_shares_divide_the_queue_in_proportion(store: Store) -> None:
+def test_shares_divide_the_queue_in_proportion(store):
     engine = store.engine()
     engine.set_partition("big", share=3.0)
     put(engine, *["big"] * 90, *["small"] * 90)
     assert Counter(one.partition_key for one in take(engine, 80)) == {"big": 60, "small": 20}
 
 
-def test_a_new_share_reaches_jobs_that_already_wait(store: Store) -> None:
+def test_a_new_share_reaches_jobs_that_already_wait(store):
     engine = store.engine()
     put(engine, *["a"] * 100, *["b"] * 100)
     take(engine, 20)
@@ -75,7 +74,7 @@ def test_a_new_share_reaches_jobs_that_already_wait(store: Store) -> None:
     assert engine.partitions(partition_key="a")[0].share == 1.0
 
 
-def test_a_declared_share_counts_until_an_operator_sets_another(store: Store) -> None:
+def test_a_declared_share_counts_until_an_operator_sets_another(store):
     engine = store.engine()
     engine.enqueue([job("a")], {"a": 2.0})
     assert engine.partitions(partition_key="a")[0].share == 2.0
@@ -86,7 +85,7 @@ def test_a_declared_share_counts_until_an_operator_sets_another(store: Store) ->
     assert engine.partitions(partition_key="a")[0].share == 3.0
 
 
-def test_weights_count(store: Store) -> None:
+def test_weights_count(store):
     engine = store.engine()
     put(engine, *["heavy"] * 10, weight=5)
     put(engine, *["light"] * 50)
@@ -94,7 +93,7 @@ def test_weights_count(store: Store) -> None:
     assert 4 <= counts["heavy"] <= 6
 
 
-def test_priority_goes_first_within_a_partition_and_never_across(store: Store) -> None:
+def test_priority_goes_first_within_a_partition_and_never_across(store):
     engine = store.engine()
     low, high = put(engine, "a", priority=-5)[0], put(engine, "a", priority=100)[0]
     normal = put(engine, "a")[0]
@@ -104,7 +103,7 @@ def test_priority_goes_first_within_a_partition_and_never_across(store: Store) -
     assert order.index(other) <= 1
 
 
-def test_no_partition_is_over_its_limit_and_none_blocks_another(store: Store) -> None:
+def test_no_partition_is_over_its_limit_and_none_blocks_another(store):
     engine = store.engine(partition_limit=2)
     put(engine, *["a"] * 10, *["b"] * 3)
     leased = take(engine, 10)
@@ -117,7 +116,7 @@ def test_no_partition_is_over_its_limit_and_none_blocks_another(store: Store) ->
     assert len(drain(engine)) == 8
 
 
-def test_a_limited_partition_costs_no_attempt(store: Store) -> None:
+def test_a_limited_partition_costs_no_attempt(store):
     engine = store.engine(partition_limit=1)
     put(engine, "a", "a")
     take(engine)
@@ -126,7 +125,7 @@ def test_a_limited_partition_costs_no_attempt(store: Store) -> None:
     assert all(row["delivery_count"] == 0 for row in store.live(engine.name).values())
 
 
-def test_a_limit_set_at_run_time_counts_at_once_and_can_be_lifted(store: Store) -> None:
+def test_a_limit_set_at_run_time_counts_at_once_and_can_be_lifted(store):
     engine = store.engine()
     put(engine, *["a"] * 10)
     engine.set_partition("a", limit=3)
@@ -137,7 +136,7 @@ def test_a_limit_set_at_run_time_counts_at_once_and_can_be_lifted(store: Store) 
     assert len(take(engine, 10)) == 5
 
 
-def test_a_dead_holder_frees_its_place(store: Store) -> None:
+def test_a_dead_holder_frees_its_place(store):
     engine = store.engine(partition_limit=1)
     put(engine, "a", "a")
     take(engine)
@@ -147,7 +146,7 @@ def test_a_dead_holder_frees_its_place(store: Store) -> None:
     assert take(engine) == []
 
 
-def test_reserve_keeps_places_for_newcomers(store: Store) -> None:
+def test_reserve_keeps_places_for_newcomers(store):
     engine = store.engine(max_concurrency=4, reserve=1)
     put(engine, *["a"] * 10)
     assert len(take(engine, 10)) == 3
@@ -155,7 +154,7 @@ def test_reserve_keeps_places_for_newcomers(store: Store) -> None:
     assert keys(take(engine, 10)) == "b"
 
 
-def test_a_paused_partition_waits_and_loses_nothing(store: Store) -> None:
+def test_a_paused_partition_waits_and_loses_nothing(store):
     engine = store.engine()
     put(engine, "a", "b", "a")
     engine.pause("a")
@@ -166,7 +165,7 @@ def test_a_paused_partition_waits_and_loses_nothing(store: Store) -> None:
     assert keys(drain(engine)) == "aaa"
 
 
-def test_a_paused_queue_waits_and_its_leased_jobs_end(store: Store) -> None:
+def test_a_paused_queue_waits_and_its_leased_jobs_end(store):
     engine = store.engine()
     put(engine, "a", "b")
     [leased] = take(engine)
@@ -179,7 +178,7 @@ def test_a_paused_queue_waits_and_its_leased_jobs_end(store: Store) -> None:
     assert keys(drain(engine)) == "bc"
 
 
-def test_a_tenant_is_not_punished_after_the_busy_period(store: Store) -> None:
+def test_a_tenant_is_not_punished_after_the_busy_period(store):
     engine = store.engine()
     put(engine, *["a"] * 20)
     drain(engine)
@@ -188,7 +187,7 @@ def test_a_tenant_is_not_punished_after_the_busy_period(store: Store) -> None:
     assert keys(drain(engine)) == "ababab"
 
 
-def test_measured_cost_divides_time_not_jobs(store: Store) -> None:
+def test_measured_cost_divides_time_not_jobs(store):
     engine = store.engine(cost="runtime")
     put(engine, *["slow"] * 100, *["quick"] * 400)
     spent: Counter[str] = Counter()
@@ -200,7 +199,7 @@ def test_measured_cost_divides_time_not_jobs(store: Store) -> None:
     assert 0.8 < spent["slow"] / spent["quick"] < 1.25
 
 
-def test_a_job_given_back_keeps_its_place(store: Store) -> None:
+def test_a_job_given_back_keeps_its_place(store):
     engine = store.engine()
     ids = put(engine, "a", "a")
     [leased] = take(engine)
@@ -208,7 +207,7 @@ def test_a_job_given_back_keeps_its_place(store: Store) -> None:
     assert [one.id for one in drain(engine)] == ids
 
 
-def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store: Store) -> None:
+def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     def play(prune: bool) -> str:
         engine = store.engine()
         engine.set_partition("set", share=2.0)
@@ -238,7 +237,7 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store: Store) -> 
     assert len(drain(engine)) == 1
 
 
-def test_one_call_leases_from_very_many_partitions(store: Store) -> None:
+def test_one_call_leases_from_very_many_partitions(store):
     engine = store.engine()
     ids = engine.enqueue([job(f"tenant {n}") for n in range(700)], {})
     assert [one.id for one in take(engine, 1000)] == ids

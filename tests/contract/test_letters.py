@@ -33,7 +33,7 @@ def kill(engine: Engine, *partition_keys: str, **fields: Any) -> list[str]:
 # -- discarding --------------------------------------------------------------------
 
 
-def test_discarded_letters_are_gone_and_the_others_stay(store: Store) -> None:
+def test_discarded_letters_are_gone_and_the_others_stay(store):
     engine = store.engine()
     ids = kill(engine, *"aabbc")
     other = store.engine()
@@ -52,7 +52,7 @@ def test_discarded_letters_are_gone_and_the_others_stay(store: Store) -> None:
     assert set(engine.requeue()) == left
 
 
-def test_more_letters_than_one_statement_takes(store: Store) -> None:
+def test_more_letters_than_one_statement_takes(store):
     engine = store.engine()
     ids: list[str] = []
     for _ in range(11):
@@ -62,7 +62,7 @@ def test_more_letters_than_one_statement_takes(store: Store) -> None:
     assert engine.stats().failed == 0
 
 
-def test_the_names_of_a_discarded_letter_are_free_again(store: Store) -> None:
+def test_the_names_of_a_discarded_letter_are_free_again(store):
     engine = store.engine()
     new = job("a", id="own", given_id=True, msg_id="m")
     engine.enqueue([new], {})
@@ -80,7 +80,7 @@ def test_the_names_of_a_discarded_letter_are_free_again(store: Store) -> None:
 # -- looking at them ---------------------------------------------------------------
 
 
-def test_letters_come_as_the_jobs_they_were_in_the_order_asked_for(store: Store) -> None:
+def test_letters_come_as_the_jobs_they_were_in_the_order_asked_for(store):
     engine = store.engine()
     fields = {"weight": 3, "priority": -5, "payload": '{"args":["ü"],"kwargs":{}}'}
     first, second = kill(engine, "ten ant", "", msg_id=None, parent_id="p", **fields)
@@ -95,7 +95,7 @@ def test_letters_come_as_the_jobs_they_were_in_the_order_asked_for(store: Store)
     assert engine.dead_letters([take(engine)[0].id]) == []
 
 
-def test_a_requeued_letter_is_the_job_it_was(store: Store) -> None:
+def test_a_requeued_letter_is_the_job_it_was(store):
     engine = store.engine()
     payload = '{"args":["ü",[]],"kwargs":{"k":1.5}}'
     [job_id] = kill(engine, "ten ant", weight=3, priority=-5, payload=payload)
@@ -120,7 +120,7 @@ def ready_at(leased: LeasedJob) -> Any:
     return leased.ready_at
 
 
-def test_a_job_is_ready_since_it_came(store: Store) -> None:
+def test_a_job_is_ready_since_it_came(store):
     engine = store.engine()
     put(engine, *["a"] * 40)
     put(engine, "a")
@@ -130,7 +130,7 @@ def test_a_job_is_ready_since_it_came(store: Store) -> None:
     assert [one.ready_at for one in leased] == sorted(ready_at(one) for one in leased)
 
 
-def test_a_delayed_job_is_ready_since_it_was_due(store: Store) -> None:
+def test_a_delayed_job_is_ready_since_it_was_due(store):
     engine = store.engine()
     put(engine, "a", delay=SHORT)
     leased = soon(engine)
@@ -138,9 +138,7 @@ def test_a_delayed_job_is_ready_since_it_was_due(store: Store) -> None:
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZE])
-def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(
-    store: Store, kind: OutcomeKind
-) -> None:
+def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(store, kind):
     engine = store.engine()
     put(engine, "a")
     [first] = take(engine)
@@ -150,7 +148,7 @@ def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(
     assert ready_at(again) - ready_at(first) >= AT_LEAST
 
 
-def test_a_reclaimed_job_is_ready_since_it_came_back(store: Store) -> None:
+def test_a_reclaimed_job_is_ready_since_it_came_back(store):
     engine = store.engine()
     put(engine, "a")
     [first] = engine.lease(1, worker_id="w", lease_seconds=SHORT)
@@ -159,7 +157,7 @@ def test_a_reclaimed_job_is_ready_since_it_came_back(store: Store) -> None:
     assert ready_at(again) - ready_at(first) >= AT_LEAST
 
 
-def test_a_released_job_keeps_the_time_of_its_place(store: Store) -> None:
+def test_a_released_job_keeps_the_time_of_its_place(store):
     engine = store.engine()
     put(engine, "a")
     [first] = take(engine)
@@ -171,7 +169,7 @@ def test_a_released_job_keeps_the_time_of_its_place(store: Store) -> None:
     assert ready_at(other) > ready_at(again)
 
 
-def test_a_requeued_job_is_ready_since_then(store: Store) -> None:
+def test_a_requeued_job_is_ready_since_then(store):
     engine = store.engine()
     put(engine, "a")
     [first] = take(engine)
@@ -181,7 +179,7 @@ def test_a_requeued_job_is_ready_since_then(store: Store) -> None:
     assert ready_at(again) > ready_at(first)
 
 
-def test_a_partition_comes_back_with_the_share_declared_for_it(store: Store) -> None:
+def test_a_partition_comes_back_with_the_share_declared_for_it(store):
     engine = store.engine()
     [first] = kill(engine, "a")
     [second] = kill(engine, "b")
@@ -191,7 +189,7 @@ def test_a_partition_comes_back_with_the_share_declared_for_it(store: Store) -> 
     assert [one.share for one in engine.partitions(partition_key="b")] == [2.0]
 
 
-def test_more_letters_are_requeued_than_one_transaction_takes(store: Store) -> None:
+def test_more_letters_are_requeued_than_one_transaction_takes(store):
     engine = store.engine()
     ids: list[str] = []
     for _ in range(21):
@@ -216,7 +214,7 @@ def msg_ids(engine: Engine) -> dict[str, str | None]:
     return {one.id: one.msg_id for one in take(engine, 100)}
 
 
-def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store: Store) -> None:
+def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     engine = store.engine()
     first, second, third = kill(engine, "a", "b", "b")
     rewrite(store, engine, first, msg_id="other")
@@ -227,7 +225,7 @@ def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store: Sto
     assert msg_ids(engine) == {live: "m", first: "other", second: None, third: None}
 
 
-def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store: Store) -> None:
+def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store):
     engine = store.engine()
     ids = kill(engine, "a", "b", "c")
     for job_id in ids[1:]:
@@ -236,7 +234,7 @@ def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store: Store) -> 
     assert msg_ids(engine) == {ids[0]: None, ids[1]: "m", ids[2]: None}
 
 
-def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store: Store) -> None:
+def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store):
     engine = store.engine()
     ids = kill(engine, *"abc")
     [live] = put(engine, "d")
@@ -247,9 +245,7 @@ def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store: St
     assert msg_ids(engine) == {live: None, ids[1]: "m", ids[2]: None}
 
 
-def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(
-    store: Store,
-) -> None:
+def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(store):
     engine = store.engine()
     ids = kill(engine, *"abcd")
     for job_id in ids:
@@ -264,7 +260,7 @@ def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.ACK, OutcomeKind.FAIL])
-def test_a_job_that_has_ended_lets_its_msg_id_go(store: Store, kind: OutcomeKind) -> None:
+def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
     engine = store.engine()
     first, second = kill(engine, "a", "b")
     for job_id in (first, second):
@@ -277,7 +273,7 @@ def test_a_job_that_has_ended_lets_its_msg_id_go(store: Store, kind: OutcomeKind
     assert msg_ids(engine) == {second: "m"}
 
 
-def test_letters_behind_chunks_of_live_ones_are_requeued_too(store: Store) -> None:
+def test_letters_behind_chunks_of_live_ones_are_requeued_too(store):
     engine = store.engine()
     ids = kill(engine, *"aaa")
     live = put(engine, *["c"] * 1001)
@@ -288,7 +284,7 @@ def test_letters_behind_chunks_of_live_ones_are_requeued_too(store: Store) -> No
     assert (engine.depth().ready, engine.stats().failed) == (1004, 0)
 
 
-def test_a_limit_counts_those_that_are_back(store: Store) -> None:
+def test_a_limit_counts_those_that_are_back(store):
     engine = store.engine()
     ids = kill(engine, *"aaa")
     live = put(engine, *"dddd")
@@ -297,7 +293,7 @@ def test_a_limit_counts_those_that_are_back(store: Store) -> None:
     assert [one.id for one in engine.dead_letters()] == ids[2:]
 
 
-def test_a_letter_whose_job_is_live_is_a_letter_no_more(store: Store) -> None:
+def test_a_letter_whose_job_is_live_is_a_letter_no_more(store):
     engine = store.engine()
     ids: list[str] = []
     for _ in range(11):
@@ -313,7 +309,7 @@ def test_a_letter_whose_job_is_live_is_a_letter_no_more(store: Store) -> None:
 # -- how many ----------------------------------------------------------------------
 
 
-def test_depth_counts_what_lives_and_nothing_else(store: Store) -> None:
+def test_depth_counts_what_lives_and_nothing_else(store):
     engine = store.engine()
     assert engine.depth().oldest_ready_at is None
     assert (engine.depth().ready, engine.depth().partitions_waiting) == (0, 0)
@@ -340,7 +336,7 @@ def test_depth_counts_what_lives_and_nothing_else(store: Store) -> None:
     assert (engine.depth().ready, engine.waiting()) == (49, 0)
 
 
-def test_depths_of_several_queues_are_told_apart(store: Store) -> None:
+def test_depths_of_several_queues_are_told_apart(store):
     first, second, third = store.engine(), store.engine(), store.engine()
     put(first, "a", "a", "b")
     put(third, "a")
@@ -358,7 +354,7 @@ def test_depths_of_several_queues_are_told_apart(store: Store) -> None:
     assert [one.partitions_waiting for one in found] == [2, 0, 0]
 
 
-def test_what_keeps_jobs_waiting_is_known(store: Store) -> None:
+def test_what_keeps_jobs_waiting_is_known(store):
     idle, held, free, late, full = engines = [store.engine() for _ in range(5)]
     put(held, "a", "a", "b")
     put(free, "a", "b")
@@ -384,7 +380,7 @@ def test_what_keeps_jobs_waiting_is_known(store: Store) -> None:
     assert dues() == [nothing, nothing, nothing, (False, True), nothing]
 
 
-def test_depth_asks_nothing_about_ended_jobs(store: Store) -> None:
+def test_depth_asks_nothing_about_ended_jobs(store):
     engine = store.engine()
     kill(engine, "a")
     said: list[str] = []

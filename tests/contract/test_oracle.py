@@ -333,7 +333,7 @@ CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize("config", CONFIGS)
-def test_the_engine_and_the_oracle_lease_the_same_jobs(store: Store, config: str) -> None:
+def test_the_engine_and_the_oracle_lease_the_same_jobs(store, config):
     machine = type("Machine", (Machine,), {"store": store, "config": CONFIGS[config]()})
     run_state_machine_as_test(
         machine,

@@ -11,10 +11,9 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import LEASE_SECONDS, ack_all, job, outcome, put, take
-from tests.contract.stores import SQL_STORES, OrmStore, Store
+from tests.contract.stores import SQL_STORES, OrmStore
 from vtrr_django.domain.job import OutcomeKind, Renewal
 from vtrr_django.domain.states import State
-from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.dialect import dialect_of
 from vtrr_django.engines.sql.store import Store as Database
 from vtrr_django.engines.sql.strays import strays
@@ -75,11 +74,11 @@ def reads_a_whole_table(vendor: str, plan: str, tables: Sequence[str] = (JOB, PA
     return False
 
 
-pytestmark = pytest.mark.parametrize("store", SQL_STORES, indirect=True)
+pytestmark = pytest.mark.stores(*SQL_STORES)
 
 
 @pytest.fixture
-def filled(store: Store) -> Engine:
+def filled(store):
     """A queue of 6,000 jobs of 300 tenants, some scheduled, some leased."""
     assert isinstance(store, OrmStore)
     engine = store.engine()
@@ -97,9 +96,7 @@ def filled(store: Store) -> Engine:
 
 
 @pytest.mark.parametrize("batch", [1, 10])
-def test_no_statement_of_a_jobs_life_reads_a_whole_table(
-    store: Store, filled: Engine, batch: int
-) -> None:
+def test_no_statement_of_a_jobs_life_reads_a_whole_table(store, filled, batch):
     assert isinstance(store, OrmStore)
     with plans_of(store) as plans:
         leased = take(filled, batch)
@@ -124,7 +121,7 @@ def test_no_statement_of_a_jobs_life_reads_a_whole_table(
     assert not bad, "\n\n".join(bad)
 
 
-def test_the_sweep_goes_from_partition_to_partition(store: Store, filled: Engine) -> None:
+def test_the_sweep_goes_from_partition_to_partition(store, filled):
     assert isinstance(store, OrmStore)
     with plans_of(store) as plans:
         filled.reclaim()
@@ -139,9 +136,7 @@ def test_the_sweep_goes_from_partition_to_partition(store: Store, filled: Engine
     ("clause", "index"),
     [("ORDER BY virtual_time", "vtrr_partition_next"), ("ORDER BY precedence", "vtrr_job_line")],
 )
-def test_the_next_partition_and_its_head_come_in_index_order(
-    store: Store, filled: Engine, clause: str, index: str
-) -> None:
+def test_the_next_partition_and_its_head_come_in_index_order(store, filled, clause, index):
     assert isinstance(store, OrmStore)
     with plans_of(store) as plans:
         take(filled)
@@ -160,9 +155,7 @@ def test_the_next_partition_and_its_head_come_in_index_order(
         (State.LEASED, "vtrr_job_lease"),
     ],
 )
-def test_pages_of_jobs_come_in_index_order(
-    store: Store, filled: Engine, state: State, index: str, key: str | None
-) -> None:
+def test_pages_of_jobs_come_in_index_order(store, filled, state, index, key):
     assert isinstance(store, OrmStore)
     if key is not None:
         index = "vtrr_job_l" if state is State.LEASED else "vtrr_job_line"  # either does
@@ -182,9 +175,7 @@ def test_pages_of_jobs_come_in_index_order(
             assert not [sort for sort in SORTS if sort in plan], f"{sql}\n{plan}"
 
 
-def test_what_is_asked_for_the_page_of_all_queues_reads_no_whole_table(
-    store: Store, filled: Engine
-) -> None:
+def test_what_is_asked_for_the_page_of_all_queues_reads_no_whole_table(store, filled):
     assert isinstance(store, OrmStore)
     for partition in ("tenant-1", "tenant-2"):
         filled.pause(partition)
@@ -210,7 +201,7 @@ def test_what_is_asked_for_the_page_of_all_queues_reads_no_whole_table(
         assert "Using index for group-by" in walk
 
 
-def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store: Store) -> None:
+def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store):
     assert isinstance(store, OrmStore)
     engine = store.engine()
     relax = dialect_of(connections[store.alias]).relax_commit or "nothing of the kind"

@@ -26,7 +26,7 @@ def fall_due(store: Store, engine: Engine) -> None:
     assert engine.depth().scheduled == 0
 
 
-def test_a_new_partition_whose_first_job_is_scheduled(store: Store) -> None:
+def test_a_new_partition_whose_first_job_is_scheduled(store):
     engine = store.engine()
     put_later(engine, "a", 5.0)
     put_later(engine, "b", 1.0)
@@ -35,7 +35,7 @@ def test_a_new_partition_whose_first_job_is_scheduled(store: Store) -> None:
     assert (share_of(engine), share_of(engine, "b")) == (5.0, 1.0)
 
 
-def test_a_changed_share_reaches_who_only_schedules(store: Store) -> None:
+def test_a_changed_share_reaches_who_only_schedules(store):
     engine = store.engine()
     for share in (5.0, 2.0, 1.0, 3.0):
         put_later(engine, "a", share)
@@ -44,7 +44,7 @@ def test_a_changed_share_reaches_who_only_schedules(store: Store) -> None:
     assert share_of(engine) == 3.0
 
 
-def test_a_share_that_comes_with_a_scheduled_job_counts_for_those_that_wait(store: Store) -> None:
+def test_a_share_that_comes_with_a_scheduled_job_counts_for_those_that_wait(store):
     engine = store.engine()
     put(engine, *["a"] * 40, *["b"] * 40)
     put_later(engine, "a", 3.0)
@@ -53,7 +53,7 @@ def test_a_share_that_comes_with_a_scheduled_job_counts_for_those_that_wait(stor
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZE])
-def test_a_partition_whose_only_job_comes_back_later(store: Store, kind: OutcomeKind) -> None:
+def test_a_partition_whose_only_job_comes_back_later(store, kind):
     engine = store.engine()
     engine.enqueue([job("a")], {"a": 5.0})
     [leased] = take(engine)
@@ -68,9 +68,9 @@ def test_a_partition_whose_only_job_comes_back_later(store: Store, kind: Outcome
     assert store.remembered(engine.name) == set(), "it had to be kept while its job was scheduled"
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
+@pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("delay", [None, 60.0])
-def test_a_partition_that_a_crash_left_without_a_row(store: Store, delay: float | None) -> None:
+def test_a_partition_that_a_crash_left_without_a_row(store, delay):
     # Between the commit of the job and what follows it. In Redis, both are one script.
     assert isinstance(store, OrmStore)
     engine = store.engine()

@@ -60,7 +60,7 @@ def state_of(store: Store, engine: Engine, job: LeasedJob) -> State:
 
 
 @pytest.mark.parametrize("source", State)
-def test_a_job_moves_as_the_table_says_and_not_otherwise(store: Store, source: State) -> None:
+def test_a_job_moves_as_the_table_says_and_not_otherwise(store, source):
     for target, move in VERBS.items():
         engine = store.engine()
         job = bring_to(source, store, engine)
@@ -70,14 +70,14 @@ def test_a_job_moves_as_the_table_says_and_not_otherwise(store: Store, source: S
 
 
 @pytest.mark.parametrize("delay", [None, 60.0])
-def test_a_new_job_is_scheduled_or_ready(store: Store, delay: float | None) -> None:
+def test_a_new_job_is_scheduled_or_ready(store, delay):
     engine = store.engine()
     [job_id] = put(engine, "a", delay=delay)
     [row] = store.live(engine.name).values()
     assert (row["id"], row["state"]) == (job_id, "ready" if delay is None else "scheduled")
 
 
-def test_the_table_knows_every_state() -> None:
+def test_the_table_knows_every_state():
     assert TRANSITIONS.keys() == set(State) == VERBS.keys()
     reached = set().union(*TRANSITIONS.values())
     assert reached == set(State)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import re
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -22,7 +21,7 @@ TEXTS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"
     whole=st.integers(-(2**63) + 1, 2**63 - 1),
     number=st.floats(-1e18, 1e18),
 )
-def test_a_cursor_tells_what_was_written(text: str, whole: int, number: float) -> None:
+def test_a_cursor_tells_what_was_written(text, whole, number):
     cursor = write_cursor("LISTING", text, whole, number)
     assert re.fullmatch("[A-Za-z0-9_-]+", cursor)
     assert read_cursor(cursor, "LISTING", str, int, float) == [text, whole, number]
@@ -48,7 +47,7 @@ def test_a_cursor_tells_what_was_written(text: str, whole: int, number: float) -
         ([float("inf")], [float]),
     ],
 )
-def test_values_that_no_store_takes_are_refused(values: list[Any], kinds: list[Any]) -> None:
+def test_values_that_no_store_takes_are_refused(values, kinds):
     cursor = base64.urlsafe_b64encode(json.dumps(["LISTING", *values]).encode()).decode()
     with pytest.raises(ValidationError, match="after: expected the `next` of an earlier page"):
         read_cursor(cursor, "LISTING", *kinds)
@@ -57,7 +56,7 @@ def test_values_that_no_store_takes_are_refused(values: list[Any], kinds: list[A
 @pytest.mark.parametrize(
     "cursor", ["", "x", "ü", "====", "e30", "bnVsbA", "W" * 4000, b"W10", 7, None, "[" * 100_000]
 )
-def test_what_is_no_cursor_at_all_is_refused(cursor: Any) -> None:
+def test_what_is_no_cursor_at_all_is_refused(cursor):
     with pytest.raises(ValidationError, match="leave it out to begin with the first page"):
         read_cursor(cursor, "LISTING")
     deep = base64.urlsafe_b64encode(b"[" * 100_000).decode()
@@ -65,6 +64,6 @@ def test_what_is_no_cursor_at_all_is_refused(cursor: Any) -> None:
         read_cursor(deep, "LISTING")
 
 
-def test_a_cursor_of_another_listing_is_refused() -> None:
+def test_a_cursor_of_another_listing_is_refused():
     with pytest.raises(ValidationError):
         read_cursor(write_cursor("ONE", "a"), "OTHER", str)

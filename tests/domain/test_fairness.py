@@ -19,7 +19,7 @@ def drain(queue: FairQueue) -> list[str]:
     return order
 
 
-def test_the_first_tag_of_a_busy_period_is_one_and_it_ends_when_nothing_waits_or_runs() -> None:
+def test_the_first_tag_of_a_busy_period_is_one_and_it_ends_when_nothing_waits_or_runs():
     queue = FairQueue()
     for number in range(5):
         queue.enqueue(f"a{number}", "a")
@@ -35,7 +35,7 @@ def test_the_first_tag_of_a_busy_period_is_one_and_it_ends_when_nothing_waits_or
     assert drain(queue) == ["a5", "b0"]
 
 
-def test_a_newcomer_starts_at_the_current_virtual_time_not_behind_it() -> None:
+def test_a_newcomer_starts_at_the_current_virtual_time_not_behind_it():
     queue = FairQueue()
     for number in range(10):
         queue.enqueue(f"a{number:02}", "a")
@@ -45,7 +45,7 @@ def test_a_newcomer_starts_at_the_current_virtual_time_not_behind_it() -> None:
     assert [queue.lease(), queue.lease()] == ["b", "a06"]
 
 
-def test_a_partition_that_paused_gets_no_credit_for_it() -> None:
+def test_a_partition_that_paused_gets_no_credit_for_it():
     queue = FairQueue()
     for number in range(20):
         queue.enqueue(f"a{number:02}", "a")
@@ -57,14 +57,14 @@ def test_a_partition_that_paused_gets_no_credit_for_it() -> None:
     assert "".join(str(queue.lease())[0] for _ in range(8)) == "aabababa"
 
 
-def test_a_refund_never_takes_a_partition_below_the_current_virtual_time() -> None:
+def test_a_refund_never_takes_a_partition_below_the_current_virtual_time():
     assert after_charge(10.0, -5.0, 1.0, 8.0) == 8.0
     assert after_charge(10.0, -1.0, 1.0, 8.0) == 9.0
     assert after_charge(10.0, 4.0, 2.0, 8.0) == 12.0
     assert after_charge(3.0, -1.0, 1.0, 8.0) == 3.0
 
 
-def test_half_of_the_average_is_charged_and_the_average_moves_slowly() -> None:
+def test_half_of_the_average_is_charged_and_the_average_moves_slowly():
     assert initial_charge(10.0) == 5.0
     assert initial_charge(None) == 0.5
     assert new_average(None, 4.0) == 4.0
@@ -86,9 +86,7 @@ partitions = st.lists(
 
 @given(partitions, st.integers(1, 6), st.randoms(use_true_random=False))
 @settings(max_examples=300)
-def test_the_fairness_inequality_holds_over_every_interval(
-    tenants: list[tuple[list[int], float]], workers: int, random: object
-) -> None:
+def test_the_fairness_inequality_holds_over_every_interval(tenants, workers, random):
     queue = FairQueue()
     weights: dict[str, int] = {}
     for key, (jobs, share) in enumerate(tenants):
@@ -138,7 +136,7 @@ def _check_pair(
 
 
 @given(st.lists(st.sampled_from("abc"), min_size=1, max_size=60), st.integers(1, 3))
-def test_no_partition_is_ever_over_its_limit_and_everything_runs(keys: str, limit: int) -> None:
+def test_no_partition_is_ever_over_its_limit_and_everything_runs(keys, limit):
     queue = FairQueue(default_limit=limit)
     for number, key in enumerate(keys):
         queue.enqueue(f"{number:03}", key)

@@ -27,7 +27,7 @@ def of(seconds: list[float]) -> Histogram:
 
 
 @given(some, shares)
-def test_a_quantile_lies_in_the_bucket_of_the_exact_one(seconds: list[float], q: float) -> None:
+def test_a_quantile_lies_in_the_bucket_of_the_exact_one(seconds, q):
     exact = sorted(seconds)[max(0, math.ceil(q * len(seconds)) - 1)]
     found = of(seconds).quantile(q)
     assert found is not None
@@ -37,7 +37,7 @@ def test_a_quantile_lies_in_the_bucket_of_the_exact_one(seconds: list[float], q:
 
 
 @given(some, shares, shares)
-def test_quantiles_grow_with_their_share(seconds: list[float], a: float, b: float) -> None:
+def test_quantiles_grow_with_their_share(seconds, a, b):
     histogram = of(seconds)
     low, high = histogram.quantile(min(a, b)), histogram.quantile(max(a, b))
     assert low is not None
@@ -58,12 +58,12 @@ def test_quantiles_grow_with_their_share(seconds: list[float], a: float, b: floa
         ([-3.0], 1.0, 0.005),
     ],
 )
-def test_quantile_of(seconds: list[float], q: float, expected: float | None) -> None:
+def test_quantile_of(seconds, q, expected):
     assert of(seconds).quantile(q) == expected
 
 
 @given(many)
-def test_what_was_dumped_comes_back(seconds: list[float]) -> None:
+def test_what_was_dumped_comes_back(seconds):
     histogram = of(seconds)
     loaded = Histogram.load(histogram.dump())
     assert loaded.counts == histogram.counts
@@ -72,7 +72,7 @@ def test_what_was_dumped_comes_back(seconds: list[float]) -> None:
 
 
 @given(many, many)
-def test_a_merge_holds_what_both_held(a: list[float], b: list[float]) -> None:
+def test_a_merge_holds_what_both_held(a, b):
     both = of(a + b)
     merged, from_text = of(a), of(a)
     merged.merge(of(b))
@@ -84,7 +84,7 @@ def test_a_merge_holds_what_both_held(a: list[float], b: list[float]) -> None:
         assert bool(one) == bool(a + b)
 
 
-def test_a_large_sum_still_grows_when_little_is_added_each_time() -> None:
+def test_a_large_sum_still_grows_when_little_is_added_each_time():
     """As that of a queue that has run for years, to which ten seconds of work are added."""
     text = Histogram([10_000_000], 123_456_789.0).dump()
     for _ in range(100):
@@ -94,12 +94,12 @@ def test_a_large_sum_still_grows_when_little_is_added_each_time() -> None:
     assert Histogram.load(text).total == pytest.approx(123_456_792.0, abs=1e-4)
 
 
-def test_a_text_is_short() -> None:
+def test_a_text_is_short():
     assert Histogram().dump() == ""
     assert of([0.1, 0.1, 0.2]).dump() == "0.4 0,0,0,0,0,2,1"
 
 
-def test_it_cannot_be_hashed_and_equals_only_its_like() -> None:
+def test_it_cannot_be_hashed_and_equals_only_its_like():
     with pytest.raises(TypeError):
         hash(Histogram())
     assert Histogram() == Histogram()

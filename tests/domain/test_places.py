@@ -18,11 +18,11 @@ from vtrr_django.domain.places import Place, server_of
         ("unix:///run/redis.sock?db=1", "unix://user:pw@/run/redis.sock?db=2"),
     ],
 )
-def test_databases_and_credentials_do_not_tell_servers_apart(one: str, other: str) -> None:
+def test_databases_and_credentials_do_not_tell_servers_apart(one, other):
     assert server_of([one]) == server_of([other]) is not None
 
 
-def test_what_tells_servers_apart() -> None:
+def test_what_tells_servers_apart():
     addresses = [
         *("redis://h/1", "redis://h:6380/1", "redis://g/1", "rediss://h/1"),
         *("unix:///run/a.sock", "unix:///run/b.sock"),
@@ -34,12 +34,12 @@ def test_what_tells_servers_apart() -> None:
 @pytest.mark.parametrize(
     "address", ["", "redis://h:port/1", "redis://[/1", "somewhere", "redis://"]
 )
-def test_what_is_no_address_is_no_server(address: str) -> None:
+def test_what_is_no_address_is_no_server(address):
     assert server_of([address]) is None
     assert server_of([]) is None
 
 
-def test_who_is_silent_is_silent_to_all_and_who_refuses_is_not() -> None:
+def test_who_is_silent_is_silent_to_all_and_who_refuses_is_not():
     place = Place(store="one database", server="all of them")
     silent = RuntimeError()
     silent.__cause__ = ValueError()

@@ -6,7 +6,7 @@ import email.policy
 from example_project.browser import File, multipart
 
 
-def test_a_form_with_files_is_encoded_as_browsers_do() -> None:
+def test_a_form_with_files_is_encoded_as_browsers_do():
     files = [File('a "quoted" ž.txt', b"one\r\ntwo\n"), File("b", b"\x00\xff")]
 
     body = multipart({"token": "secret", "empty": ""}, files, "BOUNDARY")

@@ -12,7 +12,6 @@ import sqlite3
 import subprocess
 import sys
 import urllib.error
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -46,7 +45,7 @@ def run_demo(*arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_the_demo_ends_by_itself_and_the_small_tenant_was_not_kept_waiting() -> None:
+def test_the_demo_ends_by_itself_and_the_small_tenant_was_not_kept_waiting():
     sizes = ("--big=60", f"--small={SMALL}", f"--workers={WORKERS}")
     result = run_demo(*sizes, "--keep", f"--deadline={PATIENCE}")
 
@@ -81,7 +80,7 @@ def _overtaken_by_the_big_tenant(database: Path) -> int:
     return int(count)
 
 
-def test_a_demo_that_was_not_fair_fails() -> None:
+def test_a_demo_that_was_not_fair_fails():
     runs = [
         Run(tenant="bigcorp", arrival=0, start=number, end=number + 1) for number in range(1, 60)
     ]
@@ -92,7 +91,7 @@ def test_a_demo_that_was_not_fair_fails() -> None:
         check_fairness(options, runs)
 
 
-def test_a_demo_that_fails_says_so_and_leaves_nothing() -> None:
+def test_a_demo_that_fails_says_so_and_leaves_nothing():
     result = run_demo("--deadline=0.5")
 
     assert result.returncode == 1
@@ -100,7 +99,7 @@ def test_a_demo_that_fails_says_so_and_leaves_nothing() -> None:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[tuple[subprocess.Popen[str], str]]:
+def site(tmp_path):
     """Start ``serve`` and return it with what it printed until it was ready."""
     with (
         time_limit(PATIENCE),
@@ -125,9 +124,7 @@ def site(tmp_path: Path) -> Iterator[tuple[subprocess.Popen[str], str]]:
                 process.terminate()
 
 
-def test_the_site_takes_files_until_it_is_stopped(
-    site: tuple[subprocess.Popen[str], str],
-) -> None:
+def test_the_site_takes_files_until_it_is_stopped(site):
     process, printed = site
     address = re.search(r"http://127\.0\.0\.1:\d+/", printed).group()
     for account in ACCOUNTS:
@@ -147,7 +144,7 @@ def test_the_site_takes_files_until_it_is_stopped(
         browser.state()
 
 
-def test_a_wrong_password_is_not_let_in(site: tuple[subprocess.Popen[str], str]) -> None:
+def test_a_wrong_password_is_not_let_in(site):
     _, printed = site
     browser = Browser(re.search(r"http://127\.0\.0\.1:\d+/", printed).group())
 

@@ -14,19 +14,19 @@ def run(arrival: float, seconds: float, *, start: float = 0.0, tenant: str = "a"
     return Run(tenant=tenant, arrival=arrival, start=start, end=start + seconds)
 
 
-def test_one_worker_takes_jobs_as_they_arrived() -> None:
+def test_one_worker_takes_jobs_as_they_arrived():
     runs = [run(0, 10), run(1, 5), run(2, 1), run(100, 1)]
 
     assert report.fifo_starts(runs, 1) == [0, 10, 15, 100]
 
 
-def test_the_next_job_goes_to_the_worker_that_is_free_first() -> None:
+def test_the_next_job_goes_to_the_worker_that_is_free_first():
     runs = [run(0, 10), run(0, 2), run(0, 2), run(0, 1), run(0, 1)]
 
     assert report.fifo_starts(runs, 2) == [0, 0, 2, 4, 5]
 
 
-def test_the_order_of_the_list_does_not_matter_only_that_of_arrival() -> None:
+def test_the_order_of_the_list_does_not_matter_only_that_of_arrival():
     runs = [run(2, 1), run(0, 10), run(1, 5)]
 
     assert report.fifo_starts(runs, 1) == [15, 0, 10]
@@ -38,9 +38,7 @@ def test_the_order_of_the_list_does_not_matter_only_that_of_arrival() -> None:
     ),
     st.integers(1, 5),
 )
-def test_fifo_never_starts_a_job_early_out_of_order_or_on_a_busy_worker(
-    runs: list[Run], workers: int
-) -> None:
+def test_fifo_never_starts_a_job_early_out_of_order_or_on_a_busy_worker(runs, workers):
     starts = report.fifo_starts(runs, workers)
     order = sorted(range(len(runs)), key=lambda place: runs[place].arrival)
 
@@ -55,16 +53,16 @@ def test_fifo_never_starts_a_job_early_out_of_order_or_on_a_busy_worker(
 @pytest.mark.parametrize(
     ("percent", "expected"), [(50, 50), (95, 95), (99, 99), (100, 100), (0.5, 1), (0, 1)]
 )
-def test_percentiles_of_1_to_100(percent: float, expected: int) -> None:
+def test_percentiles_of_1_to_100(percent, expected):
     assert report.percentile(range(100, 0, -1), percent) == expected
 
 
-def test_percentiles_of_few_values() -> None:
+def test_percentiles_of_few_values():
     assert report.percentile([3.0], 50) == 3.0
     assert [report.percentile([1, 2, 3], p) for p in (33, 50, 95)] == [1, 2, 3]
 
 
-def test_the_comparison_adds_up() -> None:
+def test_the_comparison_adds_up():
     runs = [
         run(0, 4, start=0, tenant="big"),
         run(0, 4, start=4, tenant="big"),
@@ -82,7 +80,7 @@ def test_the_comparison_adds_up() -> None:
     assert small.fifo == Waits(p50=11, p95=11, longest=11)
 
 
-def test_who_begins_while_a_tenant_waits_overtakes_it() -> None:
+def test_who_begins_while_a_tenant_waits_overtakes_it():
     runs = [
         run(0, 1, start=0, tenant="big"),
         run(0, 1, start=2, tenant="big"),
@@ -97,7 +95,7 @@ def test_who_begins_while_a_tenant_waits_overtakes_it() -> None:
     assert report.most_overtaken(2, 1) == 6
 
 
-def test_the_table_shows_every_figure_in_its_column() -> None:
+def test_the_table_shows_every_figure_in_its_column():
     runs = [run(0, 3, tenant="big"), run(1, 2, start=1.5, tenant="a longer name")]
 
     lines = report.table(report.compare(runs, 1)).splitlines()
@@ -107,7 +105,7 @@ def test_the_table_shows_every_figure_in_its_column() -> None:
     assert len({line.rindex("|") for line in lines[3:]}) == 1
 
 
-def test_the_longest_bar_is_full_and_the_shortest_is_still_there() -> None:
+def test_the_longest_bar_is_full_and_the_shortest_is_still_there():
     assert report.bar(1.0) == "█" * report.BAR_WIDTH
     assert report.bar(0.5) == "█" * (report.BAR_WIDTH // 2)
     assert report.bar(0.0) == "▏"
@@ -116,14 +114,14 @@ def test_the_longest_bar_is_full_and_the_shortest_is_still_there() -> None:
 
 
 @given(st.floats(0, 1))
-def test_a_bar_is_as_long_as_its_part(part: float) -> None:
+def test_a_bar_is_as_long_as_its_part(part):
     drawn = report.bar(part)
     length = sum(1 if c == "█" else report.EIGHTHS.index(c) / 8 for c in drawn)
 
     assert math.isclose(length, part * report.BAR_WIDTH, abs_tol=0.13)
 
 
-def test_the_picture_puts_all_tenants_on_one_scale() -> None:
+def test_the_picture_puts_all_tenants_on_one_scale():
     runs = [
         run(0, 10, start=0, tenant="big"),
         run(0, 10, start=10, tenant="big"),
@@ -139,7 +137,7 @@ def test_the_picture_puts_all_tenants_on_one_scale() -> None:
     assert rows[5].endswith("19.00 s")
 
 
-def test_without_any_wait_there_is_still_a_picture() -> None:
+def test_without_any_wait_there_is_still_a_picture():
     assert "0.00 s" in report.picture(report.compare([run(0, 1)], 1))
 
 
@@ -147,5 +145,5 @@ def test_without_any_wait_there_is_still_a_picture() -> None:
     ("encoding", "expected"),
     [("utf-8", True), ("ascii", False), ("latin-1", False), (None, False), ("no such", False)],
 )
-def test_bars_need_an_encoding_that_has_them(encoding: str | None, expected: bool) -> None:
+def test_bars_need_an_encoding_that_has_them(encoding, expected):
     assert report.can_show_bars(encoding) is expected

@@ -37,7 +37,7 @@ def wait_until_gone(pid: int) -> None:
 
 
 @pytest.fixture
-def sleeper(tmp_path: Path) -> tuple[dict[str, str], Path]:
+def sleeper(tmp_path):
     """Return what a process needs to run the module ``sleeper``, and the file it writes."""
     started = tmp_path / "started"
     (tmp_path / "sleeper.py").write_text(
@@ -59,7 +59,7 @@ def sleeper(tmp_path: Path) -> tuple[dict[str, str], Path]:
     return {"PYTHONPATH": str(tmp_path)}, started
 
 
-def test_leaving_ends_what_was_started(sleeper: tuple[dict[str, str], Path]) -> None:
+def test_leaving_ends_what_was_started(sleeper):
     environment, started = sleeper
 
     def start_and_fail() -> None:
@@ -74,9 +74,7 @@ def test_leaving_ends_what_was_started(sleeper: tuple[dict[str, str], Path]) -> 
     wait_until_gone(int(started.read_text()))
 
 
-def test_a_stubborn_process_is_killed(
-    sleeper: tuple[dict[str, str], Path], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_stubborn_process_is_killed(sleeper, monkeypatch):
     monkeypatch.setattr("example_project.processes.STOP_SECONDS", 0.2)
     environment, started = sleeper
     with time_limit(PATIENCE), Processes(environment) as processes:
@@ -87,7 +85,7 @@ def test_a_stubborn_process_is_killed(
 
 
 @pytest.fixture
-def parent(tmp_path: Path) -> dict[str, str]:
+def parent(tmp_path):
     """Return what a process needs to run the module ``parent``, which leaves a child behind."""
     (tmp_path / "parent.py").write_text(
         textwrap.dedent(
@@ -107,9 +105,7 @@ def parent(tmp_path: Path) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("arguments", [[], ["--end"]])
-def test_children_end_with_their_parent(
-    parent: dict[str, str], tmp_path: Path, arguments: list[str]
-) -> None:
+def test_children_end_with_their_parent(parent, tmp_path, arguments):
     with time_limit(PATIENCE), Processes(parent) as processes:
         processes.start("parent", "parent", str(tmp_path / "pid"), *arguments)
         while not (tmp_path / "pid").exists():
@@ -119,7 +115,7 @@ def test_children_end_with_their_parent(
     wait_until_gone(pid)
 
 
-def test_servers_end_last(tmp_path: Path) -> None:
+def test_servers_end_last(tmp_path):
     program = textwrap.dedent(
         """
         import pathlib, signal, sys, time
@@ -145,9 +141,7 @@ def test_servers_end_last(tmp_path: Path) -> None:
     assert (tmp_path / "ended").read_text() == "cs"
 
 
-def test_a_process_that_ends_is_noticed_and_its_words_are_kept(
-    sleeper: tuple[dict[str, str], Path], tmp_path: Path
-) -> None:
+def test_a_process_that_ends_is_noticed_and_its_words_are_kept(sleeper, tmp_path):
     environment, _ = sleeper
     with time_limit(PATIENCE), Processes(environment, log_dir=tmp_path) as processes:
         processes.start("tired sleeper", "sleeper", "--fail")
@@ -157,7 +151,7 @@ def test_a_process_that_ends_is_noticed_and_its_words_are_kept(
     assert "--- tired-sleeper.log\nabout to sleep\nI have had enough" in processes.tails()
 
 
-def test_time_runs_out_wherever_one_waits() -> None:
+def test_time_runs_out_wherever_one_waits():
     with (
         pytest.raises(DeadlinePassed, match=r"not finished within 0\.05 seconds"),
         time_limit(0.05),
@@ -170,7 +164,7 @@ def test_time_runs_out_wherever_one_waits() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_being_told_to_end_is_an_interrupt(number: signal.Signals) -> None:
+def test_being_told_to_end_is_an_interrupt(number):
     # Whoever runs the tests may ignore SIGHUP, as nohup does.
     found = signal.signal(number, signal.SIG_DFL)
     try:
@@ -181,9 +175,7 @@ def test_being_told_to_end_is_an_interrupt(number: signal.Signals) -> None:
         signal.signal(number, found)
 
 
-def test_an_impatient_user_leaves_nothing_behind(
-    sleeper: tuple[dict[str, str], Path], tmp_path: Path
-) -> None:
+def test_an_impatient_user_leaves_nothing_behind(sleeper, tmp_path):
     environment, started = sleeper
     program = textwrap.dedent(
         f"""

@@ -18,7 +18,7 @@ Write = Callable[[bytes], Path]
 
 
 @pytest.fixture
-def write(tmp_path: Path) -> Write:
+def write(tmp_path):
     def write(content: bytes) -> Path:
         path = tmp_path / "file"
         path.write_bytes(content)
@@ -28,7 +28,7 @@ def write(tmp_path: Path) -> Write:
 
 
 @pytest.fixture
-def thumbnails(tmp_path: Path) -> dict[int, str]:
+def thumbnails(tmp_path):
     return {size: str(tmp_path / "small" / f"{size}.png") for size in processing.THUMBNAIL_SIZES}
 
 
@@ -64,7 +64,7 @@ def png_claiming(width: int, height: int) -> bytes:
     ],
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_text_is_counted(write: Write, text: str, lines: int, words: int, encoding: str) -> None:
+def test_text_is_counted(write, text, lines, words, encoding):
     content = text.encode(encoding)
 
     findings = examine(write(content), {})
@@ -78,7 +78,7 @@ def test_text_is_counted(write: Write, text: str, lines: int, words: int, encodi
 
 
 @pytest.mark.parametrize("shift", range(6))
-def test_words_and_characters_cut_by_a_chunks_edge_count_once(write: Write, shift: int) -> None:
+def test_words_and_characters_cut_by_a_chunks_edge_count_once(write, shift):
     text = "x" * (processing.CHUNK_BYTES - 3 - shift) + " žž žž\nend"
 
     findings = examine(write(text.encode()), {})
@@ -89,7 +89,7 @@ def test_words_and_characters_cut_by_a_chunks_edge_count_once(write: Write, shif
 @pytest.mark.parametrize(
     "content", [b"\xff\xfe\x00", b"abc\x00def", b"\x01\x02", b"caf\xe9 au lait"]
 )
-def test_bytes_that_are_not_text_are_of_unknown_type(write: Write, content: bytes) -> None:
+def test_bytes_that_are_not_text_are_of_unknown_type(write, content):
     findings = examine(write(content), {})
 
     assert findings.content_type == "application/octet-stream"
@@ -97,11 +97,11 @@ def test_bytes_that_are_not_text_are_of_unknown_type(write: Write, content: byte
     assert not findings.problem
 
 
-def test_a_text_that_ends_in_the_middle_of_a_character_is_none(write: Write) -> None:
+def test_a_text_that_ends_in_the_middle_of_a_character_is_none(write):
     assert examine(write("né".encode()[:-1]), {}).content_type == "application/octet-stream"
 
 
-def test_an_empty_file_is_said_to_be_empty(write: Write) -> None:
+def test_an_empty_file_is_said_to_be_empty(write):
     findings = examine(write(b""), {})
 
     assert findings.content_type == "application/x-empty"
@@ -118,7 +118,7 @@ def test_an_empty_file_is_said_to_be_empty(write: Write) -> None:
         (b"\x00\x00\x00\x20ftypisom", "video/mp4"),
     ],
 )
-def test_the_type_is_told_by_content(write: Write, content: bytes, content_type: str) -> None:
+def test_the_type_is_told_by_content(write, content, content_type):
     assert examine(write(content), {}).content_type == content_type
 
 
@@ -132,9 +132,7 @@ def test_the_type_is_told_by_content(write: Write, content: bytes, content_type:
         ("TIFF", "image/tiff"),
     ],
 )
-def test_an_image_gets_dimensions_and_thumbnails(
-    write: Write, thumbnails: dict[int, str], image_format: str, content_type: str
-) -> None:
+def test_an_image_gets_dimensions_and_thumbnails(write, thumbnails, image_format, content_type):
     findings = examine(write(picture(image_format)), thumbnails)
 
     assert findings.content_type == content_type
@@ -147,18 +145,14 @@ def test_an_image_gets_dimensions_and_thumbnails(
 
 
 @pytest.mark.parametrize("mode", ["1", "L", "LA", "P", "RGBA", "I;16"])
-def test_every_kind_of_png_can_be_shown(
-    write: Write, thumbnails: dict[int, str], mode: str
-) -> None:
+def test_every_kind_of_png_can_be_shown(write, thumbnails, mode):
     findings = examine(write(picture("PNG", mode=mode)), thumbnails)
 
     assert findings.has_thumbnails
     assert not findings.problem
 
 
-def test_a_turned_photograph_is_measured_and_shown_upright(
-    write: Write, thumbnails: dict[int, str]
-) -> None:
+def test_a_turned_photograph_is_measured_and_shown_upright(write, thumbnails):
     content = io.BytesIO()
     exif = Image.Exif()
     exif[0x0112] = 6  # turned by 90 degrees
@@ -171,7 +165,7 @@ def test_a_turned_photograph_is_measured_and_shown_upright(
         assert thumbnail.size == (48, 96)
 
 
-def test_a_small_image_is_not_enlarged(write: Write, thumbnails: dict[int, str]) -> None:
+def test_a_small_image_is_not_enlarged(write, thumbnails):
     examine(write(picture("PNG", (5, 3))), thumbnails)
 
     with Image.open(thumbnails[480]) as thumbnail:
@@ -180,9 +174,7 @@ def test_a_small_image_is_not_enlarged(write: Write, thumbnails: dict[int, str])
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # Pillow says what is odd about a TIFF
 @pytest.mark.parametrize("image_format", ["PNG", "JPEG", "GIF", "BMP", "TIFF", "WEBP"])
-def test_a_damaged_image_is_a_finding_not_an_exception(
-    write: Write, thumbnails: dict[int, str], image_format: str
-) -> None:
+def test_a_damaged_image_is_a_finding_not_an_exception(write, thumbnails, image_format):
     content = picture(image_format)
     for end in range(13, len(content), max(1, len(content) // 60)):
         findings = examine(write(content[:end]), thumbnails)
@@ -192,18 +184,14 @@ def test_a_damaged_image_is_a_finding_not_an_exception(
 
 
 @pytest.mark.parametrize("pixels", [(7000, 6000), (12_000, 9000), (60_000, 60_000)])
-def test_a_decompression_bomb_is_refused_unopened(
-    write: Write, thumbnails: dict[int, str], pixels: tuple[int, int]
-) -> None:
+def test_a_decompression_bomb_is_refused_unopened(write, thumbnails, pixels):
     findings = examine(write(png_claiming(*pixels)), thumbnails)
 
     assert findings.problem == processing.TOO_LARGE
     assert not Path(thumbnails[96]).exists()
 
 
-def test_a_failing_disk_is_an_exception(
-    write: Write, thumbnails: dict[int, str], tmp_path: Path
-) -> None:
+def test_a_failing_disk_is_an_exception(write, thumbnails, tmp_path):
     path = write(picture("PNG"))
     (tmp_path / "small").write_text("a file where a folder should be")
 
@@ -211,12 +199,12 @@ def test_a_failing_disk_is_an_exception(
         examine(path, thumbnails)
 
 
-def test_a_file_that_is_gone_is_an_exception(tmp_path: Path) -> None:
+def test_a_file_that_is_gone_is_an_exception(tmp_path):
     with pytest.raises(FileNotFoundError):
         examine(tmp_path / "gone", {})
 
 
-def test_running_twice_gives_the_same(write: Write, thumbnails: dict[int, str]) -> None:
+def test_running_twice_gives_the_same(write, thumbnails):
     path = write(picture("PNG"))
 
     first = examine(path, thumbnails)
@@ -227,9 +215,7 @@ def test_running_twice_gives_the_same(write: Write, thumbnails: dict[int, str]) 
     assert before == {size: Path(target).read_bytes() for size, target in thumbnails.items()}
 
 
-def test_a_thumbnail_is_never_seen_half_written(
-    write: Write, thumbnails: dict[int, str], tmp_path: Path
-) -> None:
+def test_a_thumbnail_is_never_seen_half_written(write, thumbnails, tmp_path):
     path = write(picture("PNG"))
     examine(path, thumbnails)
     whole = Path(thumbnails[480]).read_bytes()

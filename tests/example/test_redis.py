@@ -8,7 +8,6 @@ import socket
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +21,7 @@ from example_project.environment import ROOT
 from example_project.processes import Processes, time_limit
 from tests import services
 from tests.example.site_process import ServeProcess, environment, serve
-from tests.own_redis import PROGRAM, OwnRedis
+from tests.own_redis import PROGRAM
 from tests.ports import claim_port
 from tests.races.standing import stand_still_at_rest
 from tests.races.waiting import PATIENCE, until
@@ -33,7 +32,7 @@ TEXT = File("notes.txt", b"one two\nthree\n")
 
 
 @pytest.fixture
-def free_place() -> str:
+def free_place():
     """Return the URL of a Redis that does not run."""
     services.need_program(PROGRAM)
     return f"redis://127.0.0.1:{claim_port()}"
@@ -57,7 +56,7 @@ def pids(site: ServeProcess, words: str) -> set[int]:
 # -- serve ---------------------------------------------------------------------------
 
 
-def test_nothing_runs_yet_then_all_of_it_then_nothing(tmp_path: Path, free_place: str) -> None:
+def test_nothing_runs_yet_then_all_of_it_then_nothing(tmp_path, free_place):
     with serve(tmp_path, 3, VTRR_ENGINE="redis", VTRR_EXAMPLE_REDIS=free_place) as site:
         assert f"{PROGRAM} on port {free_place.rpartition(':')[2]}" in site.printed
         browser = site.browser()
@@ -84,9 +83,7 @@ def test_nothing_runs_yet_then_all_of_it_then_nothing(tmp_path: Path, free_place
             assert client.zcard("vtrr:uploads:queue") == 1
 
 
-def test_a_redis_that_runs_is_used_and_left_alone(
-    tmp_path: Path, own_redis: Callable[..., OwnRedis]
-) -> None:
+def test_a_redis_that_runs_is_used_and_left_alone(tmp_path, own_redis):
     server = own_redis()
     with redis.Redis.from_url(server.url(15)) as others:
         others.set("somebody", "else's")
@@ -111,7 +108,7 @@ def test_a_redis_that_runs_is_used_and_left_alone(
 
 
 @pytest.fixture
-def claim(tmp_path: Path) -> Iterator[Callable[..., str]]:
+def claim(tmp_path):
     """Return what asks for the database of a data folder."""
     with Processes({}) as processes, time_limit(PATIENCE):
 
@@ -124,9 +121,7 @@ def claim(tmp_path: Path) -> Iterator[Callable[..., str]]:
         yield ask
 
 
-def test_each_data_folder_has_a_database_and_keeps_it(
-    claim: Callable[..., str], own_redis: Callable[..., OwnRedis]
-) -> None:
+def test_each_data_folder_has_a_database_and_keeps_it(claim, own_redis):
     place = own_redis().url().removesuffix("/0")
 
     assert claim("a", place) == f"{place}/15"
@@ -136,9 +131,7 @@ def test_each_data_folder_has_a_database_and_keeps_it(
     assert claim("c", f"{place}/3") == f"{place}/3"
 
 
-def test_what_is_others_is_refused(
-    claim: Callable[..., str], own_redis: Callable[..., OwnRedis]
-) -> None:
+def test_what_is_others_is_refused(claim, own_redis):
     server = own_redis({"databases": 2})
     place = server.url().removesuffix("/0")
     with server.client() as client:
@@ -153,9 +146,7 @@ def test_what_is_others_is_refused(
         claim("b", place)
 
 
-def test_a_redis_that_does_not_let_us_in(
-    claim: Callable[..., str], own_redis: Callable[..., OwnRedis]
-) -> None:
+def test_a_redis_that_does_not_let_us_in(claim, own_redis):
     server = own_redis({"requirepass": "secret"})
 
     with pytest.raises(CommandError, match=r"to be let in .*say the password"):
@@ -166,7 +157,7 @@ def test_a_redis_that_does_not_let_us_in(
     assert claim("a", server.url(2)) == server.url(2)
 
 
-def test_what_is_no_redis(claim: Callable[..., str]) -> None:
+def test_what_is_no_redis(claim):
     with socket.create_server(("127.0.0.1", 0)) as server, pytest.MonkeyPatch.context() as patch:
         patch.setattr(redis_server, "SECONDS", 0.1)
         with pytest.raises(CommandError, match="expected a Redis at 127"):
@@ -176,17 +167,12 @@ def test_what_is_no_redis(claim: Callable[..., str]) -> None:
 @pytest.mark.parametrize(
     "wanted", ["localhost:6379", "rediss://a", "redis://", "redis://a:b", "redis://a/b"]
 )
-def test_what_is_no_place(claim: Callable[..., str], wanted: str) -> None:
+def test_what_is_no_place(claim, wanted):
     with pytest.raises(CommandError, match=r"VTRR_EXAMPLE_REDIS: expected redis://"):
         claim("a", wanted)
 
 
-def test_what_was_started_once_is_started_again(
-    tmp_path: Path,
-    free_place: str,
-    own_redis: Callable[..., OwnRedis],
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_what_was_started_once_is_started_again(tmp_path, free_place, own_redis, monkeypatch):
     running = own_redis().url().removesuffix("/0")
     for number, usual in enumerate([free_place, running], start=1):
         monkeypatch.setattr(redis_server, "USUAL_REDIS", usual)
@@ -197,7 +183,7 @@ def test_what_was_started_once_is_started_again(
             assert (url == f"{usual}/0") is (usual == free_place)
 
 
-def test_two_servers_never_share_files(claim: Callable[..., str], free_place: str) -> None:
+def test_two_servers_never_share_files(claim, free_place):
     assert claim("a", free_place) == f"{free_place}/0"
     other = f"redis://127.0.0.1:{claim_port()}"
     with pytest.raises(CommandError, match="is the example running already"):
@@ -218,7 +204,7 @@ def run_demo(*arguments: str, **variables: str) -> subprocess.CompletedProcess[s
     )
 
 
-def test_the_demo_on_redis_is_fair() -> None:
+def test_the_demo_on_redis_is_fair():
     services.need_program(PROGRAM)
 
     result = run_demo("--big=30", f"--deadline={PATIENCE}")
@@ -228,7 +214,7 @@ def test_the_demo_on_redis_is_fair() -> None:
     assert "the fairness bound is 9" in result.stdout
 
 
-def test_the_demo_without_a_redis_server(tmp_path: Path) -> None:
+def test_the_demo_without_a_redis_server(tmp_path):
     result = run_demo(PATH=str(tmp_path))
 
     assert result.returncode == 1
@@ -250,7 +236,7 @@ def run_without_extras(program: str, **variables: str) -> subprocess.CompletedPr
     )
 
 
-def test_redis_without_the_extras_says_what_to_install() -> None:
+def test_redis_without_the_extras_says_what_to_install():
     program = "from example_project import demo; sys.exit(demo.main([]))"
 
     result = run_without_extras(program, VTRR_ENGINE="redis")
@@ -261,7 +247,7 @@ def test_redis_without_the_extras_says_what_to_install() -> None:
     assert "Traceback" not in result.stderr
 
 
-def test_the_database_needs_neither_redis_nor_celery(tmp_path: Path) -> None:
+def test_the_database_needs_neither_redis_nor_celery(tmp_path):
     program = (
         "import django; django.setup();"
         "from django.core.management import call_command; call_command('check');"
@@ -275,7 +261,7 @@ def test_the_database_needs_neither_redis_nor_celery(tmp_path: Path) -> None:
     assert result.returncode == 0, result.stderr
 
 
-def test_programs_started_by_hand_find_what_serve_uses(tmp_path: Path) -> None:
+def test_programs_started_by_hand_find_what_serve_uses(tmp_path):
     (tmp_path / "redis-url").write_text("redis://127.0.0.1:1/5")
     program = (
         "import django; django.setup(); from celery import current_app as app; import vtrr_django;"

@@ -12,7 +12,7 @@ import pytest
 HERE = Path(__file__).resolve().parent
 
 
-def test_the_sites_own_tests_pass(tmp_path: Path) -> None:
+def test_the_sites_own_tests_pass(tmp_path):
     environment = {
         name: value
         for name, value in os.environ.items()

@@ -10,7 +10,6 @@ from django.db.models import F
 from django.utils import timezone
 
 from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
 from vtrr_django import Queue
 from vtrr_django.engines.sql.models import FailedAttempt, QueueTotals
@@ -23,7 +22,7 @@ AGAIN = RetryPolicy(max_retries=2, backoff="constant", base_delay=0.0, jitter=Fa
 
 
 @pytest.fixture
-def queue(make_queue: MakeQueue) -> Queue:
+def queue(make_queue):
     return make_queue(LEASE_SECONDS=30)
 
 
@@ -37,7 +36,7 @@ def rows(queue: Queue, store: Store) -> Any:
     return FailedAttempt.objects.using(store.history_alias).filter(queue=queue.name)
 
 
-def test_of_a_worker(queue: Queue) -> None:
+def test_of_a_worker(queue):
     @queue.handler(policy=AGAIN)
     def act(message: Note) -> None:
         raise ValueError(f"no {message.number}")
@@ -55,7 +54,7 @@ def test_of_a_worker(queue: Queue) -> None:
         assert began - timedelta(seconds=1) <= one.at <= ended + timedelta(seconds=1)
 
 
-def test_of_who_ends_leases_by_hand(queue: Queue, store: Store) -> None:
+def test_of_who_ends_leases_by_hand(queue, store):
     job_id = queue.publish(Note(), partition_key="a")
     for reason in ("first", RuntimeError("second"), ""):
         [job] = queue.lease(worker_id="me")
@@ -74,7 +73,7 @@ def test_of_who_ends_leases_by_hand(queue: Queue, store: Store) -> None:
     assert rows(queue, store).count() == 3
 
 
-def test_of_a_lease_that_ran_out(queue: Queue, store: Store) -> None:
+def test_of_a_lease_that_ran_out(queue, store):
     job_id = queue.publish(Note(), partition_key="a")
     queue.lease()
     store.advance(queue.name, 3600)
@@ -83,7 +82,7 @@ def test_of_a_lease_that_ran_out(queue: Queue, store: Store) -> None:
     assert told(queue, job_id) == [("", "vtrr_django.LeaseTimeout", "its lease ran out")]
 
 
-def test_each_job_has_its_own_and_the_newest_are_told(queue: Queue) -> None:
+def test_each_job_has_its_own_and_the_newest_are_told(queue):
     ids = [queue.publish(Note(), partition_key="a") for _ in range(2)]
     for number in range(SHOWN + 3):
         for job in queue.lease(2):
@@ -95,7 +94,7 @@ def test_each_job_has_its_own_and_the_newest_are_told(queue: Queue) -> None:
     assert queue.figures.attempts("another") == []
 
 
-def test_a_process_tells_about_a_bounded_number(queue: Queue, store: Store) -> None:
+def test_a_process_tells_about_a_bounded_number(queue, store):
     queue.publish(Note(), partition_key="a")
     for number in range(TOLD + 5):
         [job] = queue.lease()
@@ -107,9 +106,7 @@ def test_a_process_tells_about_a_bounded_number(queue: Queue, store: Store) -> N
     assert queue.figures.totals().counts["retried"] == TOLD + 5
 
 
-def test_what_the_database_did_not_take_is_told_the_next_time(
-    queue: Queue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_the_database_did_not_take_is_told_the_next_time(queue, monkeypatch):
     job_id = queue.publish(Note(), partition_key="a")
     [job] = queue.lease(worker_id="me")
     queue.retry(job, reason="first")
@@ -128,9 +125,7 @@ def test_what_the_database_did_not_take_is_told_the_next_time(
     assert [reason for _, _, reason in told(queue, job_id)] == ["second", "first"]
 
 
-def test_the_table_is_bounded_in_time_and_in_number(
-    queue: Queue, store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_table_is_bounded_in_time_and_in_number(queue, store, monkeypatch):
     job_id = queue.publish(Note(), partition_key="a")
 
     def go_wrong(*reasons: str) -> None:
@@ -161,7 +156,7 @@ def measure_first(queue: Queue) -> None:
     queue.measure()
 
 
-def test_hostile_texts_are_kept_as_they_are(queue: Queue) -> None:
+def test_hostile_texts_are_kept_as_they_are(queue):
     job_id = queue.publish(Note(), partition_key="a")
     [job] = queue.lease(worker_id="w")
     reason = "</pre><script>alert(1)</script> \u202e \U0001f600 é"

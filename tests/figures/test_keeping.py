@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -10,10 +10,9 @@ import pytest
 from django.db import OperationalError, connections, transaction
 from django.db.models import F, Sum
 
-from tests.contract.stores import SQL_STORES, STORES, OrmStore, Store
+from tests.contract.stores import SQL_STORES, OrmStore
 from tests.figures.jobs import LEASE_SECONDS, end, lease, reclaimed
 from tests.figures.roles import add, did
-from tests.races.processes import Crew
 from tests.races.stores import many_writers
 from tests.races.threads import together
 from vtrr_django.domain.job import OutcomeKind, PartitionStats, QueueStats
@@ -70,16 +69,11 @@ class Figures:
         return {name: n for name, n in self.reader.totals().counts.items() if n}
 
 
-@pytest.fixture(params=SQL_STORES)
-def store(request: pytest.FixtureRequest, transactional_db: None) -> Iterator[Store]:
-    """Each database in turn; the tests of one that names others say why."""
-    made = STORES[request.param]()
-    yield made
-    made.close()
+pytestmark = pytest.mark.stores(*SQL_STORES)
 
 
 @pytest.fixture
-def figures(store: Store) -> Figures:
+def figures(store):
     assert isinstance(store, OrmStore)
     return Figures(store, store.new_name())
 
@@ -99,7 +93,7 @@ def everything() -> Counted:
 # -- adding ------------------------------------------------------------------------
 
 
-def test_nothing_is_written_down_yet(figures: Figures) -> None:
+def test_nothing_is_written_down_yet(figures):
     totals = figures.reader.totals()
     assert set(totals.counts.values()) == {0}
     assert not totals.waits
@@ -110,7 +104,7 @@ def test_nothing_is_written_down_yet(figures: Figures) -> None:
     assert [minute.ready for minute in figures.reader.minutes()] == [None] * 61
 
 
-def test_everything_adds_up(figures: Figures) -> None:
+def test_everything_adds_up(figures):
     for _ in range(3):
         figures.add(everything())
     totals = figures.reader.totals()
@@ -134,7 +128,7 @@ def test_everything_adds_up(figures: Figures) -> None:
     assert figures.reader.worker_seconds(["b", "a", "a"]) == ({"a": 24.0, "b": 0.0}, 24.0)
 
 
-def test_queues_and_tenants_are_told_apart_byte_by_byte(store: Store, figures: Figures) -> None:
+def test_queues_and_tenants_are_told_apart_byte_by_byte(store, figures):
     keys = ["a", "A", "a ", "", "ä", "日本", "🦊", "x" * 255]
     other = Figures(store, figures.name.upper())  # type: ignore[arg-type]
     figures.add(did(*keys))
@@ -147,13 +141,13 @@ def test_queues_and_tenants_are_told_apart_byte_by_byte(store: Store, figures: F
     assert [worker.worker_id for worker in figures.reader.workers()] == ["w"]
 
 
-def test_one_caller_is_told_to_take_the_gauges_of_a_minute(figures: Figures) -> None:
+def test_one_caller_is_told_to_take_the_gauges_of_a_minute(figures):
     minutes = [figures.add(did("a"), beat=True) for _ in range(5)]
     told = [minute for minute in minutes if minute is not None]
     assert told == [minutes[0], *sorted(set(told) - {minutes[0]})]
 
 
-def test_who_was_a_little_faster_has_taken_the_minute_before_too(figures: Figures) -> None:
+def test_who_was_a_little_faster_has_taken_the_minute_before_too(figures):
     """Moments of two writers may come in the other order than their turns."""
     figures.add(did("a"))
     step = MINUTE // timedelta(microseconds=1)
@@ -161,7 +155,7 @@ def test_who_was_a_little_faster_has_taken_the_minute_before_too(figures: Figure
     assert figures.add(did("a")) is None
 
 
-def test_a_clock_that_was_put_back_stops_no_gauges(figures: Figures) -> None:
+def test_a_clock_that_was_put_back_stops_no_gauges(figures):
     figures.add(did("a"))
     day = timedelta(days=1) // timedelta(microseconds=1)
     figures.rows(QueueTotals).update(sampled_at=F("sampled_at") + day)
@@ -169,13 +163,7 @@ def test_a_clock_that_was_put_back_stops_no_gauges(figures: Figures) -> None:
 
 
 @pytest.mark.parametrize("kind", ["threads", "processes"])
-def test_writers_at_the_same_time(
-    figures: Figures,
-    store: Store,
-    settings: Any,
-    make_crew: Callable[[Queue], Crew],
-    kind: str,
-) -> None:
+def test_writers_at_the_same_time(figures, store, settings, make_crew, kind):
     """Four of them, one queue, the same tenants: nothing is lost, and no minute told twice."""
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
     rounds, keys = 10, [f"t{number}" for number in range(30)]
@@ -206,7 +194,7 @@ def test_writers_at_the_same_time(
 
 
 @many_writers
-def test_writers_of_many_queues_do_not_meet(figures: Figures, store: Store) -> None:
+def test_writers_of_many_queues_do_not_meet(figures, store):
     others = [Figures(store, f"{figures.name}-{n}") for n in range(4)]  # type: ignore[arg-type]
 
     def writer(one: Figures) -> Callable[[], None]:
@@ -224,12 +212,8 @@ def test_writers_of_many_queues_do_not_meet(figures: Figures, store: Store) -> N
 
 @many_writers
 def test_nobody_waits_for_a_writer_that_stands_still(
-    figures: Figures,
-    store: Store,
-    settings: Any,
-    make_crew: Callable[[Queue], Crew],
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+    figures, store, settings, make_crew, monkeypatch
+):
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
     figures.add(did("a"), "w")
     take_the_gauges(figures)
@@ -250,9 +234,7 @@ def test_nobody_waits_for_a_writer_that_stands_still(
     assert figures.counts == {"leases": 3, "completed": 3}
 
 
-def test_a_write_that_fails_loses_nothing(
-    figures: Figures, store: Store, settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_write_that_fails_loses_nothing(figures, store, settings, monkeypatch):
     """Not even half of it: the queue counts on, and all of it arrives the next time."""
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
     queue = Queue(figures.name)
@@ -275,7 +257,7 @@ def test_a_write_that_fails_loses_nothing(
     assert figures.counts == {"leases": 3}
 
 
-def test_in_a_callers_transaction_it_is_undone_with_it(figures: Figures) -> None:
+def test_in_a_callers_transaction_it_is_undone_with_it(figures):
     with pytest.raises(ZeroDivisionError), transaction.atomic(using=figures.alias):
         figures.add(did("a"), "w")
         assert figures.counts == {"leases": 1, "completed": 1}
@@ -286,9 +268,7 @@ def test_in_a_callers_transaction_it_is_undone_with_it(figures: Figures) -> None
 # -- bounds ------------------------------------------------------------------------
 
 
-def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(
-    figures: Figures,
-) -> None:
+def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figures):
     figures.add(did("early"))
     counted = Counted()
     for number in range(3000):
@@ -311,7 +291,7 @@ def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(
         assert found[REST].leases > 1900
 
 
-def test_what_is_old_is_trimmed_and_nothing_else(figures: Figures, store: Store) -> None:
+def test_what_is_old_is_trimmed_and_nothing_else(figures, store):
     other = Figures(store, f"{figures.name}-b")  # type: ignore[arg-type]
     for one in (figures, other):
         one.add(did("a"), "w")
@@ -327,7 +307,7 @@ def test_what_is_old_is_trimmed_and_nothing_else(figures: Figures, store: Store)
     assert figures.counts == {"leases": 2, "completed": 2}
 
 
-def test_workers_are_bounded(figures: Figures) -> None:
+def test_workers_are_bounded(figures):
     for batch in range(3):
         counted = did("a")
         counted.workers = {f"w{batch}-{n}": 1 for n in range(MOST_WORKERS)}
@@ -342,7 +322,7 @@ def test_workers_are_bounded(figures: Figures) -> None:
 # -- workers -----------------------------------------------------------------------
 
 
-def test_workers_are_seen(figures: Figures) -> None:
+def test_workers_are_seen(figures):
     figures.add(Counted(), "idle")
     figures.add(did("a", "a", worker_id="busy"), "busy", holding={"busy": 1, "idle": 9})
     [first] = [one for one in figures.reader.workers() if one.worker_id == "busy"]
@@ -357,7 +337,7 @@ def test_workers_are_seen(figures: Figures) -> None:
     assert figures.reader.workers()[0] == busy
 
 
-def test_an_idle_worker_writes_its_own_row_and_no_other(figures: Figures) -> None:
+def test_an_idle_worker_writes_its_own_row_and_no_other(figures):
     looked = Counted(looked=True)
     figures.add(looked, "w")
     written: list[str] = []
@@ -373,7 +353,7 @@ def test_an_idle_worker_writes_its_own_row_and_no_other(figures: Figures) -> Non
     assert [WorkerSighting._meta.db_table in sql for sql in written] == [True]
 
 
-def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures: Figures) -> None:
+def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures):
     figures.add(Counted(looked=True), "w")
     first = figures.reader.totals().reclaimed_at
     long_ago = timedelta(seconds=40) // timedelta(microseconds=1)
@@ -386,7 +366,7 @@ def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures: Figures) -
     assert again >= first
 
 
-def test_beat_is_noted_each_time(figures: Figures) -> None:
+def test_beat_is_noted_each_time(figures):
     figures.add(Counted(), beat=True)
     first = figures.reader.totals().beat_at
     figures.add(Counted(), beat=True)
@@ -419,7 +399,7 @@ def note(figures: Figures, minute: int, ready: int = 7) -> None:
     figures.keeper.note(minute, stats, longest)
 
 
-def test_gauges_join_the_counts_of_their_minute(figures: Figures) -> None:
+def test_gauges_join_the_counts_of_their_minute(figures):
     minute = figures.add(did("a"), "w")
     assert minute is not None
     note(figures, minute, ready=6)
@@ -431,7 +411,7 @@ def test_gauges_join_the_counts_of_their_minute(figures: Figures) -> None:
     assert found.waiting == {"ä🦊": 7}
 
 
-def test_gauges_come_first_in_a_minute_in_which_nothing_happened(figures: Figures) -> None:
+def test_gauges_come_first_in_a_minute_in_which_nothing_happened(figures):
     minute = figures.add(Counted(), "w")
     assert minute is not None
     note(figures, minute)
@@ -440,7 +420,7 @@ def test_gauges_come_first_in_a_minute_in_which_nothing_happened(figures: Figure
     assert sum(one.leases for one in figures.reader.minutes()) == 1
 
 
-def test_minutes_are_whole_whatever_the_time_asked_for(figures: Figures) -> None:
+def test_minutes_are_whole_whatever_the_time_asked_for(figures):
     figures.add(did("a"), "w")
     for past in (timedelta(0), timedelta(seconds=90), timedelta(hours=24)):
         minutes = figures.reader.minutes(past)
@@ -449,7 +429,7 @@ def test_minutes_are_whole_whatever_the_time_asked_for(figures: Figures) -> None
     assert sum(one.leases for one in figures.reader.minutes(timedelta(seconds=90))) == 1
 
 
-def test_moments_are_moments_without_time_zones_too(figures: Figures, settings: Any) -> None:
+def test_moments_are_moments_without_time_zones_too(figures, settings):
     settings.USE_TZ = False
     settings.TIME_ZONE = "Asia/Kolkata"  # half an hour beside the hours
     minute = figures.add(did("a"), "w", beat=True)
@@ -472,7 +452,7 @@ def take_the_gauges(figures: Figures) -> None:
     figures.rows(QueueTotals).update(sampled_at=now - now % step + step)
 
 
-def test_tenants_are_read_over_several_samples_and_no_older_ones(figures: Figures) -> None:
+def test_tenants_are_read_over_several_samples_and_no_older_ones(figures):
     for _ in range(3):
         figures.set_back(timedelta(minutes=30), PartitionSample)
         figures.add(did("a", "a", "b"))
@@ -483,7 +463,7 @@ def test_tenants_are_read_over_several_samples_and_no_older_ones(figures: Figure
     assert figures.reader.tenants(["b"], all_of_it)["b"].completed == 3
 
 
-def test_sums_are_those_of_the_table(figures: Figures) -> None:
+def test_sums_are_those_of_the_table(figures):
     figures.add(did("a", "b", "a"))
     found = figures.rows(PartitionSample).aggregate(sum=Sum("worker_seconds"))
     assert found["sum"] == figures.reader.worker_seconds(["a", "b"])[1] == 6.0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
 from datetime import timedelta
 from typing import Any
 
@@ -12,10 +11,7 @@ from django.core.management import CommandError, call_command
 from django.db import connections
 from django.test import override_settings
 
-from tests.contract.stores import Store
-from tests.races.processes import Crew
 from tests.races.roles import Note
-from tests.races.stores import shared
 from tests.worker.fakes import Running, wait_until
 from vtrr_django import Discard, Snooze, StoreUnavailable, get_queue
 from vtrr_django.contrib.celery import reclaim as beat
@@ -25,7 +21,7 @@ from vtrr_django.queue import Queue
 
 
 @pytest.fixture
-def queue(store: Store) -> Iterator[Queue]:
+def queue(store):
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(LEASE_SECONDS=30)}}):
         yield get_queue(name)
@@ -47,7 +43,7 @@ def work(self: Any) -> None:
 # -- what a worker leaves behind ---------------------------------------------------
 
 
-def test_a_workers_figures(queue: Queue) -> None:
+def test_a_workers_figures(queue):
     @queue.task
     def act(self: Any, what: str) -> None:
         if what == "give up":
@@ -87,14 +83,14 @@ def test_a_workers_figures(queue: Queue) -> None:
     assert worker.started_at <= worker.leased_at <= worker.seen_at
 
 
-def test_a_worker_that_got_nothing_was_seen_nevertheless(queue: Queue) -> None:
+def test_a_worker_that_got_nothing_was_seen_nevertheless(queue):
     queue.worker(worker_id="idle").run_burst()
     [worker] = queue.figures.workers()
     assert (worker.worker_id, worker.jobs, worker.leased_at) == ("idle", 0, None)
     assert counts(queue) == {}
 
 
-def test_two_workers_add_up(queue: Queue) -> None:
+def test_two_workers_add_up(queue):
     for worker_id in ("one", "two"):
         put(queue, "a", "b")
         queue.worker(worker_id=worker_id).run_burst()
@@ -102,10 +98,7 @@ def test_two_workers_add_up(queue: Queue) -> None:
     assert {one.worker_id: one.jobs for one in queue.figures.workers()} == {"one": 2, "two": 2}
 
 
-@pytest.mark.parametrize("store", shared, indirect=True)
-def test_a_worker_that_is_stopped_tells_what_it_did(
-    make_queue: Callable[..., Queue], make_crew: Callable[[Queue], Crew], store: Store
-) -> None:
+def test_a_worker_that_is_stopped_tells_what_it_did(make_queue, make_crew, store):
     queue = make_queue(LEASE_SECONDS=30)
     crew = make_crew(queue)
     process = crew.start("tests.figures.roles:serve")
@@ -125,7 +118,7 @@ def test_a_worker_that_is_stopped_tells_what_it_did(
 # -- by hand -----------------------------------------------------------------------
 
 
-def test_every_verb_is_counted(queue: Queue) -> None:
+def test_every_verb_is_counted(queue):
     put(queue, *"abcdef")
     jobs = queue.lease(6, "hand")
     queue.measure("hand")
@@ -148,7 +141,7 @@ def test_every_verb_is_counted(queue: Queue) -> None:
     assert seconds[jobs[5].partition_key] == 10.0
 
 
-def test_leases_that_ran_out_are_counted_by_whoever_finds_them(queue: Queue, store: Store) -> None:
+def test_leases_that_ran_out_are_counted_by_whoever_finds_them(queue, store):
     with override_settings(VTRR={"QUEUES": {queue.name: store.settings(MAX_TIMEOUTS=2)}}):
         put(queue, "a")
         for _ in range(2):
@@ -164,7 +157,7 @@ def test_leases_that_ran_out_are_counted_by_whoever_finds_them(queue: Queue, sto
         )  # this process cannot know that they are gone
 
 
-def test_a_wait_is_that_in_the_line_a_job_was_leased_from(queue: Queue, store: Store) -> None:
+def test_a_wait_is_that_in_the_line_a_job_was_leased_from(queue, store):
     """One that was retried waited for its second lease since it was ready again."""
     put(queue, "a")
     [first] = queue.lease()
@@ -182,7 +175,7 @@ def test_a_wait_is_that_in_the_line_a_job_was_leased_from(queue: Queue, store: S
     assert waits.total == pytest.approx(sum(one.total_seconds() for one in expected), abs=1e-4)
 
 
-def test_gauges_are_taken_by_the_first_who_measures_in_a_minute(queue: Queue) -> None:
+def test_gauges_are_taken_by_the_first_who_measures_in_a_minute(queue):
     put(queue, "a", "a", "b")
     put(queue, "b", delay=3600)
     queue.measure()
@@ -193,7 +186,7 @@ def test_gauges_are_taken_by_the_first_who_measures_in_a_minute(queue: Queue) ->
     assert minute.oldest_wait < 600
 
 
-def test_a_worker_id_is_checked_before_anything_is_taken(queue: Queue) -> None:
+def test_a_worker_id_is_checked_before_anything_is_taken(queue):
     put(queue, "a")
     assert queue.lease()
     with pytest.raises(ValidationError, match="worker_id"):
@@ -205,7 +198,7 @@ def test_a_worker_id_is_checked_before_anything_is_taken(queue: Queue) -> None:
 # -- reclaim from outside ----------------------------------------------------------
 
 
-def test_vtrr_reclaim_writes_figures_down(queue: Queue, store: Store) -> None:
+def test_vtrr_reclaim_writes_figures_down(queue, store):
     put(queue, "a")
     assert queue.lease(worker_id="gone")
     store.advance(queue.name, 3600)
@@ -216,7 +209,7 @@ def test_vtrr_reclaim_writes_figures_down(queue: Queue, store: Store) -> None:
     assert totals.beat_at is None
 
 
-def test_beats_reclaim_says_that_beat_is_alive(queue: Queue) -> None:
+def test_beats_reclaim_says_that_beat_is_alive(queue):
     beat.run(queue)
     totals = queue.figures.totals()
     assert totals.beat_at is not None
@@ -228,7 +221,7 @@ def test_beats_reclaim_says_that_beat_is_alive(queue: Queue) -> None:
 
 
 @pytest.fixture
-def without_tables(store: Store, queue: Queue) -> Iterator[None]:
+def without_tables(store, queue):
     """The database as before the migration."""
     with connections[queue.config.database].schema_editor() as editor:
         for model in (QueueTotals, WorkerSighting):
@@ -240,9 +233,7 @@ def without_tables(store: Store, queue: Queue) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("without_tables")
-def test_a_worker_runs_jobs_without_the_tables_and_says_so_once(
-    queue: Queue, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_worker_runs_jobs_without_the_tables_and_says_so_once(queue, caplog, monkeypatch):
     for name in ("FIRST_MEASURE", "MEASURE_INTERVAL"):
         monkeypatch.setattr(f"vtrr_django.worker.upkeep.{name}", 0.01)
     done: list[int] = []
@@ -272,9 +263,7 @@ def test_a_worker_runs_jobs_without_the_tables_and_says_so_once(
 
 
 @pytest.mark.usefixtures("without_tables")
-def test_reclaim_does_its_work_without_the_tables(
-    queue: Queue, store: Store, caplog: pytest.LogCaptureFixture, capsys: Any
-) -> None:
+def test_reclaim_does_its_work_without_the_tables(queue, store, caplog, capsys):
     for _ in range(2):
         put(queue, "a")
         assert queue.lease()
@@ -290,7 +279,7 @@ def test_reclaim_does_its_work_without_the_tables(
 
 
 @pytest.mark.usefixtures("without_tables")
-def test_what_reads_says_what_is_missing(queue: Queue) -> None:
+def test_what_reads_says_what_is_missing(queue):
     with pytest.raises(StoreUnavailable, match="lacks tables"):
         queue.figures.totals()
     with pytest.raises(StoreUnavailable, match="lacks tables"):

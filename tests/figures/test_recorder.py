@@ -28,14 +28,14 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch):
     clock = Clock()
     monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=clock.monotonic))
     return clock
 
 
 @pytest.fixture
-def recorder(clock: Clock) -> Recorder:
+def recorder(clock):
     return Recorder()
 
 
@@ -51,7 +51,7 @@ def counters(counted: Counted) -> dict[str, int]:
 # -- leases ------------------------------------------------------------------------
 
 
-def test_leases_are_counted_with_what_their_jobs_waited(recorder: Recorder) -> None:
+def test_leases_are_counted_with_what_their_jobs_waited(recorder):
     leased(recorder, lease("a", waited=3.0), lease("b", waited=0.1), lease("a", waited=1.0))
     counted = recorder.take()
     assert counters(counted) == {"leases": 3}
@@ -62,13 +62,13 @@ def test_leases_are_counted_with_what_their_jobs_waited(recorder: Recorder) -> N
     assert recorder.take() == Counted()
 
 
-def test_a_wait_is_counted_from_the_line_the_job_stood_in_last(recorder: Recorder) -> None:
+def test_a_wait_is_counted_from_the_line_the_job_stood_in_last(recorder):
     unknown = lease(ready_at=None, enqueued_at=LEASED_AT.replace(hour=11))
     leased(recorder, unknown, lease(waited=-5.0))
     assert recorder.take().waits.total == pytest.approx(3600.0)
 
 
-def test_no_jobs_are_no_lease(recorder: Recorder) -> None:
+def test_no_jobs_are_no_lease(recorder):
     leased(recorder)
     recorder.finished([], [])
     assert recorder.take() == Counted()
@@ -87,7 +87,7 @@ def test_no_jobs_are_no_lease(recorder: Recorder) -> None:
         (OutcomeKind.RELEASE, "released"),
     ],
 )
-def test_an_end_is_counted_by_its_kind(recorder: Recorder, kind: OutcomeKind, name: str) -> None:
+def test_an_end_is_counted_by_its_kind(recorder, kind, name):
     job = lease()
     leased(recorder, job)
     recorder.take()
@@ -101,7 +101,7 @@ def test_an_end_is_counted_by_its_kind(recorder: Recorder, kind: OutcomeKind, na
     assert (tenant.completed, tenant.failed) == (name == "completed", name == "failed")
 
 
-def test_a_refused_end_is_only_that(recorder: Recorder) -> None:
+def test_a_refused_end_is_only_that(recorder):
     job, other = lease(), lease()
     leased(recorder, job, other)
     recorder.take()
@@ -112,9 +112,7 @@ def test_a_refused_end_is_only_that(recorder: Recorder) -> None:
     assert counted.tenants["acme"].completed == 1
 
 
-def test_the_runtime_is_what_is_said_or_else_the_time_since_the_lease(
-    recorder: Recorder, clock: Clock
-) -> None:
+def test_the_runtime_is_what_is_said_or_else_the_time_since_the_lease(recorder, clock):
     said, measured = lease(), lease()
     leased(recorder, said, measured)
     clock.now += 4.0
@@ -124,7 +122,7 @@ def test_the_runtime_is_what_is_said_or_else_the_time_since_the_lease(
     assert counted.tenants["acme"].worker_seconds == 4.5
 
 
-def test_the_end_of_a_lease_that_began_elsewhere_has_no_tenant(recorder: Recorder) -> None:
+def test_the_end_of_a_lease_that_began_elsewhere_has_no_tenant(recorder):
     ends = [end(lease()), end(lease(), OutcomeKind.FAIL, runtime=3.0)]
     recorder.finished(ends, [True, True])
     counted = recorder.take()
@@ -133,7 +131,7 @@ def test_the_end_of_a_lease_that_began_elsewhere_has_no_tenant(recorder: Recorde
     assert counted.tenants == {}
 
 
-def test_a_lease_taken_over_has_one(recorder: Recorder, clock: Clock) -> None:
+def test_a_lease_taken_over_has_one(recorder, clock):
     job = lease("b")
     recorder.took_over(job, "w", LEASE_SECONDS)
     assert recorder.holding() == {"w": 1}
@@ -144,7 +142,7 @@ def test_a_lease_taken_over_has_one(recorder: Recorder, clock: Clock) -> None:
     assert counted.tenants["b"].worker_seconds == 2.0
 
 
-def test_a_long_job_is_charged_while_it_runs_and_not_twice(recorder: Recorder) -> None:
+def test_a_long_job_is_charged_while_it_runs_and_not_twice(recorder):
     job = lease()
     leased(recorder, job)
     charged = []
@@ -158,7 +156,7 @@ def test_a_long_job_is_charged_while_it_runs_and_not_twice(recorder: Recorder) -
     assert counted.runs.total == 41.5
 
 
-def test_renewals_of_others_leases_and_lost_ones_count_nothing(recorder: Recorder) -> None:
+def test_renewals_of_others_leases_and_lost_ones_count_nothing(recorder):
     job = lease()
     leased(recorder, job)
     recorder.take()
@@ -167,14 +165,14 @@ def test_renewals_of_others_leases_and_lost_ones_count_nothing(recorder: Recorde
     assert recorder.holding() == {}
 
 
-def test_leases_that_ran_out_and_the_dead_letters_among_them(recorder: Recorder) -> None:
+def test_leases_that_ran_out_and_the_dead_letters_among_them(recorder):
     recorder.reclaimed([reclaimed(lease("a"), dead=False), reclaimed(lease("b"), dead=True)])
     counted = recorder.take()
     assert counters(counted) == {"failed": 1, "reclaimed": 2}
     assert [(key, tenant.failed) for key, tenant in counted.tenants.items()] == [("b", 1)]
 
 
-def test_looking_is_noted_and_is_idle(recorder: Recorder) -> None:
+def test_looking_is_noted_and_is_idle(recorder):
     recorder.looked()
     counted = recorder.take()
     assert (counted.looked, counted.is_idle) == (True, True)
@@ -186,7 +184,7 @@ def test_looking_is_noted_and_is_idle(recorder: Recorder) -> None:
 # -- what is held ------------------------------------------------------------------
 
 
-def test_holding_counts_leases_that_have_not_run_out(recorder: Recorder, clock: Clock) -> None:
+def test_holding_counts_leases_that_have_not_run_out(recorder, clock):
     jobs = [lease() for _ in range(3)]
     leased(recorder, *jobs[:2], worker_id="one")
     leased(recorder, jobs[2], worker_id="two")
@@ -199,9 +197,7 @@ def test_holding_counts_leases_that_have_not_run_out(recorder: Recorder, clock: 
     assert recorder.holding() == {}
 
 
-def test_a_lease_nobody_ends_is_forgotten_long_after_it_ran_out(
-    recorder: Recorder, clock: Clock
-) -> None:
+def test_a_lease_nobody_ends_is_forgotten_long_after_it_ran_out(recorder, clock):
     late, never = lease("late"), lease("never")
     leased(recorder, late, never)
     clock.now += LEASE_SECONDS + 3000
@@ -216,7 +212,7 @@ def test_a_lease_nobody_ends_is_forgotten_long_after_it_ran_out(
 # -- bounds ------------------------------------------------------------------------
 
 
-def test_partitions_beyond_the_most_are_counted_together(recorder: Recorder) -> None:
+def test_partitions_beyond_the_most_are_counted_together(recorder):
     jobs = [lease(f"t{n}") for n in range(MOST_PARTITIONS + 50)]
     leased(recorder, *jobs, lease("t0"), lease(f"t{MOST_PARTITIONS}"))
     recorder.finished([end(job, runtime=1.0) for job in jobs], [True] * len(jobs))
@@ -228,7 +224,7 @@ def test_partitions_beyond_the_most_are_counted_together(recorder: Recorder) -> 
     assert sum(tenant.leases for tenant in counted.tenants.values()) == counted.leases
 
 
-def test_workers_beyond_the_most_are_not_told_apart(recorder: Recorder) -> None:
+def test_workers_beyond_the_most_are_not_told_apart(recorder):
     for number in range(MOST_WORKERS + 10):
         leased(recorder, lease(), worker_id=f"w{number}")
     leased(recorder, lease(), worker_id="w0")
@@ -238,7 +234,7 @@ def test_workers_beyond_the_most_are_not_told_apart(recorder: Recorder) -> None:
     assert counted.workers["w0"] == 2
 
 
-def test_leases_that_nobody_ends_are_bounded(recorder: Recorder) -> None:
+def test_leases_that_nobody_ends_are_bounded(recorder):
     first, last = lease("first"), lease("last")
     leased(recorder, first)
     for _ in range(25):
@@ -255,7 +251,7 @@ def test_leases_that_nobody_ends_are_bounded(recorder: Recorder) -> None:
 # -- taking ------------------------------------------------------------------------
 
 
-def test_what_was_put_back_is_told_with_what_came_since(recorder: Recorder) -> None:
+def test_what_was_put_back_is_told_with_what_came_since(recorder):
     first, second = lease("a", waited=1.0), lease("b", waited=2.0)
     leased(recorder, first)
     recorder.looked()
@@ -273,7 +269,7 @@ def test_what_was_put_back_is_told_with_what_came_since(recorder: Recorder) -> N
     assert counted.tenants["a"].completed == 1
 
 
-def test_put_back_again_and_again_it_stays_bounded(recorder: Recorder) -> None:
+def test_put_back_again_and_again_it_stays_bounded(recorder):
     """As where the tables are missing for days, and tenants come and go."""
     for batch in range(5):
         leased(recorder, *[lease(f"t{batch}-{n}") for n in range(800)], worker_id=f"w{batch}")
@@ -284,7 +280,7 @@ def test_put_back_again_and_again_it_stays_bounded(recorder: Recorder) -> None:
     assert counted.tenants[REST].leases == 4000 - MOST_PARTITIONS
 
 
-def test_threads_count_at_the_same_time_and_nothing_is_lost() -> None:
+def test_threads_count_at_the_same_time_and_nothing_is_lost():
     recorder, taken = Recorder(), list[Counted]()
     rounds = 2000
 
@@ -312,7 +308,7 @@ def test_threads_count_at_the_same_time_and_nothing_is_lost() -> None:
     assert recorder.holding() == {}
 
 
-def test_a_forked_process_begins_anew_even_if_a_thread_was_counting() -> None:
+def test_a_forked_process_begins_anew_even_if_a_thread_was_counting():
     ended = subprocess.run(
         [sys.executable, "-m", "tests.figures.forked"],
         cwd=ROOT,

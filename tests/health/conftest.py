@@ -11,14 +11,10 @@ import pytest
 from django.db import connections
 from django.db.models import F
 
-from tests.contract.conftest import pytest_collection_modifyitems
-from tests.races.conftest import make_crew, make_queue, redis_to_harm, store
 from vtrr_django.engines.sql.models import QueueTotals, WorkerSighting
 from vtrr_django.engines.sql.store import Store as Database
 from vtrr_django.health import Finding, check_health
 from vtrr_django.queue import Queue
-
-__all__ = ["make_crew", "make_queue", "pytest_collection_modifyitems", "redis_to_harm", "store"]
 
 
 def findings(queue: Queue) -> dict[str, Finding]:
@@ -60,21 +56,21 @@ def _set_back(queue: Queue, model: Any, seconds: float, *columns: str) -> None:
 
 
 @pytest.fixture
-def patience(monkeypatch: pytest.MonkeyPatch) -> None:
+def patience(monkeypatch):
     """Have jobs that wait for a moment have waited for too long."""
     monkeypatch.setattr("vtrr_django.health.workers.STALL_SECONDS", 0.001)
     monkeypatch.setattr("vtrr_django.health.reclaiming.SHORTEST_LIMIT", 0.001)
 
 
 @pytest.fixture
-def broken(tmp_path: Path, transactional_db: None) -> Iterator[str]:
+def broken(tmp_path, transactional_db):
     """An alias of a database that cannot be opened."""
     with database("broken", tmp_path / "missing" / "db.sqlite3"):
         yield "broken"
 
 
 @pytest.fixture
-def unmigrated(tmp_path: Path, transactional_db: None) -> Iterator[str]:
+def unmigrated(tmp_path, transactional_db):
     """An alias of a database without tables."""
     with database("unmigrated", tmp_path / "db.sqlite3"):
         yield "unmigrated"

@@ -5,16 +5,13 @@ from __future__ import annotations
 import io
 import json
 from datetime import datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
 from django.core.management import CommandError, call_command
 
 from tests.commands.manage import call, run
-from tests.contract.stores import Store
 from tests.health.conftest import findings
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
 from vtrr_django.health import STATUSES
 from vtrr_django.testing import run_jobs
@@ -31,9 +28,7 @@ def check(*arguments: str) -> tuple[int, str]:
     return status, out.getvalue()
 
 
-def test_the_exit_status_says_how_queues_are(
-    make_queue: MakeQueue, request: pytest.FixtureRequest
-) -> None:
+def test_the_exit_status_says_how_queues_are(make_queue, request):
     queue = make_queue()
     assert check()[0] == 0
     queue.publish(Note(), partition_key="acme")
@@ -44,7 +39,7 @@ def test_the_exit_status_says_how_queues_are(
     assert check()[0] == 0
 
 
-def test_each_finding_is_a_line(make_queue: MakeQueue) -> None:
+def test_each_finding_is_a_line(make_queue):
     queue = make_queue()
     queue.publish(Note(), partition_key="acme")
     lines = check()[1].splitlines()
@@ -58,7 +53,7 @@ def test_each_finding_is_a_line(make_queue: MakeQueue) -> None:
     assert lines[1] == ("  ok        store     the store answers: 1 ready, 0 scheduled, 0 leased")
 
 
-def test_the_same_as_json(make_queue: MakeQueue) -> None:
+def test_the_same_as_json(make_queue):
     queue = make_queue()
     status, out = check("--json", "--queue", queue.name)
     told = json.loads(out)
@@ -71,7 +66,7 @@ def test_the_same_as_json(make_queue: MakeQueue) -> None:
         assert set(finding["facts"]) == set(known.facts)
 
 
-def test_numbers_and_moments_are_told_as_such(make_queue: MakeQueue) -> None:
+def test_numbers_and_moments_are_told_as_such(make_queue):
     queue = make_queue(HEALTH_MAX_READY=5, HEALTH_MAX_WAIT=60, CELERY_QUEUE="c")
     queue.publish(Note(), partition_key="acme")
     queue.publish(Note(), partition_key="acme")
@@ -92,7 +87,7 @@ def test_numbers_and_moments_are_told_as_such(make_queue: MakeQueue) -> None:
 
 
 @pytest.mark.django_db
-def test_some_of_the_queues(settings: Any) -> None:
+def test_some_of_the_queues(settings):
     settings.VTRR = {"QUEUES": {"first": {}, "second": {}, "third": {}}}
     _, out = check("--queue", "third", "first")
     heads = [line for line in out.splitlines() if line.startswith("queue")]
@@ -100,16 +95,14 @@ def test_some_of_the_queues(settings: Any) -> None:
 
 
 @pytest.mark.django_db
-def test_a_queue_that_is_not_declared_is_no_mere_warning(settings: Any) -> None:
+def test_a_queue_that_is_not_declared_is_no_mere_warning(settings):
     settings.VTRR = {"QUEUES": {"mails": {}}}
     with pytest.raises(CommandError, match="did you mean 'mails'") as caught:
         check("--queue", "mail")
     assert STATUSES[caught.value.returncode] == "critical"
 
 
-def test_as_a_process_of_its_own(
-    store: Store, make_queue: MakeQueue, tmp_path: Path, settings: Any
-) -> None:
+def test_as_a_process_of_its_own(store, make_queue, tmp_path, settings):
     queue = make_queue()
     queue.publish(Note(), partition_key="CANARY")
     ended = run(tmp_path, "vtrr_health", vtrr={**settings.VTRR, "SECRET": "CANARY"})
@@ -119,13 +112,13 @@ def test_as_a_process_of_its_own(
     assert "CANARY" not in ended.out
 
 
-def test_settings_that_are_wrong_are_a_finding(transactional_db: None, tmp_path: Path) -> None:
+def test_settings_that_are_wrong_are_a_finding(transactional_db, tmp_path):
     ended = run(tmp_path, "vtrr_health", "--json", vtrr={"QUEUES": {"q": {"ENGIN": "orm"}}})
     assert ended.status == 2, ended.err
     assert [one["id"] for one in json.loads(ended.out)["findings"]] == ["settings"]
 
 
-def test_no_argument_and_no_secret_is_told(make_queue: MakeQueue, settings: Any) -> None:
+def test_no_argument_and_no_secret_is_told(make_queue, settings):
     queue = make_queue(RETRY=None)
     settings.VTRR = {**settings.VTRR, "SECRET": "CANARY"}
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
@@ -10,8 +10,6 @@ from django.db import connections
 from django.test import override_settings
 
 from tests.health.conftest import findings
-from tests.own_redis import OwnRedis
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
 from tests.races.stores import many_writers
 from tests.races.waiting import until
@@ -27,7 +25,7 @@ default_database = pytest.mark.django_db(transaction=True)
 
 
 @default_database
-def test_a_redis_that_is_down(own_redis: Callable[..., OwnRedis], settings: Any) -> None:
+def test_a_redis_that_is_down(own_redis, settings):
     server = own_redis()
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": server.url()}, "other": {}}}
     queue = get_queue("q")
@@ -59,9 +57,7 @@ def noted(monkeypatch: pytest.MonkeyPatch, names: str) -> list[str]:
 
 
 @default_database
-def test_a_redis_that_hangs_is_waited_for_once(
-    own_redis: Callable[..., OwnRedis], settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_redis_that_hangs_is_waited_for_once(own_redis, settings, monkeypatch):
     server = own_redis()
     one = {"ENGINE": "redis", "URL": f"{server.url()}?socket_timeout=0.2"}
     settings.VTRR = {"QUEUES": dict.fromkeys("abc", one)}
@@ -77,8 +73,8 @@ def test_a_redis_that_hangs_is_waited_for_once(
 
 @default_database
 def test_a_redis_that_hangs_is_waited_for_once_whichever_of_its_databases(
-    own_redis: Callable[..., OwnRedis], settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    own_redis, settings, monkeypatch
+):
     """Whose queues have a database each, and credentials, as README advises."""
     server = own_redis({"requirepass": "right"})
     hasty = "?socket_timeout=0.2"
@@ -110,9 +106,7 @@ def test_a_redis_that_hangs_is_waited_for_once_whichever_of_its_databases(
 
 
 @default_database
-def test_a_redis_that_lets_one_queue_in_lets_others_down_alone(
-    own_redis: Callable[..., OwnRedis], settings: Any
-) -> None:
+def test_a_redis_that_lets_one_queue_in_lets_others_down_alone(own_redis, settings):
     """Where one queue's password, or number of its database, is wrong."""
     server = own_redis({"requirepass": "right", "databases": 4})
     settings.VTRR = {
@@ -126,9 +120,7 @@ def test_a_redis_that_lets_one_queue_in_lets_others_down_alone(
 
 
 @default_database
-def test_a_database_that_is_down(
-    settings: Any, broken: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_database_that_is_down(settings, broken, monkeypatch):
     settings.VTRR = {"QUEUES": {"q": {"DATABASE": broken}, "other": {}}}
     found = findings(get_queue("q"))
     assert {name: one.status for name, one in found.items()} == {
@@ -144,16 +136,14 @@ def test_a_database_that_is_down(
 
 
 @default_database
-def test_a_database_that_lacks_the_tables(settings: Any, unmigrated: str) -> None:
+def test_a_database_that_lacks_the_tables(settings, unmigrated):
     settings.VTRR = {"QUEUES": {"q": {"DATABASE": unmigrated}}}
     sentence = findings(get_queue("q"))["database"].sentence
     assert "run manage.py migrate --database unmigrated" in sentence
 
 
 @default_database
-def test_figures_that_are_down_while_the_store_is_up(
-    own_redis: Callable[..., OwnRedis], settings: Any, broken: str
-) -> None:
+def test_figures_that_are_down_while_the_store_is_up(own_redis, settings, broken):
     one = {"ENGINE": "redis", "URL": own_redis().url(), "DATABASE": broken}
     settings.VTRR = {"QUEUES": {"q": one}}
     queue = get_queue("q")
@@ -168,9 +158,7 @@ def test_figures_that_are_down_while_the_store_is_up(
 
 
 @default_database
-def test_ended_jobs_that_do_not_get_into_the_database(
-    own_redis: Callable[..., OwnRedis], settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monkeypatch):
     """Though it answers, and workers run jobs as ever."""
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": own_redis().url()}, "other": {}}}
     queue = get_queue("q")
@@ -201,9 +189,7 @@ def test_ended_jobs_that_do_not_get_into_the_database(
 
 @default_database
 @pytest.mark.parametrize("question", ["workers", "totals"])
-def test_a_database_that_goes_away_in_the_midst(
-    settings: Any, monkeypatch: pytest.MonkeyPatch, question: str
-) -> None:
+def test_a_database_that_goes_away_in_the_midst(settings, monkeypatch, question):
     def fail(self: Reader) -> None:
         raise StoreUnavailable("gone")
 
@@ -217,9 +203,7 @@ def test_a_database_that_goes_away_in_the_midst(
 
 
 @default_database
-def test_a_store_that_goes_away_in_the_midst(
-    settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_store_that_goes_away_in_the_midst(settings, monkeypatch):
     def fail(self: OrmEngine, **options: Any) -> None:
         raise StoreUnavailable("gone")
 
@@ -257,9 +241,7 @@ def faulty(settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @default_database
-def test_a_bug_is_logged_and_is_no_outage_of_others(
-    settings: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_bug_is_logged_and_is_no_outage_of_others(settings, monkeypatch, caplog):
     faulty(settings, monkeypatch)
     report = check_health()
     assert {one.queue: one.status for one in report.queues} == {"faulty": "critical", "sound": "ok"}
@@ -276,9 +258,7 @@ def test_a_bug_is_logged_and_is_no_outage_of_others(
 
 
 @default_database
-def test_a_bug_is_said_once_until_it_is_over(
-    settings: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_bug_is_said_once_until_it_is_over(settings, monkeypatch, caplog):
     def told() -> int:
         return sum("jobs of queue faulty failed" in one.getMessage() for one in caplog.records)
 
@@ -296,14 +276,14 @@ def test_a_bug_is_said_once_until_it_is_over(
 
 
 @default_database
-def test_an_outage_is_no_bug(settings: Any, broken: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_outage_is_no_bug(settings, broken, caplog):
     settings.VTRR = {"QUEUES": {"q": {"DATABASE": broken}}}
     assert check_health().status == "critical"
     assert not [one for one in caplog.records if one.name == "vtrr_django.health"]
 
 
 @many_writers
-def test_a_connection_that_broke_meanwhile_is_no_outage(make_queue: MakeQueue) -> None:
+def test_a_connection_that_broke_meanwhile_is_no_outage(make_queue):
     queue = make_queue()
     assert findings(queue)["store"].status == "ok"
     connections[queue.config.database].connection.close()
@@ -311,7 +291,7 @@ def test_a_connection_that_broke_meanwhile_is_no_outage(make_queue: MakeQueue) -
 
 
 @default_database
-def test_settings_that_are_wrong() -> None:
+def test_settings_that_are_wrong():
     with override_settings(VTRR={"QUEUES": {"q": {"ENGIN": "orm"}}}):
         report = check_health()
     assert report.status == "critical"
@@ -322,13 +302,13 @@ def test_settings_that_are_wrong() -> None:
 
 
 @default_database
-def test_a_queue_that_settings_do_not_declare() -> None:
+def test_a_queue_that_settings_do_not_declare():
     report = check_health([get_queue("nowhere")])
     assert [one.id for one in report.findings] == ["settings"]
 
 
 @default_database
-def test_an_engine_that_cannot_be_had(settings: Any) -> None:
+def test_an_engine_that_cannot_be_had(settings):
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "no.such.Engine"}}}
     store = findings(get_queue("q"))["store"]
     assert store.status == "critical"

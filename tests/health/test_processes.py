@@ -8,7 +8,6 @@ from datetime import timedelta
 import pytest
 
 from tests.health.conftest import findings, status
-from tests.races.conftest import MakeQueue
 from tests.races.processes import Crew
 from tests.races.roles import Note
 from tests.races.waiting import until
@@ -21,7 +20,7 @@ ROLES = "tests.health.roles"
 
 
 @pytest.fixture(autouse=True)
-def _short_memory(monkeypatch: pytest.MonkeyPatch, patience: None) -> None:
+def _short_memory(monkeypatch, patience):
     """Have a worker missed after two seconds; these say ten times a second that they live."""
     monkeypatch.setattr("vtrr_django.health.looking.ALIVE", timedelta(seconds=2))
 
@@ -36,9 +35,7 @@ def critically(queue: Queue, text: str) -> None:
     until(found, lambda: f"{text!r}, not {findings(queue)['workers']}")
 
 
-def test_a_worker_at_work_that_is_stopped_and_goes_on(
-    make_queue: MakeQueue, make_crew: MakeCrew
-) -> None:
+def test_a_worker_at_work_that_is_stopped_and_goes_on(make_queue, make_crew):
     queue = make_queue()
     crew = make_crew(queue)
     worker = crew.start(f"{ROLES}:work")
@@ -58,7 +55,7 @@ def test_a_worker_at_work_that_is_stopped_and_goes_on(
     crew.join()
 
 
-def test_one_that_hangs_where_it_would_lease(make_queue: MakeQueue, make_crew: MakeCrew) -> None:
+def test_one_that_hangs_where_it_would_lease(make_queue, make_crew):
     queue = make_queue()
     crew = make_crew(queue)
     crew.flag("finish")
@@ -73,7 +70,7 @@ def test_one_that_hangs_where_it_would_lease(make_queue: MakeQueue, make_crew: M
     crew.join()
 
 
-def test_one_that_is_killed(make_queue: MakeQueue, make_crew: MakeCrew) -> None:
+def test_one_that_is_killed(make_queue, make_crew):
     queue = make_queue()
     crew = make_crew(queue)
     worker = crew.start(f"{ROLES}:work")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,7 +13,6 @@ from django.urls import path
 from django.utils import timezone
 
 import vtrr_django.health
-from tests.own_redis import OwnRedis
 from tests.races.roles import Note
 from vtrr_django import get_queue
 from vtrr_django.health import health
@@ -28,27 +25,27 @@ CANARY = "CANARY"
 
 
 @pytest.fixture
-def client(settings: Any) -> Client:
+def client(settings):
     settings.ROOT_URLCONF = __name__
     settings.VTRR = {"QUEUES": {"q": {}}, "SECRET": CANARY}
     return Client()
 
 
 @pytest.fixture
-def user(client: Client) -> User:
+def user(client):
     made = User.objects.create_user("somebody")
     client.force_login(made)
     return made
 
 
-def test_all_is_well(client: Client) -> None:
+def test_all_is_well(client):
     response = client.get("/health/")
     assert response.status_code == 200
     assert "no-store" in response.headers["cache-control"]
     assert response.json() == {"status": "ok"}
 
 
-def test_staff_are_told_all(client: Client, user: User) -> None:
+def test_staff_are_told_all(client, user):
     user.is_staff = user.is_superuser = True
     user.save()
     get_queue("q").publish(Note(), scheduled_at=timezone.now() + timedelta(days=1))
@@ -72,13 +69,13 @@ def test_staff_are_told_all(client: Client, user: User) -> None:
     }
 
 
-def test_a_warning_is_no_alarm(client: Client) -> None:
+def test_a_warning_is_no_alarm(client):
     get_queue("q").publish(Note(), partition_key="acme")
     response = client.get("/health/")
     assert (response.status_code, response.json()["status"]) == (200, "warning")
 
 
-def test_what_is_critical_is_not_available(client: Client, patience: None) -> None:
+def test_what_is_critical_is_not_available(client, patience):
     get_queue("q").publish(Note(), partition_key="acme")
     response = client.get("/health/")
     assert (response.status_code, response.json()["status"]) == (503, "critical")
@@ -95,9 +92,7 @@ def test_what_is_critical_is_not_available(client: Client, patience: None) -> No
         (True, False, True, False),
     ],
 )
-def test_findings_are_for_staff_who_may_view_queues(
-    client: Client, user: User, staff: bool, active: bool, permission: bool, reads: bool
-) -> None:
+def test_findings_are_for_staff_who_may_view_queues(client, user, staff, active, permission, reads):
     if permission:
         user.user_permissions.add(Permission.objects.get(codename="view_queuestate"))
     user.is_staff, user.is_active = staff, active
@@ -107,7 +102,7 @@ def test_findings_are_for_staff_who_may_view_queues(
     assert reads or told == {"status": "ok"}
 
 
-def test_a_project_whose_pages_need_a_log_in(client: Client, settings: Any) -> None:
+def test_a_project_whose_pages_need_a_log_in(client, settings):
     """A monitor would be led to the log-in page, and take that for an answer."""
     settings.MIDDLEWARE = [
         *settings.MIDDLEWARE,
@@ -116,15 +111,13 @@ def test_a_project_whose_pages_need_a_log_in(client: Client, settings: Any) -> N
     assert client.get("/health/").json() == {"status": "ok"}
 
 
-def test_it_needs_no_users(client: Client) -> None:
+def test_it_needs_no_users(client):
     response = health(RequestFactory().get("/"))
     assert response.status_code == 200
     assert response.content == b'{"status": "ok"}'
 
 
-def test_a_database_that_is_down(
-    client: Client, user: User, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_a_database_that_is_down(client, user, monkeypatch, tmp_path):
     """Sessions and users are in it too, and each request is to be a transaction."""
     user.is_staff = user.is_superuser = True
     user.save()
@@ -143,9 +136,7 @@ def test_a_database_that_is_down(
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
 @pytest.mark.parametrize("own", [True, False])
-def test_another_database_that_is_down(
-    client: Client, monkeypatch: pytest.MonkeyPatch, settings: Any, own: bool
-) -> None:
+def test_another_database_that_is_down(client, monkeypatch, settings, own):
     """Each request is to be a transaction in it, whether or not it has a queue."""
     settings.VTRR = {"QUEUES": {"q": {"DATABASE": "postgres" if own else "default"}}}
     other = connections["postgres"]
@@ -160,8 +151,8 @@ def test_another_database_that_is_down(
 
 
 def test_neither_tenants_nor_arguments_nor_secrets_are_told(
-    client: Client, user: User, patience: None, own_redis: Callable[..., OwnRedis], settings: Any
-) -> None:
+    client, user, patience, own_redis, settings
+):
     user.is_staff = user.is_superuser = True
     user.save()
     server = own_redis({"requirepass": CANARY})

@@ -5,9 +5,7 @@ from __future__ import annotations
 import pytest
 from django.test import override_settings
 
-from tests.contract.stores import Store
 from tests.health.conftest import age, findings, idle, resumed, status
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import Snooze, StoreUnavailable, get_queue
@@ -34,7 +32,7 @@ def watched(queue: Queue, worker_id: str = "me") -> None:
 # -- nothing to blame anybody for ----------------------------------------------------------
 
 
-def test_a_queue_that_nobody_has_used(make_queue: MakeQueue) -> None:
+def test_a_queue_that_nobody_has_used(make_queue):
     report = check_health([make_queue()])
     assert report.status == "ok"
     ids = [finding.id for finding in report.queues[0].findings]
@@ -42,14 +40,14 @@ def test_a_queue_that_nobody_has_used(make_queue: MakeQueue) -> None:
     assert ids[4:] in ([], ["outbox"])
 
 
-def test_all_declared_queues_are_checked(make_queue: MakeQueue, store: Store) -> None:
+def test_all_declared_queues_are_checked(make_queue, store):
     one = store.settings()
     with override_settings(VTRR={"QUEUES": {"first": one, "second": one}}):
         report = check_health()
     assert [queue.queue for queue in report.queues] == ["first", "second"]
 
 
-def test_workers_that_have_nothing_to_do(make_queue: MakeQueue) -> None:
+def test_workers_that_have_nothing_to_do(make_queue):
     queue = make_queue()
     watched(queue)
     assert check_health([queue]).status == "ok"
@@ -64,7 +62,7 @@ def test_workers_that_have_nothing_to_do(make_queue: MakeQueue) -> None:
     )
 
 
-def test_a_queue_that_is_paused(make_queue: MakeQueue, patience: None) -> None:
+def test_a_queue_that_is_paused(make_queue, patience):
     queue = make_queue(HEALTH_MAX_READY=0, HEALTH_MAX_WAIT=1)
     queue.pause()
     put(queue)
@@ -84,9 +82,7 @@ def test_a_queue_that_is_paused(make_queue: MakeQueue, patience: None) -> None:
 # -- nobody is there -------------------------------------------------------------------------
 
 
-def test_jobs_that_wait_with_no_worker(
-    make_queue: MakeQueue, request: pytest.FixtureRequest
-) -> None:
+def test_jobs_that_wait_with_no_worker(make_queue, request):
     queue = make_queue()
     put(queue)
     found = findings(queue)["workers"]
@@ -100,13 +96,13 @@ def test_jobs_that_wait_with_no_worker(
     assert status(queue, "workers") == "critical"
 
 
-def test_jobs_may_wait_for_as_long_as_settings_say(make_queue: MakeQueue, patience: None) -> None:
+def test_jobs_may_wait_for_as_long_as_settings_say(make_queue, patience):
     queue = make_queue(HEALTH_MAX_WAIT=600)
     put(queue)
     assert status(queue, "workers") == "ok"
 
 
-def test_nobody_is_missed_where_nothing_may_run(make_queue: MakeQueue, patience: None) -> None:
+def test_nobody_is_missed_where_nothing_may_run(make_queue, patience):
     queue = make_queue()
     queue.set_partition("limited", limit=1)
     queue.pause("resting")
@@ -137,8 +133,8 @@ def let_go_on(queue: Queue, what: str) -> None:
     [("queue", True), ("queue", False), ("tenant", True), ("tenant", False), ("limit", False)],
 )
 def test_nobody_is_to_blame_for_the_time_in_which_jobs_might_not_run(
-    make_queue: MakeQueue, patience: None, what: str, worker: bool
-) -> None:
+    make_queue, patience, what, worker
+):
     queue = make_queue(RECLAIM_INTERVAL=0.1, CELERY_QUEUE="c")
     put(queue, "acme", "acme")
     until(lambda: queue.depth().oldest_wait_seconds > MISSED * 0.1, "reclaims to be missed")
@@ -197,9 +193,7 @@ def change_nothing(queue: Queue, what: str) -> None:
         "a limit of a tenant that is paused",
     ],
 )
-def test_what_lets_no_job_go_on_does_not_make_up_for_missing_workers(
-    make_queue: MakeQueue, patience: None, what: str
-) -> None:
+def test_what_lets_no_job_go_on_does_not_make_up_for_missing_workers(make_queue, patience, what):
     queue = make_queue()
     put(queue, "limited", "limited")
     queue.set_partition("limited", limit=1)
@@ -212,8 +206,8 @@ def test_what_lets_no_job_go_on_does_not_make_up_for_missing_workers(
 
 
 def test_one_tenant_let_go_on_does_not_make_up_for_others_that_wait(
-    make_queue: MakeQueue, patience: None, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    make_queue, patience, monkeypatch
+):
     queue = make_queue()
     queue.pause("resting")
     put(queue, "resting", "acme")
@@ -241,7 +235,7 @@ def test_one_tenant_let_go_on_does_not_make_up_for_others_that_wait(
 # -- somebody is there and takes nothing -----------------------------------------------------
 
 
-def test_a_worker_that_is_alive_and_takes_nothing(make_queue: MakeQueue, patience: None) -> None:
+def test_a_worker_that_is_alive_and_takes_nothing(make_queue, patience):
     queue = make_queue()
     put(queue)
     watched(queue, "host:1:abc")
@@ -253,7 +247,7 @@ def test_a_worker_that_is_alive_and_takes_nothing(make_queue: MakeQueue, patienc
     assert queue.ack(job)
 
 
-def test_many_are_not_all_named(make_queue: MakeQueue, patience: None) -> None:
+def test_many_are_not_all_named(make_queue, patience):
     queue = make_queue()
     put(queue)
     for number in range(5):
@@ -261,21 +255,21 @@ def test_many_are_not_all_named(make_queue: MakeQueue, patience: None) -> None:
     assert "worker0, worker1, worker2 and 2 more," in findings(queue)["workers"].sentence
 
 
-def test_one_that_has_just_come_is_given_time(make_queue: MakeQueue) -> None:
+def test_one_that_has_just_come_is_given_time(make_queue):
     queue = make_queue()
     put(queue)
     queue.measure("me")
     assert status(queue, "workers") == "ok"
 
 
-def test_jobs_that_have_just_come_are_nobodys_fault(make_queue: MakeQueue) -> None:
+def test_jobs_that_have_just_come_are_nobodys_fault(make_queue):
     queue = make_queue()
     put(queue)
     watched(queue)
     assert status(queue, "workers") == "ok"
 
 
-def test_one_that_runs_a_long_job_takes_nothing(make_queue: MakeQueue, patience: None) -> None:
+def test_one_that_runs_a_long_job_takes_nothing(make_queue, patience):
     queue = make_queue()
     put(queue, "acme", "acme")
     queue.lease(1, "me")
@@ -284,9 +278,7 @@ def test_one_that_runs_a_long_job_takes_nothing(make_queue: MakeQueue, patience:
     assert status(queue, "workers") == "ok"
 
 
-def test_one_that_runs_a_job_of_another_queue(
-    store: Store, make_queue: MakeQueue, patience: None
-) -> None:
+def test_one_that_runs_a_job_of_another_queue(store, make_queue, patience):
     queue = make_queue()
     other = store.new_name()
     both = {queue.name: store.settings(), other: store.settings()}
@@ -303,8 +295,8 @@ def test_one_that_runs_a_job_of_another_queue(
 
 
 def test_one_that_may_be_busy_with_a_queue_that_cannot_be_looked_at(
-    make_queue: MakeQueue, patience: None, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    make_queue, patience, monkeypatch
+):
     def fail(*args: object) -> None:
         raise StoreUnavailable("gone")
 
@@ -316,7 +308,7 @@ def test_one_that_may_be_busy_with_a_queue_that_cannot_be_looked_at(
     assert status(queue, "workers") == "ok"
 
 
-def test_nobody_is_to_blame_where_nothing_may_run(make_queue: MakeQueue, patience: None) -> None:
+def test_nobody_is_to_blame_where_nothing_may_run(make_queue, patience):
     queue = make_queue()
     queue.pause("resting")
     put(queue, "resting")
@@ -327,7 +319,7 @@ def test_nobody_is_to_blame_where_nothing_may_run(make_queue: MakeQueue, patienc
     assert status(queue, "workers") == "critical"
 
 
-def test_one_of_several_takes_nothing(make_queue: MakeQueue, patience: None) -> None:
+def test_one_of_several_takes_nothing(make_queue, patience):
     queue = make_queue()
     put(queue, "acme", "acme")
     queue.lease(1, "diligent")
@@ -342,9 +334,7 @@ def test_one_of_several_takes_nothing(make_queue: MakeQueue, patience: None) -> 
     assert status(queue, "workers") == "ok"
 
 
-def test_others_may_be_quicker_where_there_are_limits(
-    make_queue: MakeQueue, patience: None
-) -> None:
+def test_others_may_be_quicker_where_there_are_limits(make_queue, patience):
     queue = make_queue(PARTITION_LIMIT=2)
     put(queue, "acme", "acme")
     queue.lease(1, "quick")
@@ -353,7 +343,7 @@ def test_others_may_be_quicker_where_there_are_limits(
     assert status(queue, "workers") == "ok"
 
 
-def test_processes_of_celery_are_not_told_apart(make_queue: MakeQueue, patience: None) -> None:
+def test_processes_of_celery_are_not_told_apart(make_queue, patience):
     queue = make_queue(CELERY_QUEUE="elsewhere")
     put(queue, "acme", "acme")
     watched(queue, "host:1:aaa")
@@ -368,7 +358,7 @@ def test_processes_of_celery_are_not_told_apart(make_queue: MakeQueue, patience:
 # -- jobs that nobody there can run --------------------------------------------------------
 
 
-def test_workers_without_the_task_of_their_jobs_are_not_well(make_queue: MakeQueue) -> None:
+def test_workers_without_the_task_of_their_jobs_are_not_well(make_queue):
     """They take each job, put it back for five seconds, and look as busy as can be."""
     queue = make_queue()
     queue.publish(Note(), partition_key="acme")
@@ -392,7 +382,7 @@ def test_workers_without_the_task_of_their_jobs_are_not_well(make_queue: MakeQue
     assert status(queue, "workers") == "ok"
 
 
-def test_a_snooze_of_a_jobs_own_is_none_of_that(make_queue: MakeQueue) -> None:
+def test_a_snooze_of_a_jobs_own_is_none_of_that(make_queue):
     queue = make_queue()
 
     @queue.handler

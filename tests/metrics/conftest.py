@@ -12,11 +12,7 @@ from prometheus_client.openmetrics.parser import (
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 from prometheus_client.samples import Sample
 
-from tests.contract.conftest import pytest_collection_modifyitems, store
-from tests.races.conftest import make_queue
 from vtrr_django.contrib.prometheus import metrics
-
-__all__ = ["make_queue", "pytest_collection_modifyitems", "store"]
 
 OPENMETRICS = "application/openmetrics-text; version=1.0.0"
 

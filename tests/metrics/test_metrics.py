@@ -15,9 +15,7 @@ from django.utils import timezone
 from prometheus_client import CollectorRegistry, generate_latest
 
 import vtrr_django.contrib.prometheus
-from tests.contract.stores import Store
 from tests.metrics.conftest import OPENMETRICS, scrape
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
 from vtrr_django.contrib.prometheus import COUNTERS, VTRRCollector
 from vtrr_django.domain.histogram import BOUNDS
@@ -38,7 +36,7 @@ def counters(queue: Queue) -> dict[str, int]:
     return {name: value for name, value in values.items() if value}
 
 
-def test_an_unused_queue_is_there_with_zeros(make_queue: MakeQueue) -> None:
+def test_an_unused_queue_is_there_with_zeros(make_queue):
     queue, found = make_queue(), scrape()
     of_it = {name: value for (name, labels), value in found.samples.items()}
     assert of_it.pop("vtrr_store_up") == of_it.pop("vtrr_figures_up") == 1
@@ -46,7 +44,7 @@ def test_an_unused_queue_is_there_with_zeros(make_queue: MakeQueue) -> None:
     assert set(found.by("queue", "vtrr_jobs_ready")) == {queue.name}
 
 
-def test_how_a_queue_stands(make_queue: MakeQueue) -> None:
+def test_how_a_queue_stands(make_queue):
     queue = make_queue()
     publish(queue, "a", "a", "b")
     publish(queue, "c", scheduled_at=timezone.now() + timedelta(days=1))
@@ -72,7 +70,7 @@ def test_how_a_queue_stands(make_queue: MakeQueue) -> None:
     assert value("vtrr_workers_alive") == 2
 
 
-def test_what_has_happened_is_counted(store: Store, make_queue: MakeQueue) -> None:
+def test_what_has_happened_is_counted(store, make_queue):
     queue = make_queue(MAX_TIMEOUTS=1)
     publish(queue, *"abcdefgh")
     ended, failed, again, later, back, gone, lost, _ = queue.lease(8)
@@ -99,7 +97,7 @@ def test_what_has_happened_is_counted(store: Store, make_queue: MakeQueue) -> No
     }
 
 
-def test_a_scraper_needs_no_log_in(rf: RequestFactory) -> None:
+def test_a_scraper_needs_no_log_in(rf):
     request = rf.get("/metrics/")
     request.user = SimpleNamespace(is_authenticated=False)  # type: ignore[assignment]
     gate = LoginRequiredMiddleware(lambda request: HttpResponse())
@@ -107,7 +105,7 @@ def test_a_scraper_needs_no_log_in(rf: RequestFactory) -> None:
     assert gate.process_view(request, view, (), {}) is None
 
 
-def test_counters_outlive_the_history(store: Store, make_queue: MakeQueue) -> None:
+def test_counters_outlive_the_history(store, make_queue):
     queue = make_queue(COMPLETED_RETENTION=0, FAILED_RETENTION=1)
     publish(queue, *"abcd")
     first, second, *others = queue.lease(4)
@@ -126,7 +124,7 @@ def test_counters_outlive_the_history(store: Store, make_queue: MakeQueue) -> No
     assert before["vtrr_jobs_completed_total"] == before["vtrr_jobs_failed_total"] == 2
 
 
-def test_waits_and_runs_are_histograms(make_queue: MakeQueue) -> None:
+def test_waits_and_runs_are_histograms(make_queue):
     queue = make_queue()
     publish(queue, *"abc")
     jobs = queue.lease(3)
@@ -149,7 +147,7 @@ def test_waits_and_runs_are_histograms(make_queue: MakeQueue) -> None:
     assert found.value("vtrr_job_wait_seconds_count", queue=queue.name) == 3
 
 
-def test_every_declared_queue_is_there(store: Store, settings: Any) -> None:
+def test_every_declared_queue_is_there(store, settings):
     settings.VTRR = {"QUEUES": {"first": {}, "second": {}}}
     assert set(scrape().by("queue", "vtrr_store_up")) == {"first", "second"}
 
@@ -158,15 +156,13 @@ def test_every_declared_queue_is_there(store: Store, settings: Any) -> None:
 
 
 @pytest.fixture
-def client(db: None, settings: Any) -> Client:
+def client(db, settings):
     settings.ROOT_URLCONF = __name__
     return Client()
 
 
 @pytest.mark.django_db
-def test_queues_of_a_database_are_counted_at_once(
-    settings: Any, django_assert_max_num_queries: Any
-) -> None:
+def test_queues_of_a_database_are_counted_at_once(settings, django_assert_max_num_queries):
     settings.VTRR = {"QUEUES": {f"queue-{n}": {} for n in range(20)}}
     with django_assert_max_num_queries(1 + 3 * 20) as seen:
         generate_latest(VTRRCollector())  # type: ignore[arg-type]
@@ -182,14 +178,14 @@ def test_queues_of_a_database_are_counted_at_once(
         (OPENMETRICS, "application/openmetrics-text; version=1.0.0"),
     ],
 )
-def test_the_scraper_chooses_the_format(client: Client, accept: str, kind: str) -> None:
+def test_the_scraper_chooses_the_format(client, accept, kind):
     response = client.get("/metrics/", headers={"accept": accept})
     assert response.headers["content-type"].startswith(kind)
     assert response.text.endswith("# EOF\n") == ("openmetrics" in kind)
     assert "no-store" in response.headers["cache-control"]
 
 
-def test_it_is_there_to_be_read(client: Client) -> None:
+def test_it_is_there_to_be_read(client):
     assert client.head("/metrics/").status_code == 200
     assert client.post("/metrics/").status_code == 405
 
@@ -197,7 +193,7 @@ def test_it_is_there_to_be_read(client: Client) -> None:
 # -- the collector ---------------------------------------------------------------------------
 
 
-def test_registering_asks_no_store() -> None:
+def test_registering_asks_no_store():
     """No database is allowed in this test."""
     registry = CollectorRegistry(auto_describe=True)
     registry.register(VTRRCollector())
@@ -206,7 +202,7 @@ def test_registering_asks_no_store() -> None:
 
 
 @pytest.mark.django_db
-def test_it_works_in_any_registry(settings: Any) -> None:
+def test_it_works_in_any_registry(settings):
     settings.VTRR = {"QUEUES": {"first": {}, "second": {}}}
     registry = CollectorRegistry()
     registry.register(VTRRCollector([vtrr_django.get_queue("second")]))
@@ -216,7 +212,7 @@ def test_it_works_in_any_registry(settings: Any) -> None:
 
 
 @pytest.mark.django_db
-def test_settings_that_are_wrong_are_said(settings: Any) -> None:
+def test_settings_that_are_wrong_are_said(settings):
     settings.VTRR = {"QUEUES": {"first": {"ENGIN": "orm"}}}
     with pytest.raises(vtrr_django.ConfigurationError, match="ENGIN"):
         vtrr_django.contrib.prometheus.metrics(RequestFactory().get("/"))
@@ -225,7 +221,7 @@ def test_settings_that_are_wrong_are_said(settings: Any) -> None:
 # -- secrets -----------------------------------------------------------------------------------
 
 
-def test_no_argument_and_no_secret_is_told(make_queue: MakeQueue, settings: Any) -> None:
+def test_no_argument_and_no_secret_is_told(make_queue, settings):
     queue = make_queue(RETRY=None)
     settings.VTRR = {**settings.VTRR, "SECRET": "CANARY-secret", "METRICS_TENANTS": 100}
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from pathlib import Path
-from typing import Any
+from collections.abc import Sequence
 
 import pytest
 from django.db import connections
@@ -12,7 +10,6 @@ from django.test import Client
 
 from tests.health.conftest import broken
 from tests.metrics.conftest import scrape
-from tests.own_redis import OwnRedis
 from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import get_queue
@@ -25,7 +22,7 @@ __all__ = ["broken"]
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
-def test_a_redis_that_is_down(own_redis: Callable[..., OwnRedis], settings: Any) -> None:
+def test_a_redis_that_is_down(own_redis, settings):
     server = own_redis()
     one = {"ENGINE": "redis", "URL": server.url()}
     settings.VTRR = {"QUEUES": {"down": one, "too": one, "up": {}}, "METRICS_TENANTS": 10}
@@ -45,9 +42,7 @@ def test_a_redis_that_is_down(own_redis: Callable[..., OwnRedis], settings: Any)
     assert scrape().by("queue", "vtrr_store_up") == {"down": 1, "too": 1, "up": 1}
 
 
-def test_one_that_hangs_is_waited_for_once(
-    own_redis: Callable[..., OwnRedis], settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_one_that_hangs_is_waited_for_once(own_redis, settings, monkeypatch):
     server = own_redis()
     one = {"ENGINE": "redis", "URL": f"{server.url()}?socket_timeout=0.2"}
     settings.VTRR = {"QUEUES": dict.fromkeys("abc", one), "METRICS_TENANTS": 10}
@@ -66,7 +61,7 @@ def test_one_that_hangs_is_waited_for_once(
     assert asked == ["a", "a"]  # a scrape in each format
 
 
-def test_a_database_that_is_down(settings: Any, broken: str) -> None:
+def test_a_database_that_is_down(settings, broken):
     settings.VTRR = {"QUEUES": {"down": {"DATABASE": broken}, "up": {}}, "METRICS_TENANTS": 10}
     found = scrape()
     assert found.by("queue", "vtrr_store_up") == {"down": 0, "up": 1}
@@ -74,9 +69,7 @@ def test_a_database_that_is_down(settings: Any, broken: str) -> None:
     assert set(found.by("queue", "vtrr_leases_total")) == {"up"}
 
 
-def test_one_that_is_to_be_asked_in_a_transaction(
-    settings: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_one_that_is_to_be_asked_in_a_transaction(settings, monkeypatch, tmp_path):
     settings.ROOT_URLCONF = "tests.metrics.test_metrics"
     default = connections["default"]
     default.close()
@@ -91,9 +84,7 @@ def test_one_that_is_to_be_asked_in_a_transaction(
 
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
-def test_another_that_is_to_be_asked_in_a_transaction(
-    settings: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_another_that_is_to_be_asked_in_a_transaction(settings, monkeypatch):
     settings.ROOT_URLCONF = "tests.metrics.test_metrics"
     settings.VTRR = {"QUEUES": {"down": {"DATABASE": "postgres"}, "up": {}}}
     other = connections["postgres"]
@@ -108,9 +99,7 @@ def test_another_that_is_to_be_asked_in_a_transaction(
     assert 'vtrr_store_up{queue="up"} 1.0' in response.text
 
 
-def test_figures_that_are_down_while_the_store_is_up(
-    own_redis: Callable[..., OwnRedis], settings: Any, broken: str
-) -> None:
+def test_figures_that_are_down_while_the_store_is_up(own_redis, settings, broken):
     one = {"ENGINE": "redis", "URL": own_redis().url(), "DATABASE": broken}
     settings.VTRR = {"QUEUES": {"q": one}, "METRICS_TENANTS": 10}
     queue = get_queue("q")
@@ -124,9 +113,7 @@ def test_figures_that_are_down_while_the_store_is_up(
     assert not found.has("vtrr_partition_worker_seconds")
 
 
-def test_ended_jobs_that_are_not_in_the_database_yet(
-    own_redis: Callable[..., OwnRedis], settings: Any
-) -> None:
+def test_ended_jobs_that_are_not_in_the_database_yet(own_redis, settings):
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": own_redis().url()}, "other": {}}}
     queue = get_queue("q")
     queue.publish(Note())
@@ -140,7 +127,7 @@ def test_ended_jobs_that_are_not_in_the_database_yet(
     assert scrape().by("queue", "vtrr_outbox_jobs") == {"q": 0}
 
 
-def test_an_engine_that_cannot_be_had(settings: Any) -> None:
+def test_an_engine_that_cannot_be_had(settings):
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "no.such.Engine"}, "up": {}}}
     assert scrape().by("queue", "vtrr_store_up") == {"q": 0, "up": 1}
 
@@ -156,7 +143,7 @@ class Failing(OrmEngine):
         raise RuntimeError("its own fault")
 
 
-def test_an_engine_that_has_a_fault(settings: Any) -> None:
+def test_an_engine_that_has_a_fault(settings):
     failing = {"ENGINE": f"{__name__}.Failing"}
     settings.VTRR = {"QUEUES": {"q": failing, "up": {}}}
     assert scrape().by("queue", "vtrr_store_up") == {"q": 0, "up": 1}

@@ -10,9 +10,7 @@ from django.utils import timezone
 
 from tests.contract.stores import SQL_STORES, Store
 from tests.metrics.conftest import scrape
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
-from tests.races.stores import shared
 from vtrr_django import ConfigurationError
 from vtrr_django.conf import parse
 from vtrr_django.contrib.prometheus import LONGEST_LABEL, VTRRCollector, label_of, metrics
@@ -64,7 +62,7 @@ def ask_for(settings: Any, tenants: int) -> None:
     settings.VTRR = {**settings.VTRR, "METRICS_TENANTS": tenants}
 
 
-def test_no_tenant_is_named_unless_asked_for(make_queue: MakeQueue) -> None:
+def test_no_tenant_is_named_unless_asked_for(make_queue):
     queue = make_queue()
     publish(queue, acme=2)
     found = scrape()
@@ -72,7 +70,7 @@ def test_no_tenant_is_named_unless_asked_for(make_queue: MakeQueue) -> None:
     assert "partition=" not in found.text
 
 
-def test_the_first_are_told_apart_and_the_rest_is_one(make_queue: MakeQueue, settings: Any) -> None:
+def test_the_first_are_told_apart_and_the_rest_is_one(make_queue, settings):
     queue = make_queue()
     ask_for(settings, 2)
     publish(queue, a=5, b=4, c=2, d=1)
@@ -92,14 +90,14 @@ def test_the_first_are_told_apart_and_the_rest_is_one(make_queue: MakeQueue, set
     assert of("vtrr_partition_worker_seconds") == {"a": 10, "b": 10, "_other": 0}
 
 
-def test_with_room_for_all_nothing_is_left_over(make_queue: MakeQueue, settings: Any) -> None:
+def test_with_room_for_all_nothing_is_left_over(make_queue, settings):
     queue = make_queue()
     ask_for(settings, 100)
     publish(queue, a=1, b=1)
     assert scrape().by("partition", "vtrr_partition_ready") == {"a": 1, "b": 1, "_other": 0}
 
 
-def test_names_of_tenants_are_never_those_of_the_rest(make_queue: MakeQueue, settings: Any) -> None:
+def test_names_of_tenants_are_never_those_of_the_rest(make_queue, settings):
     queue = make_queue()
     ask_for(settings, 100)
     long = "x" * 255
@@ -119,7 +117,7 @@ def test_names_of_tenants_are_never_those_of_the_rest(make_queue: MakeQueue, set
     }
 
 
-def test_long_names_are_cut_and_stay_apart() -> None:
+def test_long_names_are_cut_and_stay_apart():
     fits = "x" * LONGEST_LABEL
     assert label_of(fits) == fits
     labels = {label_of(fits + end) for end in ("y", "z", "y" * 191)}
@@ -127,10 +125,7 @@ def test_long_names_are_cut_and_stay_apart() -> None:
     assert {len(label) for label in labels} == {LONGEST_LABEL + 17}
 
 
-@pytest.mark.parametrize("store", shared, indirect=True)
-def test_ten_thousand_tenants_are_bounded(
-    store: Store, make_queue: MakeQueue, settings: Any
-) -> None:
+def test_ten_thousand_tenants_are_bounded(store, make_queue, settings):
     queue = make_queue()
     publish(queue, acme=1, globex=1)
     for job in queue.lease(2):
@@ -152,13 +147,13 @@ def test_ten_thousand_tenants_are_bounded(
 
 
 @pytest.mark.parametrize("value", [0, 1, 100])
-def test_the_setting(value: int) -> None:
+def test_the_setting(value):
     assert parse({"METRICS_TENANTS": value}).metrics_tenants == value
     assert parse({}).metrics_tenants == 0
 
 
 @pytest.mark.parametrize("value", [-1, 101, True, None, "10", 1.5])
-def test_a_setting_that_is_refused(value: Any) -> None:
+def test_a_setting_that_is_refused(value):
     with pytest.raises(ConfigurationError) as caught:
         parse({"METRICS_TENANTS": value})
     assert str(caught.value) == (
@@ -167,12 +162,12 @@ def test_a_setting_that_is_refused(value: Any) -> None:
 
 
 @pytest.mark.parametrize("value", [None, 0, 1, 100])
-def test_how_many_a_collector_tells_apart(value: int | None) -> None:
+def test_how_many_a_collector_tells_apart(value):
     assert list(VTRRCollector([], tenants=value).describe())
 
 
 @pytest.mark.parametrize("value", [-1, 101, 5000, 1.5, True, "10"])
-def test_how_many_no_collector_tells_apart(value: Any) -> None:
+def test_how_many_no_collector_tells_apart(value):
     with pytest.raises(ValueError, match="a whole number from 0 to 100 or None, got ") as caught:
         VTRRCollector(tenants=value)
     assert repr(value) in str(caught.value)

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from django.db import transaction
 from django.test import override_settings
 
-from tests.contract.stores import Store
 from vtrr_django import Queue, ValidationError, get_queue, signals
 from vtrr_django.domain.states import State
 from vtrr_django.models import FailedJob
 
 
 @pytest.fixture
-def queue(store: Store) -> Iterator[Queue]:
+def queue(store):
     """A queue that gives tenant "big" a share of 3."""
     name = store.new_name()
     entry = store.settings(LEASE_SECONDS=30, SHARES={"big": 3.0})
@@ -41,7 +39,7 @@ def kill(queue: Queue, count: int = 1) -> list[str]:
 # -- pages -------------------------------------------------------------------------
 
 
-def test_pages_of_a_queue(queue: Queue) -> None:
+def test_pages_of_a_queue(queue):
     work = declare(queue)
     ids = work.queue(partition_key="a", tasks=[{"args": [number]} for number in range(60)])
     later = work.enqueue(7, partition_key="b", delay=60)
@@ -80,13 +78,13 @@ def test_pages_of_a_queue(queue: Queue) -> None:
         ({"after": b"bytes"}, "after: expected the `next` of an earlier page"),
     ],
 )
-def test_wrong_arguments_are_refused(queue: Queue, arguments: dict[str, Any], message: str) -> None:
+def test_wrong_arguments_are_refused(queue, arguments, message):
     with pytest.raises(ValidationError) as caught:
         queue.jobs(**arguments)
     assert message in str(caught.value)
 
 
-def test_wrong_ids_are_refused(queue: Queue) -> None:
+def test_wrong_ids_are_refused(queue):
     for call in (queue.job, queue.copy, queue.discard):
         with pytest.raises(ValidationError, match="expected 1 to 64 printable ASCII characters"):
             call("no id")
@@ -95,7 +93,7 @@ def test_wrong_ids_are_refused(queue: Queue) -> None:
 # -- discarding --------------------------------------------------------------------
 
 
-def test_a_discarded_dead_letter_can_be_published_anew(queue: Queue) -> None:
+def test_a_discarded_dead_letter_can_be_published_anew(queue):
     work = declare(queue)
     first = work.enqueue(1, partition_key="a", msg_id="m")
     assert kill(queue) == [first]
@@ -111,7 +109,7 @@ def test_a_discarded_dead_letter_can_be_published_anew(queue: Queue) -> None:
 # -- copying -----------------------------------------------------------------------
 
 
-def test_a_copy_is_a_fresh_job_like_its_dead_letter_which_stays(store: Store, queue: Queue) -> None:
+def test_a_copy_is_a_fresh_job_like_its_dead_letter_which_stays(store, queue):
     work = declare(queue)
     fields: dict[str, Any] = {"weight": 5, "priority": 9, "msg_id": "m", "parent_id": "p"}
     letter = work.enqueue(1, partition_key="big", kwargs={"flag": True}, **fields)
@@ -134,7 +132,7 @@ def test_a_copy_is_a_fresh_job_like_its_dead_letter_which_stays(store: Store, qu
     assert queue.requeue(letter) == [letter]
 
 
-def test_copies_come_in_the_order_asked_for_and_are_told_of(queue: Queue) -> None:
+def test_copies_come_in_the_order_asked_for_and_are_told_of(queue):
     work = declare(queue)
     for number in range(40):
         work.enqueue(number, partition_key=f"{number % 3}")
@@ -157,7 +155,7 @@ def test_copies_come_in_the_order_asked_for_and_are_told_of(queue: Queue) -> Non
     assert queue.copy([]) == []
 
 
-def test_a_copy_is_part_of_the_callers_transaction(queue: Queue) -> None:
+def test_a_copy_is_part_of_the_callers_transaction(queue):
     work = declare(queue)
     work.enqueue(1, partition_key="a")
     letters = kill(queue)
@@ -181,9 +179,7 @@ def test_a_copy_is_part_of_the_callers_transaction(queue: Queue) -> None:
         ({"partition_key": "\x07"}, "partition_key"),
     ],
 )
-def test_a_spoilt_dead_letter_is_not_copied_nor_are_the_others(
-    store: Store, queue: Queue, spoilt: dict[str, str], part: str
-) -> None:
+def test_a_spoilt_dead_letter_is_not_copied_nor_are_the_others(store, queue, spoilt, part):
     work = declare(queue)
     for number in range(2):
         work.enqueue(number, partition_key="a")

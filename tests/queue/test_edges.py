@@ -17,7 +17,7 @@ from django.db import OperationalError, connections, transaction
 from django.test import override_settings
 from django.utils import timezone
 
-from tests.contract.stores import SQL_STORES, OrmStore, Store
+from tests.contract.stores import SQL_STORES, OrmStore
 from tests.worker.fakes import wait_until
 from vtrr_django import ConfigurationError, DuplicateJobError, Queue, ValidationError, get_queue
 from vtrr_django.connections import DjangoHooks, pool_size
@@ -33,14 +33,14 @@ class Note:
 
 
 @pytest.fixture
-def queue(store: Store) -> Iterator[Queue]:
+def queue(store):
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=None)}}):
         yield get_queue(name)
 
 
 @pytest.fixture
-def apart(store: Store) -> Iterator[Queue]:
+def apart(store):
     """A queue that is not part of the default database's transactions."""
     if store.joins and store.databases == ("default",):
         pytest.skip("the queue's store is the default database")
@@ -49,7 +49,7 @@ def apart(store: Store) -> Iterator[Queue]:
         yield get_queue(name)
 
 
-def test_async_tasks_and_handlers_run_to_their_end(queue: Queue) -> None:
+def test_async_tasks_and_handlers_run_to_their_end(queue):
     ran: list[str] = []
 
     @queue.task
@@ -66,7 +66,7 @@ def test_async_tasks_and_handlers_run_to_their_end(queue: Queue) -> None:
     assert sorted(ran) == ["handler", "task"]
 
 
-def test_a_coroutine_has_the_self_of_any_task(queue: Queue) -> None:
+def test_a_coroutine_has_the_self_of_any_task(queue):
     """And its connections are those of the thread that a worker looks after."""
     seen: list[tuple[str, int, str]] = []
 
@@ -83,7 +83,7 @@ def test_a_coroutine_has_the_self_of_any_task(queue: Queue) -> None:
     assert seen == [(job_id, 0, "vtrr-slot-0"), (job_id, 1, "vtrr-slot-0")]
 
 
-def test_generators_are_refused_at_decoration(queue: Queue) -> None:
+def test_generators_are_refused_at_decoration(queue):
     def task(self: Any) -> Any:
         yield 1
 
@@ -100,7 +100,7 @@ def test_generators_are_refused_at_decoration(queue: Queue) -> None:
         queue.handler(handler)
 
 
-def test_a_function_that_returns_an_awaitable_fails_and_is_not_completed(queue: Queue) -> None:
+def test_a_function_that_returns_an_awaitable_fails_and_is_not_completed(queue):
     async def inner() -> None: ...
 
     @queue.task
@@ -112,7 +112,7 @@ def test_a_function_that_returns_an_awaitable_fails_and_is_not_completed(queue: 
     assert "async def" in queue.stats()["recent_failures"][0]["reason"]
 
 
-def test_a_worker_is_refused_inside_a_transaction_with_the_cure(queue: Queue) -> None:
+def test_a_worker_is_refused_inside_a_transaction_with_the_cure(queue):
     with (
         transaction.atomic(using=queue.config.database),
         pytest.raises(WorkerError, match=r"testing\.run_jobs"),
@@ -123,16 +123,14 @@ def test_a_worker_is_refused_inside_a_transaction_with_the_cure(queue: Queue) ->
 @pytest.mark.parametrize(
     ("pool", "size"), [(None, None), (False, None), (True, 4), ({"max_size": 9}, 9), ({}, None)]
 )
-def test_the_size_of_a_pool(pool: Any, size: int | None) -> None:
+def test_the_size_of_a_pool(pool, size):
     connection = connections["default"].copy()
     connection.settings_dict = connection.settings_dict | {"OPTIONS": {"pool": pool}}
     assert pool_size(connection) == size
 
 
 @pytest.mark.parametrize(("size", "kept"), [(None, True), (4, False)])
-def test_a_pooled_connection_goes_back_before_a_job_runs(
-    store: Store, monkeypatch: pytest.MonkeyPatch, size: int | None, kept: bool
-) -> None:
+def test_a_pooled_connection_goes_back_before_a_job_runs(store, monkeypatch, size, kept):
     connection = connections[store.databases[-1]]
     connection.ensure_connection()
     monkeypatch.setattr("vtrr_django.connections.pool_size", lambda _: size)
@@ -143,11 +141,9 @@ def test_a_pooled_connection_goes_back_before_a_job_runs(
     assert (connection.connection is not None) == kept
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
+@pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("max_age", [0, 600])
-def test_a_connection_is_asked_whether_it_works_when_it_is_used(
-    store: Store, queue: Queue, monkeypatch: pytest.MonkeyPatch, max_age: int
-) -> None:
+def test_a_connection_is_asked_whether_it_works_when_it_is_used(store, queue, monkeypatch, max_age):
     """Not when another store is wanted, for this one may hang."""
     assert isinstance(store, OrmStore)
     connection = connections[store.alias]
@@ -183,9 +179,7 @@ def test_a_connection_is_asked_whether_it_works_when_it_is_used(
     indirect=["store"],
 )
 @pytest.mark.parametrize("hook", ["before_store", "after_job"])
-def test_a_connection_that_broke_is_replaced(
-    store: Store, queue: Queue, kill: str, alive: str, hook: str
-) -> None:
+def test_a_connection_that_broke_is_replaced(store, queue, kill, alive, hook):
     assert isinstance(store, OrmStore)
     queue.publish(Note("x"))
     connection, other = connections[store.alias], connections[store.alias].copy()
@@ -211,11 +205,9 @@ def test_a_connection_that_broke_is_replaced(
 
 
 # Django's JSON has milliseconds, its XML what the field says.
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
+@pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize(("form", "precision"), [("json", 1000), ("xml", 1)])
-def test_live_jobs_survive_dumpdata_and_loaddata(
-    store: Store, queue: Queue, form: str, precision: int
-) -> None:
+def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
     assert isinstance(store, OrmStore)
     queue.publish(Note("x"))
     rows = Job.objects.using(store.alias).filter(queue=queue.name)
@@ -230,9 +222,9 @@ def test_live_jobs_survive_dumpdata_and_loaddata(
     assert len(queue.lease()) == 1
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
+@pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("use_tz", [True, False])
-def test_live_jobs_can_be_filtered_by_time(store: Store, queue: Queue, use_tz: bool) -> None:
+def test_live_jobs_can_be_filtered_by_time(store, queue, use_tz):
     assert isinstance(store, OrmStore)
     queue.publish(Note("x"))
     with override_settings(USE_TZ=use_tz, TIME_ZONE="Europe/Berlin"):
@@ -242,7 +234,7 @@ def test_live_jobs_can_be_filtered_by_time(store: Store, queue: Queue, use_tz: b
         assert rows.filter(created_at__gt=soon).count() == 0
 
 
-def test_without_time_zones_a_naive_time_is_the_projects(queue: Queue, store: Store) -> None:
+def test_without_time_zones_a_naive_time_is_the_projects(queue, store):
     with override_settings(USE_TZ=False, TIME_ZONE="UTC"):
         queue.publish(Note("x"), scheduled_at=timezone.now() + timedelta(hours=1))
     with pytest.raises(ValidationError, match="aware"):
@@ -251,7 +243,7 @@ def test_without_time_zones_a_naive_time_is_the_projects(queue: Queue, store: St
     assert timedelta(minutes=59) < row["scheduled_at"] - datetime.now(UTC) < timedelta(minutes=61)
 
 
-def test_a_msg_id_given_twice_before_the_commit_is_one_job(apart: Queue) -> None:
+def test_a_msg_id_given_twice_before_the_commit_is_one_job(apart):
     with transaction.atomic():
         first = apart.publish(Note("x"), msg_id="m")
         assert apart.publish(Note("x"), msg_id="m") == first
@@ -262,7 +254,7 @@ def test_a_msg_id_given_twice_before_the_commit_is_one_job(apart: Queue) -> None
     assert apart.stats()["ready"] == 2
 
 
-def test_an_id_of_another_job_is_refused_before_the_commit(apart: Queue) -> None:
+def test_an_id_of_another_job_is_refused_before_the_commit(apart):
     apart.publish(Note("x"), id="taken")
     with transaction.atomic():
         assert apart.publish(Note("x"), id="taken") == "taken"
@@ -279,9 +271,7 @@ def bulk(apart: Queue, *items: dict[str, Any]) -> list[str]:
 
 
 @pytest.mark.parametrize("name", ["id", "msg_id"])
-def test_a_name_given_twice_in_one_call_before_the_commit_is_one_job(
-    apart: Queue, name: str
-) -> None:
+def test_a_name_given_twice_in_one_call_before_the_commit_is_one_job(apart, name):
     with transaction.atomic():
         first, second, other, third = bulk(apart, *({name: one} for one in "mmnm"))
         assert first == second == third != other
@@ -290,9 +280,7 @@ def test_a_name_given_twice_in_one_call_before_the_commit_is_one_job(
     assert apart.stats()["ready"] == 2
 
 
-def test_an_id_given_twice_in_one_call_to_different_jobs_is_refused_before_the_commit(
-    apart: Queue,
-) -> None:
+def test_an_id_given_twice_in_one_call_to_different_jobs_is_refused_before_the_commit(apart):
     with transaction.atomic():
         with pytest.raises(DuplicateJobError, match="taken"):
             bulk(apart, {"msg_id": "m"}, {"id": "taken"}, {"id": "taken", "partition_key": "b"})
@@ -302,7 +290,7 @@ def test_an_id_given_twice_in_one_call_to_different_jobs_is_refused_before_the_c
     assert apart.job(other) is not None
 
 
-def test_a_msg_id_of_a_stored_job_given_twice_before_the_commit_is_that_job(apart: Queue) -> None:
+def test_a_msg_id_of_a_stored_job_given_twice_before_the_commit_is_that_job(apart):
     stored = apart.publish(Note("x"), msg_id="m")
     with transaction.atomic():
         assert [apart.publish(Note("x"), msg_id="m") for _ in range(3)] == [stored] * 3
@@ -310,9 +298,7 @@ def test_a_msg_id_of_a_stored_job_given_twice_before_the_commit_is_that_job(apar
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_whatever_is_rolled_back_before_the_commit_every_id_is_one_of_a_job(
-    apart: Queue, seed: int
-) -> None:
+def test_whatever_is_rolled_back_before_the_commit_every_id_is_one_of_a_job(apart, seed):
     rng = random.Random(seed)
 
     def some_calls(depth: int) -> dict[str, str | None]:
@@ -364,9 +350,7 @@ class Counted(list[Any]):
 
 
 @pytest.mark.parametrize("items", [[{}], [{"msg_id": "m"}], [{}, {"msg_id": "m"}, {}]])
-def test_enqueues_of_one_transaction_do_not_look_at_all_before_them(
-    apart: Queue, items: list[dict[str, Any]]
-) -> None:
+def test_enqueues_of_one_transaction_do_not_look_at_all_before_them(apart, items):
     class Enough(Exception):
         pass
 
@@ -383,7 +367,7 @@ def test_enqueues_of_one_transaction_do_not_look_at_all_before_them(
     assert apart.stats()["ready"] == 0
 
 
-def test_a_share_that_cannot_be_asked_is_named(store: Store) -> None:
+def test_a_share_that_cannot_be_asked_is_named(store):
     def broken(partition_key: str) -> float:
         raise ZeroDivisionError
 
@@ -395,10 +379,8 @@ def test_a_share_that_cannot_be_asked_is_named(store: Store) -> None:
         get_queue(name).publish(Note("x"), partition_key="acme")
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
-def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(
-    store: Store, caplog: pytest.LogCaptureFixture
-) -> None:
+@pytest.mark.stores(*SQL_STORES)
+def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, caplog):
     assert isinstance(store, OrmStore)
     name, shares = store.new_name(), {"acme": 5.0, "globex": 2.0}
     with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=lambda key: shares[key])}}):
@@ -416,11 +398,9 @@ def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(
     assert "globex" in told
 
 
-@pytest.mark.parametrize("store", SQL_STORES, indirect=True)
+@pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("n", [0, 2])
-def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
-    store: Store, caplog: pytest.LogCaptureFixture, n: int
-) -> None:
+def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(store, caplog, n):
     assert isinstance(store, OrmStore)
     name, ended = store.new_name(), []
 
@@ -456,7 +436,7 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
 
 
 @pytest.mark.parametrize("said", [ZeroDivisionError("secret"), "seven", float("nan")])
-def test_shares_that_cannot_be_asked_keep_nobody_from_steering(store: Store, said: Any) -> None:
+def test_shares_that_cannot_be_asked_keep_nobody_from_steering(store, said):
     name, broken = store.new_name(), True
 
     def share_of(partition_key: str) -> Any:
@@ -489,7 +469,7 @@ def test_shares_that_cannot_be_asked_keep_nobody_from_steering(store: Store, sai
                 queue.publish(Note("x"), partition_key="acme")
 
 
-def test_jobs_without_a_tenant_have_the_share_that_is_declared_for_them(store: Store) -> None:
+def test_jobs_without_a_tenant_have_the_share_that_is_declared_for_them(store):
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES={"": 2.0})}}):
         queue = get_queue(name)
@@ -497,7 +477,7 @@ def test_jobs_without_a_tenant_have_the_share_that_is_declared_for_them(store: S
         assert [one.share for one in queue.partitions()] == [2.0]
 
 
-def test_a_database_that_is_none_is_named() -> None:
+def test_a_database_that_is_none_is_named():
     with (
         override_settings(VTRR={"QUEUES": {"nowhere": {"DATABASE": "nope"}}}),
         pytest.raises(ConfigurationError, match=r"DATABASE.*nope"),
@@ -506,19 +486,19 @@ def test_a_database_that_is_none_is_named() -> None:
 
 
 @pytest.mark.parametrize("option", [{"max_retries": -1}, {"max_retries": True}])
-def test_wrong_retries_are_refused(queue: Queue, option: dict[str, Any]) -> None:
+def test_wrong_retries_are_refused(queue, option):
     with pytest.raises(ValidationError, match="max_retries"):
         queue.task(**option)
 
 
 @pytest.mark.parametrize("verb", ["ack", "fail", "retry", "snooze", "release", "renew"])
-def test_what_is_no_lease_is_refused(queue: Queue, verb: str) -> None:
+def test_what_is_no_lease_is_refused(queue, verb):
     more = ("no",) if verb == "fail" else ()
     with pytest.raises(ValidationError, match=r"^job: expected a leased job, .* got 'an id'"):
         getattr(queue, verb)("an id", *more)
 
 
-def test_kwargs_that_are_none_are_named(queue: Queue) -> None:
+def test_kwargs_that_are_none_are_named(queue):
     @queue.task
     def work(self: Any) -> None: ...
 
@@ -526,7 +506,7 @@ def test_kwargs_that_are_none_are_named(queue: Queue) -> None:
         work.enqueue(partition_key="a", kwargs=[1])  # type: ignore[arg-type]
 
 
-def test_an_id_that_is_named_twice_is_told_once(queue: Queue) -> None:
+def test_an_id_that_is_named_twice_is_told_once(queue):
     [kept, gone] = [queue.publish(Note(text)) for text in "ab"]
     assert queue.cancel([gone, gone]) == [gone]
     [job] = queue.lease()

@@ -63,7 +63,7 @@ class Project:
 
 
 @pytest.fixture
-def project(tmp_path: Path) -> Project:
+def project(tmp_path):
     return Project(tmp_path)
 
 
@@ -90,7 +90,7 @@ SHARES = "{'SHARES': 'shop.billing.share_of'}"
 
 
 @pytest.mark.parametrize("tasks", [TWO_TASKS, LITEWORKS], ids=["tasks", "liteworks"])
-def test_settings_may_name_what_imports_the_tasks(project: Project, tasks: str) -> None:
+def test_settings_may_name_what_imports_the_tasks(project, tasks):
     ended = project.run(
         tasks,
         SHARES,
@@ -100,22 +100,20 @@ def test_settings_may_name_what_imports_the_tasks(project: Project, tasks: str) 
 
 
 @pytest.mark.parametrize("tasks", [TWO_TASKS, LITEWORKS], ids=["tasks", "liteworks"])
-def test_what_is_wrong_in_settings_is_for_the_checks_to_say(project: Project, tasks: str) -> None:
+def test_what_is_wrong_in_settings_is_for_the_checks_to_say(project, tasks):
     ended = project.run(tasks, "{'SHARE': 1}", "call_command('check')")
     assert "(vtrr.E001)" in ended.err
     assert "did you mean 'SHARES'?" in ended.err
 
 
-def test_a_second_task_of_a_queue_that_celery_runs_is_refused_at_the_setup(
-    project: Project,
-) -> None:
+def test_a_second_task_of_a_queue_that_celery_runs_is_refused_at_the_setup(project):
     ended = project.run(TWO_TASKS, "{'CELERY_QUEUE': 'c'}", "print('set up')")
     assert ended.out == []
     assert "ValueError: expected one task on queue 'mails'" in ended.err
     assert "got 'shop.tasks.two' besides 'shop.tasks.one'" in ended.err
 
 
-def test_tasks_of_a_vtrr_queue_are_known_to_celery(project: Project) -> None:
+def test_tasks_of_a_vtrr_queue_are_known_to_celery(project):
     project.write("shop/capp.py", "import celery; app = celery.Celery(broker='memory://')")
     tasks = """
         import redis

@@ -27,7 +27,7 @@ class SlowEngine(OrmEngine):
         pause.wait(0.1)
 
 
-def test_threads_that_come_at_once_share_an_engine() -> None:
+def test_threads_that_come_at_once_share_an_engine():
     made.clear()
     queue, together = Queue("slow"), threading.Barrier(8)
 
@@ -85,7 +85,7 @@ sys.exit("the child waits for a lock of its parent")
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="it does not fork")
-def test_a_forked_process_does_not_wait_for_a_thread_that_was_not_forked() -> None:
+def test_a_forked_process_does_not_wait_for_a_thread_that_was_not_forked():
     ended = subprocess.run(
         [sys.executable, "-W", "ignore", "-c", FORKING], capture_output=True, text=True, check=False
     )

@@ -50,7 +50,7 @@ WRONG: list[tuple[str, Any]] = [
 
 @pytest.mark.parametrize(("path", "value"), WRONG, ids=str)
 @pytest.mark.parametrize("kind", ["task", "handler"])
-def test_what_no_runner_can_use_is_refused_at_decoration(kind: str, path: str, value: Any) -> None:
+def test_what_no_runner_can_use_is_refused_at_decoration(kind, path, value):
     name, _, key = path.partition(".")
     decorator = getattr(get_queue(), kind)
     with pytest.raises(ValidationError, match=f"^{path}: expected "):
@@ -79,7 +79,7 @@ def test_what_no_runner_can_use_is_refused_at_decoration(kind: str, path: str, v
     ],
     ids=str,
 )
-def test_what_celery_takes_means_the_same(options: dict[str, Any]) -> None:
+def test_what_celery_takes_means_the_same(options):
     options = {"retry_jitter": False} | options
     policy = TaskOptions.of({"autoretry_for": (KeyError,), **options}).autoretry_policy()
     for retries in range(5):
@@ -112,13 +112,13 @@ def celerys(options: dict[str, Any], retries: int) -> tuple[float, int | None]:
 
 
 @pytest.mark.parametrize("jitter", [1, True])
-def test_jitter_is_switched_on_as_celery_does(jitter: Any) -> None:
+def test_jitter_is_switched_on_as_celery_does(jitter):
     policy = TaskOptions.of({"retry_backoff": 3, "retry_jitter": jitter}).autoretry_policy()
     assert policy.jitter is True
 
 
 @pytest.mark.parametrize("policy", [3, "exponential", RetryPolicy, {"max_retries": 3}], ids=str)
-def test_a_policy_that_is_none_is_refused(policy: Any) -> None:
+def test_a_policy_that_is_none_is_refused(policy):
     with pytest.raises(ValidationError, match=r"^policy: expected a RetryPolicy or None, got"):
         get_queue().handler(policy=policy)
     with pytest.raises(ConfigurationError, match=r"^retry: expected a RetryPolicy or None, got"):

@@ -6,7 +6,6 @@ import enum
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -16,7 +15,6 @@ from django.db import connections, transaction
 from django.test import override_settings
 
 from tests.contract.jobs import haunt
-from tests.contract.stores import Store
 from vtrr_django import (
     ConfigurationError,
     Discard,
@@ -34,7 +32,7 @@ from vtrr_django.exceptions import Retry
 
 
 @pytest.fixture
-def queue(store: Store) -> Iterator[Queue]:
+def queue(store):
     """A queue of its own, declared in settings, in each store."""
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(LEASE_SECONDS=30)}}):
@@ -63,7 +61,7 @@ def waiting(queue: Queue) -> int:
     return int(stats["ready"] + stats["scheduled"])
 
 
-def test_a_task_runs_with_self_args_and_kwargs(queue: Queue) -> None:
+def test_a_task_runs_with_self_args_and_kwargs(queue):
     seen: list[Any] = []
 
     @queue.task
@@ -77,7 +75,7 @@ def test_a_task_runs_with_self_args_and_kwargs(queue: Queue) -> None:
     assert queue.stats()["completed"] == 1
 
 
-def test_queue_returns_ids_in_the_order_given(queue: Queue) -> None:
+def test_queue_returns_ids_in_the_order_given(queue):
     order: list[int] = []
 
     @queue.task
@@ -92,7 +90,7 @@ def test_queue_returns_ids_in_the_order_given(queue: Queue) -> None:
     assert order == list(range(25))
 
 
-def test_a_task_is_still_a_function(queue: Queue) -> None:
+def test_a_task_is_still_a_function(queue):
     @queue.task
     def work(self: Any, a: int) -> int:
         """Doc."""
@@ -103,7 +101,7 @@ def test_a_task_is_still_a_function(queue: Queue) -> None:
     assert waiting(queue) == 0
 
 
-def test_a_task_parameter_named_like_an_option_goes_through_kwargs(queue: Queue) -> None:
+def test_a_task_parameter_named_like_an_option_goes_through_kwargs(queue):
     seen: list[Any] = []
 
     @queue.task
@@ -115,7 +113,7 @@ def test_a_task_parameter_named_like_an_option_goes_through_kwargs(queue: Queue)
     assert seen == [("heavy", 9)]
 
 
-def test_a_message_arrives_equal(queue: Queue) -> None:
+def test_a_message_arrives_equal(queue):
     seen: list[SendEmail] = []
 
     @queue.handler
@@ -130,7 +128,7 @@ def test_a_message_arrives_equal(queue: Queue) -> None:
     assert seen == [message, message]
 
 
-def test_one_handler_per_message_type(queue: Queue) -> None:
+def test_one_handler_per_message_type(queue):
     @queue.handler
     def one(message: Address) -> None: ...
 
@@ -140,7 +138,7 @@ def test_one_handler_per_message_type(queue: Queue) -> None:
         def two(message: Address) -> None: ...
 
 
-def test_what_a_job_raises_decides_how_it_ends(store: Store) -> None:
+def test_what_a_job_raises_decides_how_it_ends(store):
     name = store.new_name()
     # Without jitter: a wait drawn at random may be over before the burst is.
     policy = {"base_delay": 60.0, "jitter": False}
@@ -166,7 +164,7 @@ def test_what_a_job_raises_decides_how_it_ends(store: Store) -> None:
     assert stats["recent_failures"][0]["reason"] == "not worth it"
 
 
-def test_a_dead_letter_keeps_the_traceback_and_can_be_requeued(store: Store) -> None:
+def test_a_dead_letter_keeps_the_traceback_and_can_be_requeued(store):
     name = store.new_name()
     broken = [True]
     with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=None)}}):
@@ -188,7 +186,7 @@ def test_a_dead_letter_keeps_the_traceback_and_can_be_requeued(store: Store) -> 
         assert queue.worker().run_burst().succeeded == 1
 
 
-def test_retries_follow_the_policy_and_end_as_a_dead_letter(store: Store) -> None:
+def test_retries_follow_the_policy_and_end_as_a_dead_letter(store):
     name = store.new_name()
     policy = {"max_retries": 2, "backoff": "constant", "base_delay": 0.0, "jitter": False}
     with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=policy)}}):
@@ -206,7 +204,7 @@ def test_retries_follow_the_policy_and_end_as_a_dead_letter(store: Store) -> Non
         assert attempts == [0, 1, 2]
 
 
-def test_celerys_retry_options_mean_the_same_here(queue: Queue) -> None:
+def test_celerys_retry_options_mean_the_same_here(queue):
     @queue.task(autoretry_for=(KeyError,), retry_backoff=4, retry_jitter=False, max_retries=2)
     def work(self: Any) -> None: ...
 
@@ -235,9 +233,7 @@ def test_celerys_retry_options_mean_the_same_here(queue: Queue) -> None:
     ids=str,
 )
 @pytest.mark.parametrize("kind", ["task", "handler"])
-def test_a_task_is_retried_as_often_as_it_says_itself(
-    options: dict[str, Any], runs: int, kind: str, store: Store
-) -> None:
+def test_a_task_is_retried_as_often_as_it_says_itself(options, runs, kind, store):
     name = store.new_name()
     policy = {"max_retries": 2, "backoff": "constant", "base_delay": 0.0, "jitter": False}
     with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=policy)}}):
@@ -260,7 +256,7 @@ def test_a_task_is_retried_as_often_as_it_says_itself(
         assert len(attempts) == runs
 
 
-def test_a_policy_of_the_handler_counts_alone(queue: Queue) -> None:
+def test_a_policy_of_the_handler_counts_alone(queue):
     attempts: list[object] = []
 
     @queue.handler(policy=RetryPolicy(max_retries=2, base_delay=0), max_retries=0)
@@ -273,7 +269,7 @@ def test_a_policy_of_the_handler_counts_alone(queue: Queue) -> None:
     assert len(attempts) == 3
 
 
-def test_a_handlers_own_policy_comes_before_the_queues(queue: Queue) -> None:
+def test_a_handlers_own_policy_comes_before_the_queues(queue):
     @queue.handler(policy=RetryPolicy(max_retries=0))
     def handle(message: Address) -> None:
         raise LookupError
@@ -283,12 +279,12 @@ def test_a_handlers_own_policy_comes_before_the_queues(queue: Queue) -> None:
 
 
 @pytest.mark.parametrize("option", ["queue", "bind", "name", "rate_limit"])
-def test_unsupported_task_options_are_refused_at_decoration(queue: Queue, option: str) -> None:
+def test_unsupported_task_options_are_refused_at_decoration(queue, option):
     with pytest.raises(TypeError, match=f"(?s){option}.*allowed are base, max_retries"):
         queue.task(**{option: 1})
 
 
-def test_wrong_task_options_are_refused_at_decoration(queue: Queue) -> None:
+def test_wrong_task_options_are_refused_at_decoration(queue):
     with pytest.raises(ValidationError, match="soft_time_limit: expected less than time_limit"):
         queue.task(soft_time_limit=10, time_limit=5)
     with pytest.raises(ValidationError, match="time_limit: expected a number"):
@@ -299,7 +295,7 @@ def test_wrong_task_options_are_refused_at_decoration(queue: Queue) -> None:
         def work() -> None: ...
 
 
-def test_a_celery_run_queue_has_one_task(store: Store) -> None:
+def test_a_celery_run_queue_has_one_task(store):
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(CELERY_QUEUE="x")}}):
         queue = get_queue(name)
@@ -313,14 +309,14 @@ def test_a_celery_run_queue_has_one_task(store: Store) -> None:
             def two(self: Any) -> None: ...
 
 
-def test_an_undeclared_queue_is_refused_at_its_first_use_with_the_nearest_name() -> None:
+def test_an_undeclared_queue_is_refused_at_its_first_use_with_the_nearest_name():
     with override_settings(VTRR={"QUEUES": {"uploads": {}}}):
         queue = get_queue("uplods")
         with pytest.raises(UnknownQueueError, match="did you mean 'uploads'"):
             queue.stats()
 
 
-def test_without_settings_there_is_one_queue_named_default() -> None:
+def test_without_settings_there_is_one_queue_named_default():
     with override_settings():
         from django.conf import settings
 
@@ -369,7 +365,7 @@ BAD_JOBS: list[tuple[dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(("bad", "message"), BAD_JOBS, ids=[str(i) for i in range(len(BAD_JOBS))])
-def test_one_bad_item_and_nothing_is_written(queue: Queue, bad: Any, message: str) -> None:
+def test_one_bad_item_and_nothing_is_written(queue, bad, message):
     @queue.task
     def work(self: Any, a: Any, b: Any = None) -> None: ...
 
@@ -379,7 +375,7 @@ def test_one_bad_item_and_nothing_is_written(queue: Queue, bad: Any, message: st
 
 
 @pytest.mark.parametrize("key", ["", None, 5, "a\0b", "a\nb", "x" * 256, "\ud800", b"x"])
-def test_a_bad_partition_key_is_refused(queue: Queue, key: Any) -> None:
+def test_a_bad_partition_key_is_refused(queue, key):
     @queue.task
     def work(self: Any) -> None: ...
 
@@ -413,7 +409,7 @@ def deep(levels: int) -> Any:
         "' OR 1=1; -- %s %(x)s \\ \" ?",
     ],
 )
-def test_a_good_payload_comes_back_equal(queue: Queue, value: Any) -> None:
+def test_a_good_payload_comes_back_equal(queue, value):
     seen: list[Any] = []
 
     @queue.task
@@ -426,7 +422,7 @@ def test_a_good_payload_comes_back_equal(queue: Queue, value: Any) -> None:
     assert (positional, type(positional), named) == (value, type(value), {"key": value})
 
 
-def test_an_enqueue_that_is_rolled_back_leaves_nothing(store: Store, queue: Queue) -> None:
+def test_an_enqueue_that_is_rolled_back_leaves_nothing(store, queue):
     @queue.task
     def work(self: Any) -> None: ...
 
@@ -445,9 +441,7 @@ def test_an_enqueue_that_is_rolled_back_leaves_nothing(store: Store, queue: Queu
     assert not connections[alias].in_atomic_block
 
 
-def test_a_queue_in_another_database_waits_for_the_callers_transaction(
-    store: Store, queue: Queue
-) -> None:
+def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, queue):
     if store.joins and queue.config.database == "default":
         pytest.skip("the queue is part of the caller's transaction: see the test above")
 
@@ -466,7 +460,7 @@ def test_a_queue_in_another_database_waits_for_the_callers_transaction(
     assert {one.id for one in queue.lease(2)} == {job_id, at_once}
 
 
-def test_signals_tell_the_whole_life_of_a_job(queue: Queue) -> None:
+def test_signals_tell_the_whole_life_of_a_job(queue):
     told: list[tuple[str, dict[str, Any]]] = []
     names = ("job_enqueued", "job_started", "job_finished", "job_retried", "job_reclaimed")
 
@@ -511,9 +505,7 @@ def test_signals_tell_the_whole_life_of_a_job(queue: Queue) -> None:
     assert details["job_retried"]["kind"] == "retry"
 
 
-def test_a_receiver_that_raises_harms_no_job(
-    queue: Queue, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_receiver_that_raises_harms_no_job(queue, caplog):
     def receive(**details: Any) -> None:
         raise LookupError("receiver broke")
 
@@ -530,7 +522,7 @@ def test_a_receiver_that_raises_harms_no_job(
     assert "the job is not affected" in caplog.text
 
 
-def test_verbs_by_hand(queue: Queue) -> None:
+def test_verbs_by_hand(queue):
     @queue.task
     def work(self: Any) -> None: ...
 
@@ -551,7 +543,7 @@ def test_verbs_by_hand(queue: Queue) -> None:
         queue.lease(0)
 
 
-def test_steering_checks_what_it_is_told(queue: Queue) -> None:
+def test_steering_checks_what_it_is_told(queue):
     for share in (0, -1, float("nan"), "2", True):
         with pytest.raises(ValidationError, match="share"):
             queue.set_partition("a", share=share)  # type: ignore[arg-type]
@@ -565,7 +557,7 @@ def test_steering_checks_what_it_is_told(queue: Queue) -> None:
     assert queue.partitions() == []
 
 
-def test_shares_come_from_settings(store: Store) -> None:
+def test_shares_come_from_settings(store):
     name = store.new_name()
     asked: list[str] = []
 
@@ -587,7 +579,7 @@ def test_shares_come_from_settings(store: Store) -> None:
 
 
 @pytest.mark.parametrize("chosen", [True, False])
-def test_requeueing_asks_for_the_share_anew(store: Store, chosen: bool) -> None:
+def test_requeueing_asks_for_the_share_anew(store, chosen):
     name, shares = store.new_name(), {"gold": 3.0, "iron": 1.0}
     with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=shares.get)}}):
         queue = get_queue(name)
@@ -603,9 +595,7 @@ def test_requeueing_asks_for_the_share_anew(store: Store, chosen: bool) -> None:
         assert {one.partition_key: one.share for one in queue.partitions()} == shares
 
 
-def test_requeueing_all_goes_on_behind_letters_that_are_none(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_requeueing_all_goes_on_behind_letters_that_are_none(store, monkeypatch):
     """Whose jobs are live, more of them than are asked for a share at once."""
     monkeypatch.setattr("vtrr_django.storing._CHUNK", 2)
     name = store.new_name()
@@ -629,7 +619,7 @@ async def _async_twins(queue: Queue, work: Any) -> None:
     assert (await queue.astats())["ready"] == 3
 
 
-def test_async_twins(queue: Queue) -> None:
+def test_async_twins(queue):
     from asgiref.sync import async_to_sync
 
     @queue.task
@@ -665,17 +655,17 @@ def test_async_twins(queue: Queue) -> None:
         ({"MAX_PAYLOAD_BYTES": "1"}, "MAX_PAYLOAD_BYTES"),
     ],
 )
-def test_wrong_settings_are_refused_with_their_path(vtrr: Any, message: str) -> None:
+def test_wrong_settings_are_refused_with_their_path(vtrr, message):
     with override_settings(VTRR=vtrr), pytest.raises(ConfigurationError, match=message):
         get_queue("default").config  # noqa: B018 - reading it is the test
 
 
-def test_the_partition_of_jobs_without_a_key_may_have_a_share() -> None:
+def test_the_partition_of_jobs_without_a_key_may_have_a_share():
     with override_settings(VTRR={"QUEUES": {"default": {"SHARES": {"": 3, "42": 2}}}}):
         assert get_queue().config.shares == {"": 3, "42": 2}
 
 
-def test_a_secret_is_never_shown_in_an_error() -> None:
+def test_a_secret_is_never_shown_in_an_error():
     with (
         override_settings(VTRR={"SECRET": ["CANARY", 5]}),
         pytest.raises(ConfigurationError) as caught,
@@ -684,14 +674,14 @@ def test_a_secret_is_never_shown_in_an_error() -> None:
     assert "CANARY" not in str(caught.value)
 
 
-def test_settings_are_read_anew_when_they_change() -> None:
+def test_settings_are_read_anew_when_they_change():
     with override_settings(VTRR={"QUEUES": {"default": {"LEASE_SECONDS": 7}}}):
         assert get_queue().config.lease_seconds == 7
     with override_settings(VTRR={"QUEUES": {"default": {"LEASE_SECONDS": 8}}}):
         assert get_queue().config.lease_seconds == 8
 
 
-def test_a_lease_reclaimed_by_a_lease_call_is_told_too(store: Store, queue: Queue) -> None:
+def test_a_lease_reclaimed_by_a_lease_call_is_told_too(store, queue):
     told: list[tuple[str, bool]] = []
 
     def receive(job_id: str, dead: bool, **details: Any) -> None:
@@ -709,7 +699,7 @@ def test_a_lease_reclaimed_by_a_lease_call_is_told_too(store: Store, queue: Queu
     assert told == [(job_id, False)] * 4 + [(job_id, True)]
 
 
-def test_tasks_of_an_undeclared_queue_can_be_imported() -> None:
+def test_tasks_of_an_undeclared_queue_can_be_imported():
     with override_settings(VTRR={"QUEUES": {"uploads": {}}}):
         queue = get_queue("forgotten")
 
@@ -724,7 +714,7 @@ def test_tasks_of_an_undeclared_queue_can_be_imported() -> None:
 
 
 @pytest.mark.parametrize("engine", ["no.such.Engine", "json.JSONDecoder", "json.nothing"])
-def test_an_engine_that_is_none_is_refused(engine: str) -> None:
+def test_an_engine_that_is_none_is_refused(engine):
     with (
         override_settings(VTRR={"QUEUES": {"odd": {"ENGINE": engine}}}),
         pytest.raises(ConfigurationError, match="ENGINE"),
@@ -732,7 +722,7 @@ def test_an_engine_that_is_none_is_refused(engine: str) -> None:
         get_queue("odd").lease()
 
 
-def test_settings_made_before_the_first_job_show_what_shares_says(store: Store) -> None:
+def test_settings_made_before_the_first_job_show_what_shares_says(store):
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES={"gold": 3.0})}}):
         queue = get_queue(name)
@@ -742,12 +732,12 @@ def test_settings_made_before_the_first_job_show_what_shares_says(store: Store) 
         assert (partition.share, partition.limit, partition.paused) == (3.0, 2, True)
 
 
-def test_missing_tables_are_named_with_the_cure(store: Store) -> None:
+def test_missing_tables_are_named_with_the_cure(store):
     with pytest.raises(StoreUnavailable, match="lacks tables of vtrr_django"):
         orm_store.Store(store.databases[-1]).read("SELECT 1 FROM vtrr_django_nothing")
 
 
-def test_importing_and_asking_for_a_queue_needs_no_settings() -> None:
+def test_importing_and_asking_for_a_queue_needs_no_settings():
     env = {key: value for key, value in os.environ.items() if key != "DJANGO_SETTINGS_MODULE"}
     code = "from vtrr_django import Discard, RetryPolicy, Snooze, get_queue; print(get_queue('x'))"
     ended = subprocess.run(
@@ -760,7 +750,7 @@ def test_importing_and_asking_for_a_queue_needs_no_settings() -> None:
     assert (ended.stdout, ended.stderr) == ("<Queue 'x'>\n", "")
 
 
-def test_a_lease_may_have_its_own_length(queue: Queue, store: Store) -> None:
+def test_a_lease_may_have_its_own_length(queue, store):
     first, second = queue.put_all([{"task": "a"}, {"task": "b", "partition_key": "p"}])
     [short] = queue.lease(worker_id="w", lease_seconds=5)
     _, [long] = queue.finish_and_lease([], 1, worker_id="w", lease_seconds=5)
@@ -773,7 +763,7 @@ def test_a_lease_may_have_its_own_length(queue: Queue, store: Store) -> None:
 
 
 @pytest.mark.parametrize("seconds", [0, 0.5, -1, "30", True, float("nan"), float("inf"), 1e10])
-def test_the_length_of_a_lease_has_bounds(queue: Queue, seconds: Any) -> None:
+def test_the_length_of_a_lease_has_bounds(queue, seconds):
     queue.put_all([{"task": "a"}])
     with pytest.raises(ValidationError, match="lease_seconds"):
         queue.lease(lease_seconds=seconds)
@@ -784,7 +774,7 @@ def test_the_length_of_a_lease_has_bounds(queue: Queue, seconds: Any) -> None:
         queue.renew(job, lease_seconds=seconds)
 
 
-def test_jobs_of_many_tasks_are_all_put_or_none(queue: Queue) -> None:
+def test_jobs_of_many_tasks_are_all_put_or_none(queue):
     items: list[dict[str, Any]] = [{"task": "a"}, {"task": "b", "partition_key": "p", "args": [1]}]
     with pytest.raises(ValidationError, match=r"^jobs\[2\]\.weight: "):
         queue.put_all([*items, {"task": "c", "weight": 0}], path="jobs")

@@ -17,7 +17,7 @@ from vtrr_django.testing import run_jobs
 
 @override_settings(VTRR={"QUEUES": {"t-inline": {"RETRY": None}}})
 class RunJobsTests(TestCase):
-    def test_jobs_enqueued_in_the_test_run_in_the_test(self) -> None:
+    def test_jobs_enqueued_in_the_test_run_in_the_test(self):
         queue = get_queue("t-inline")
         seen: list[tuple[str, bool]] = []
 
@@ -45,7 +45,7 @@ class RunJobsTests(TestCase):
         assert CompletedJob.objects.count() == 3
         assert run_jobs(queue).jobs == 0
 
-    def test_a_coroutine_runs_in_the_test(self) -> None:
+    def test_a_coroutine_runs_in_the_test(self):
         queue = get_queue("t-inline")
 
         @queue.task(soft_time_limit=60)
@@ -56,7 +56,7 @@ class RunJobsTests(TestCase):
         work.enqueue(partition_key="a")
         assert run_jobs(queue).succeeded == 1
 
-    def test_a_worker_is_refused_and_leaves_the_test_its_transaction(self) -> None:
+    def test_a_worker_is_refused_and_leaves_the_test_its_transaction(self):
         queue = get_queue("t-inline")
 
         @queue.task
@@ -67,11 +67,11 @@ class RunJobsTests(TestCase):
             call_command("vtrr_worker", queue=[queue.name], burst=True, verbosity=0)
         assert run_jobs(queue).succeeded == 1
 
-    def test_nothing_is_left_for_the_next_test(self) -> None:
+    def test_nothing_is_left_for_the_next_test(self):
         assert not Job.objects.exists()
         assert not CompletedJob.objects.exists()
 
-    def test_an_endless_chain_of_jobs_ends(self) -> None:
+    def test_an_endless_chain_of_jobs_ends(self):
         queue = get_queue("t-inline")
 
         @queue.task
@@ -84,7 +84,7 @@ class RunJobsTests(TestCase):
 
 
 @pytest.mark.django_db
-def test_retry_of_a_task_that_is_called_directly_raises_its_reason() -> None:
+def test_retry_of_a_task_that_is_called_directly_raises_its_reason():
     @get_queue("t-direct").task
     def work(self: Any) -> None:
         self.retry(exc=LookupError("gone"))

@@ -8,11 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
 from django.db.models import F
 
 from tests.contract.stores import OrmStore, Store
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
 from tests.races.stores import crossing_rows, partition_rows
 from tests.races.threads import Background, Halt
@@ -55,9 +53,7 @@ def _overtake(store: Store, queue: Queue, key: str) -> None:
 
 
 @crossing_rows
-def test_a_job_that_arrives_while_the_busy_period_ends(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_job_that_arrives_while_the_busy_period_ends(store, make_queue, monkeypatch):
     queue, ending = make_queue(), Halt()
     last, period = _ahead(queue), _engine(queue)._busy_period
     monkeypatch.setattr(period, "_end_period", ending.behind(period._end_period))
@@ -73,8 +69,8 @@ def test_a_job_that_arrives_while_the_busy_period_ends(
 
 @crossing_rows
 def test_a_partition_that_becomes_a_candidate_when_the_busy_period_has_ended(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    store, make_queue, monkeypatch
+):
     queue, ending, joining = make_queue(), Halt(), Halt()
     last, period = _ahead(queue), _engine(queue)._busy_period
     monkeypatch.setattr(period, "_end_period", ending.behind(period._end_period))
@@ -94,9 +90,7 @@ def test_a_partition_that_becomes_a_candidate_when_the_busy_period_has_ended(
 
 
 @partition_rows
-def test_the_sweep_finds_a_candidate_with_the_tag_of_an_earlier_period(
-    store: Store, make_queue: MakeQueue
-) -> None:
+def test_the_sweep_finds_a_candidate_with_the_tag_of_an_earlier_period(store, make_queue):
     queue = make_queue()
     for key in ("a", "b", "c"):
         _publish(queue, key, 20)
@@ -106,7 +100,7 @@ def test_the_sweep_finds_a_candidate_with_the_tag_of_an_earlier_period(
 
 
 @partition_rows
-def test_a_lease_of_such_a_candidate_sets_nobody_back(store: Store, make_queue: MakeQueue) -> None:
+def test_a_lease_of_such_a_candidate_sets_nobody_back(store, make_queue):
     queue = make_queue()
     _publish(queue, "a", 20)
     _overtake(store, queue, "a")
@@ -118,9 +112,7 @@ def test_a_lease_of_such_a_candidate_sets_nobody_back(store: Store, make_queue: 
 
 
 @partition_rows
-def test_settings_of_such_a_candidate_do_not_put_it_ahead(
-    store: Store, make_queue: MakeQueue
-) -> None:
+def test_settings_of_such_a_candidate_do_not_put_it_ahead(store, make_queue):
     queue = make_queue()
     _publish(queue, "b", 60)
     assert len(_next(queue, 30)) == 30

@@ -10,8 +10,6 @@ from typing import Any
 import pytest
 
 from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
-from tests.races.processes import Crew
 from tests.races.roles import Note
 from tests.races.stores import partition_rows
 from tests.races.waiting import until
@@ -71,13 +69,7 @@ def _cut(queue: Queue, step: str) -> Iterator[None]:
 @heals
 @pytest.mark.parametrize("step", ["_candidates.awaiting", "_partitions.refresh"])
 @pytest.mark.parametrize("known", [True, False], ids=["known_tenant", "new_tenant"])
-def test_an_enqueue_that_ends_at_its_commit(
-    store: Store,
-    make_queue: MakeQueue,
-    heal: Callable[[Queue], list[str]],
-    step: str,
-    known: bool,
-) -> None:
+def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known):
     queue = make_queue()
     if known:
         _publish(queue)
@@ -89,12 +81,7 @@ def test_an_enqueue_that_ends_at_its_commit(
 
 @partition_rows
 @heals
-def test_a_process_killed_at_the_commit_of_its_enqueue(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    heal: Callable[[Queue], list[str]],
-) -> None:
+def test_a_process_killed_at_the_commit_of_its_enqueue(store, make_queue, make_crew, heal):
     queue = make_queue()
     crew = make_crew(queue)
     process = crew.start("publish_and_die", partition_key="a")
@@ -107,12 +94,7 @@ def test_a_process_killed_at_the_commit_of_its_enqueue(
 
 @partition_rows
 @heals
-def test_a_process_killed_at_the_commit_of_an_ack(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    heal: Callable[[Queue], list[str]],
-) -> None:
+def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_crew, heal):
     queue = make_queue(PARTITION_LIMIT=1)
     crew = make_crew(queue)
     first, second = _publish(queue), _publish(queue)
@@ -167,12 +149,7 @@ COMING_BACK: dict[str, Callable[[Queue, Store], Callable[[], Any]]] = {
 @partition_rows
 @heals
 @pytest.mark.parametrize("how", COMING_BACK)
-def test_a_job_that_comes_back_in_a_process_that_ends_there(
-    store: Store,
-    make_queue: MakeQueue,
-    heal: Callable[[Queue], list[str]],
-    how: str,
-) -> None:
+def test_a_job_that_comes_back_in_a_process_that_ends_there(store, make_queue, heal, how):
     queue = make_queue()
     come_back = COMING_BACK[how](queue, store)
     with _cut(queue, "_partitions.refresh"), pytest.raises(Cut):

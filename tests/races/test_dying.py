@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
 from tests.races.processes import Crew
 from tests.races.roles import Note
 from tests.races.threads import Background
@@ -45,9 +44,7 @@ def _stop_at_rest(crew: Crew, process: Any, store: Store, queue: Queue) -> None:
     until(stopped, "the process to be at rest")
 
 
-def test_the_job_of_a_killed_worker_runs_again_by_itself(
-    store: Store, make_queue: MakeQueue, make_crew: Callable[[Queue], Crew]
-) -> None:
+def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make_crew):
     queue = make_queue(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1)
     crew = make_crew(queue)
     job_id = queue.publish(Note(), partition_key="a")
@@ -72,8 +69,8 @@ def test_the_job_of_a_killed_worker_runs_again_by_itself(
 
 
 def test_who_stood_still_is_told_that_the_lease_is_not_its_own_any_more(
-    store: Store, make_queue: MakeQueue, make_crew: Callable[[Queue], Crew]
-) -> None:
+    store, make_queue, make_crew
+):
     queue = make_queue(LEASE_SECONDS=LEASE)
     crew = make_crew(queue)
     job_id = queue.publish(Note(), partition_key="a")
@@ -95,9 +92,7 @@ def test_who_stood_still_is_told_that_the_lease_is_not_its_own_any_more(
     assert store.live(queue.name) == {}
 
 
-def test_the_result_of_a_worker_that_stood_still_is_dropped(
-    store: Store, make_queue: MakeQueue, make_crew: Callable[[Queue], Crew]
-) -> None:
+def test_the_result_of_a_worker_that_stood_still_is_dropped(store, make_queue, make_crew):
     queue = make_queue(LEASE_SECONDS=LEASE)
     crew = make_crew(queue)
     job_id = queue.publish(Note(), partition_key="a")
@@ -120,9 +115,7 @@ def test_the_result_of_a_worker_that_stood_still_is_dropped(
     assert f":{heir.pid}:" in row["worker_id"]
 
 
-def test_a_job_that_kills_every_worker_becomes_a_dead_letter(
-    store: Store, make_queue: MakeQueue, make_crew: Callable[[Queue], Crew]
-) -> None:
+def test_a_job_that_kills_every_worker_becomes_a_dead_letter(store, make_queue, make_crew):
     queue = make_queue(LEASE_SECONDS=LEASE, MAX_TIMEOUTS=3)
     crew = make_crew(queue)
     killer = queue.publish(Note(13), partition_key="a")

@@ -2,20 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
-from tests.races.processes import Crew
-from vtrr_django.queue import Queue
-
 
 def test_two_processes_lease_while_a_third_enqueues_in_transactions(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    size: Callable[[int, int], int],
-) -> None:
+    store, make_queue, make_crew, size
+):
     queue = make_queue(COMPLETED_RETENTION=None)
     crew = make_crew(queue)
     crew.start("consume", n=1)

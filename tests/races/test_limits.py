@@ -12,9 +12,7 @@ from typing import Any
 import pytest
 
 from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
 from tests.races.journal import Journal
-from tests.races.processes import Crew
 from tests.races.roles import Note
 from tests.races.threads import Background
 from vtrr_django.domain.job import LeasedJob
@@ -73,13 +71,7 @@ def _most_at_once(journal: Journal) -> Counter[str]:
     [{"PARTITION_LIMIT": LIMIT}, {"MAX_CONCURRENCY": LIMIT + 2, "RESERVE": 2}],
     ids=["limit", "reserve"],
 )
-def test_no_partition_ever_holds_more_than_its_limit(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    size: Callable[[int, int], int],
-    config: dict[str, Any],
-) -> None:
+def test_no_partition_ever_holds_more_than_its_limit(store, make_queue, make_crew, size, config):
     queue = make_queue(LEASE_SECONDS=LONG, COMPLETED_RETENTION=None, **config)
     crew = make_crew(queue)
     rng = random.Random(1)
@@ -139,8 +131,8 @@ ENDS: dict[str, Callable[[Queue, Store, LeasedJob], bool]] = {
 
 @pytest.mark.parametrize("how", ENDS)
 def test_a_place_that_becomes_free_is_used_while_others_keep_the_workers_busy(
-    store: Store, make_queue: MakeQueue, how: str
-) -> None:
+    store, make_queue, how
+):
     queue = make_queue(LEASE_SECONDS=LONG)
     queue.set_partition("full", limit=1)
     ids = [queue.publish(Note(), partition_key="full") for _ in range(2)]

@@ -10,9 +10,7 @@ from typing import Any
 import pytest
 from django.db import transaction
 
-from tests.contract.stores import OrmStore, Store
-from tests.races.conftest import MakeQueue
-from tests.races.processes import Crew
+from tests.contract.stores import OrmStore
 from tests.races.roles import Note, Undo
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt, together
@@ -40,20 +38,15 @@ def _in_a_transaction(queue: Queue, options: dict[str, str]) -> str:
 
 
 @pytest.fixture(params=[_at_once, _in_a_transaction], ids=["at_once", "in_a_transaction"])
-def publish(request: pytest.FixtureRequest) -> Callable[..., str]:
+def publish(request):
     chosen: Callable[..., str] = request.param
     return chosen
 
 
 @pytest.mark.parametrize("ids", IDS)
 def test_ten_threads_publish_the_same_job_while_workers_run_it(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    size: Callable[[int, int], int],
-    publish: Callable[..., str],
-    ids: str,
-) -> None:
+    store, make_queue, make_crew, size, publish, ids
+):
     queue = make_queue(COMPLETED_RETENTION=None)
     crew = make_crew(queue)
     crew.start("consume", n=3)
@@ -73,9 +66,7 @@ def test_ten_threads_publish_the_same_job_while_workers_run_it(
     assert keys["a"] == len(published)
 
 
-def test_who_rolls_back_leaves_the_job_to_the_others(
-    store: Store, make_queue: MakeQueue, size: Callable[[int, int], int]
-) -> None:
+def test_who_rolls_back_leaves_the_job_to_the_others(store, make_queue, size):
     queue = make_queue()
 
     def undone(options: dict[str, Any]) -> str | None:
@@ -98,8 +89,8 @@ def test_who_rolls_back_leaves_the_job_to_the_others(
 
 @crossing_rows
 def test_two_letters_of_one_msg_id_that_are_requeued_at_the_same_time(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    store, make_queue, monkeypatch
+):
     # Letters that were taken over: what is enqueued here has a msg_id once.
     assert isinstance(store, OrmStore)
     queue, halt = make_queue(), Halt()

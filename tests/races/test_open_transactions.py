@@ -9,8 +9,7 @@ from typing import Any
 import pytest
 from django.db import connections, transaction
 
-from tests.contract.stores import OrmStore, Store
-from tests.races.conftest import MakeQueue
+from tests.contract.stores import OrmStore
 from tests.races.roles import Note, Undo
 from tests.races.stores import many_writers, one_writer, other_levels, unhindered
 from tests.races.threads import Background, Halt
@@ -40,7 +39,7 @@ def _open(queue: Queue, work: Callable[[], Any]) -> Iterator[None]:
         holder.result()
 
 
-def test_a_rollback_leaves_no_job(store: Store, make_queue: MakeQueue) -> None:
+def test_a_rollback_leaves_no_job(store, make_queue):
     queue = make_queue()
     with pytest.raises(Undo), _atomic(queue):
         queue.publish(Note(), partition_key="a")
@@ -53,9 +52,7 @@ def test_a_rollback_leaves_no_job(store: Store, make_queue: MakeQueue) -> None:
     assert [job.id for job in queue.lease(10)] == [again]
 
 
-def test_a_rollback_to_a_savepoint_leaves_what_came_before(
-    store: Store, make_queue: MakeQueue
-) -> None:
+def test_a_rollback_to_a_savepoint_leaves_what_came_before(store, make_queue):
     queue = make_queue()
     with _atomic(queue):
         first = queue.publish(Note(), partition_key="a")
@@ -69,9 +66,7 @@ def test_a_rollback_to_a_savepoint_leaves_what_came_before(
 @many_writers
 @pytest.mark.parametrize("known", [True, False], ids=["known_tenant", "new_tenant"])
 @pytest.mark.parametrize("ids", [{}, {"msg_id": "{}"}, {"id": "{}"}], ids=["plain", "msg_id", "id"])
-def test_enqueues_of_one_tenant_do_not_wait_for_each_other(
-    store: Store, make_queue: MakeQueue, known: bool, ids: dict[str, str]
-) -> None:
+def test_enqueues_of_one_tenant_do_not_wait_for_each_other(store, make_queue, known, ids):
     queue = make_queue()
     if known:
         queue.publish(Note(), partition_key="a")
@@ -95,7 +90,7 @@ def test_enqueues_of_one_tenant_do_not_wait_for_each_other(
 
 
 @one_writer
-def test_enqueues_take_turns_where_there_is_one_writer(store: Store, make_queue: MakeQueue) -> None:
+def test_enqueues_take_turns_where_there_is_one_writer(store, make_queue):
     # Here the second must wait: that it does so patiently, with no "database is locked",
     # and that both are stored, is what can be asked for.
     queue = make_queue()
@@ -160,16 +155,12 @@ def _does_not_wait(queue: Queue, verb: str, backlog: int) -> None:
 @unhindered
 @pytest.mark.parametrize("backlog", [1, 300])
 @pytest.mark.parametrize("verb", VERBS)
-def test_no_verb_waits_for_a_transaction_that_enqueued(
-    store: Store, make_queue: MakeQueue, verb: str, backlog: int
-) -> None:
+def test_no_verb_waits_for_a_transaction_that_enqueued(store, make_queue, verb, backlog):
     _does_not_wait(make_queue(), verb, backlog)
 
 
 @unhindered
-def test_the_last_ack_does_not_wait_for_a_transaction_that_enqueued(
-    store: Store, make_queue: MakeQueue
-) -> None:
+def test_the_last_ack_does_not_wait_for_a_transaction_that_enqueued(store, make_queue):
     _last_ack_does_not_wait(make_queue())
 
 
@@ -180,7 +171,7 @@ def _last_ack_does_not_wait(queue: Queue) -> None:
 
 
 @pytest.fixture
-def repeatable_read(store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def repeatable_read(store, monkeypatch):
     """Have the database's own default, where Django's is READ COMMITTED."""
     assert isinstance(store, OrmStore)
     options = connections.settings[store.alias].setdefault("OPTIONS", {})
@@ -193,20 +184,16 @@ def repeatable_read(store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[N
 
 @other_levels
 @pytest.mark.parametrize("verb", VERBS)
-def test_no_verb_waits_under_repeatable_read(
-    store: Store, repeatable_read: None, make_queue: MakeQueue, verb: str
-) -> None:
+def test_no_verb_waits_under_repeatable_read(store, repeatable_read, make_queue, verb):
     _does_not_wait(make_queue(), verb, backlog=1)
 
 
 @other_levels
-def test_the_last_ack_does_not_wait_under_repeatable_read(
-    store: Store, repeatable_read: None, make_queue: MakeQueue
-) -> None:
+def test_the_last_ack_does_not_wait_under_repeatable_read(store, repeatable_read, make_queue):
     _last_ack_does_not_wait(make_queue())
 
 
-def test_looking_waits_for_nobody(store: Store, make_queue: MakeQueue) -> None:
+def test_looking_waits_for_nobody(store, make_queue):
     queue = make_queue()
     queue.publish(Note(), partition_key="a")
     with _open(queue, lambda: queue.publish(Note(), partition_key="a")):
@@ -216,9 +203,7 @@ def test_looking_waits_for_nobody(store: Store, make_queue: MakeQueue) -> None:
 
 @unhindered
 @pytest.mark.parametrize("again", [{"msg_id": "known"}, {"id": "known"}], ids=["msg_id", "id"])
-def test_no_worker_waits_for_a_transaction_that_published_again(
-    store: Store, make_queue: MakeQueue, again: dict[str, str]
-) -> None:
+def test_no_worker_waits_for_a_transaction_that_published_again(store, make_queue, again):
     queue = make_queue()
     queue.publish(Note(), partition_key="a", **again)
 
@@ -230,9 +215,7 @@ def test_no_worker_waits_for_a_transaction_that_published_again(
 
 
 @unhindered
-def test_no_enqueue_waits_for_a_transaction_that_published_again(
-    store: Store, make_queue: MakeQueue
-) -> None:
+def test_no_enqueue_waits_for_a_transaction_that_published_again(store, make_queue):
     queue = make_queue()
     queue.publish(Note(), partition_key="a", msg_id="known")
     with _open(queue, lambda: queue.publish(Note(), partition_key="a", msg_id="known")):

@@ -3,25 +3,18 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
 
-from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
-from tests.races.processes import Crew
+import pytest
+
 from tests.races.roles import Note
 from tests.races.waiting import until
-from vtrr_django.queue import Queue
 
 LEASE = 300.0
 """No lease runs out by itself, so nothing may run twice."""
 
 
-def test_workers_outlive_an_outage_of_their_store(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    size: Callable[[int, int], int],
-) -> None:
+@pytest.mark.disrupts_store
+def test_workers_outlive_an_outage_of_their_store(store, make_queue, make_crew, size):
     queue = make_queue(LEASE_SECONDS=LEASE, RECLAIM_INTERVAL=0.1, COMPLETED_RETENTION=None)
     crew = make_crew(queue)
     workers = [crew.start("work_through_outages", concurrency=2) for _ in range(2)]
@@ -59,9 +52,8 @@ def test_workers_outlive_an_outage_of_their_store(
     assert {row["id"] for row in completed if row["timeouts"]} == lost
 
 
-def test_who_uses_a_queue_by_hand_is_told_and_may_go_on_afterwards(
-    store: Store, make_queue: MakeQueue, make_crew: Callable[[Queue], Crew]
-) -> None:
+@pytest.mark.disrupts_store
+def test_who_uses_a_queue_by_hand_is_told_and_may_go_on_afterwards(store, make_queue, make_crew):
     queue = make_queue()
     crew = make_crew(queue)
     process = crew.start("use_through_an_outage")

@@ -11,7 +11,6 @@ import pytest
 from django.db import transaction
 
 from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
 from tests.races.processes import Crew
 from tests.races.roles import Note
 from tests.races.stores import crossing_rows
@@ -56,9 +55,7 @@ def _stranded(queue: Queue) -> list[str]:
 
 
 @pytest.fixture
-def busy(
-    make_queue: MakeQueue, make_crew: Callable[[Queue], Crew]
-) -> Callable[..., tuple[Queue, Crew]]:
+def busy(make_queue, make_crew):
     """A queue that two processes lease from."""
 
     def make(**config: Any) -> tuple[Queue, Crew]:
@@ -83,9 +80,7 @@ def _audit(store: Store, queue: Queue, crew: Crew, ids: list[str], gone: list[st
     assert sorted([*ran, *gone]) == sorted(ids)
 
 
-def test_cancelling_what_is_being_leased(
-    store: Store, busy: Callable[..., tuple[Queue, Crew]], size: Callable[[int, int], int]
-) -> None:
+def test_cancelling_what_is_being_leased(store, busy, size):
     queue, crew = busy()
     ids, gone = [], []
     for _ in range(size(10, 200)):
@@ -96,9 +91,7 @@ def test_cancelling_what_is_being_leased(
     _audit(store, queue, crew, ids, gone)
 
 
-def test_purging_what_is_being_leased(
-    store: Store, busy: Callable[..., tuple[Queue, Crew]], size: Callable[[int, int], int]
-) -> None:
+def test_purging_what_is_being_leased(store, busy, size):
     queue, crew = busy()
     total = removed = 0
     for turn in range(size(4, 40)):
@@ -128,9 +121,7 @@ def _publish_many(queue: Queue, key: str, items: list[dict[str, Any]]) -> None:
 
 
 @crossing_rows
-def test_cancelling_a_job_that_becomes_due_in_this_moment(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_cancelling_a_job_that_becomes_due_in_this_moment(store, make_queue, monkeypatch):
     queue, halt = make_queue(), Halt()
     ids = [queue.publish(Note(), partition_key="a", delay=60) for _ in range(2)]
     store.advance(queue.name, 61)
@@ -168,12 +159,7 @@ STEER: dict[str, Callable[[Queue, random.Random], Any]] = {
 }
 
 
-def test_pauses_limits_and_shares_that_change_all_the_time(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    size: Callable[[int, int], int],
-) -> None:
+def test_pauses_limits_and_shares_that_change_all_the_time(store, make_queue, make_crew, size):
     queue, rng = make_queue(COMPLETED_RETENTION=None), random.Random(1)
     ids, ran = [], []
     for _ in range(size(2, 20)):
@@ -210,8 +196,8 @@ def _steer(queue: Queue, seed: int, count: int) -> None:
 
 @crossing_rows
 def test_letters_that_others_hold_keep_nobody_from_those_behind_them(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    store, make_queue, monkeypatch
+):
     monkeypatch.setattr("vtrr_django.storing._CHUNK", 2)
     queue = make_queue(SHARES={"a": 2.0})
     for _ in range(7):
@@ -225,12 +211,7 @@ def test_letters_that_others_hold_keep_nobody_from_those_behind_them(
     assert queue.requeue() == ids[:3]
 
 
-def test_requeueing_what_fails_at_the_same_time(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    size: Callable[[int, int], int],
-) -> None:
+def test_requeueing_what_fails_at_the_same_time(store, make_queue, make_crew, size):
     queue = make_queue(COMPLETED_RETENTION=None, PARTITION_LIMIT=2)
     crew = make_crew(queue)
     for seed in range(3):

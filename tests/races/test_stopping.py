@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,7 @@ Start = Callable[..., AbstractContextManager[Process]]
 
 
 @pytest.fixture
-def queue(store: Store) -> Iterator[Queue]:
+def queue(store):
     """The queue of ``tests.app.tasks``, in the store."""
     with override_settings(VTRR=_settings(store)):
         yield tasks.default
@@ -33,7 +33,7 @@ def _settings(store: Store, **config: Any) -> dict[str, Any]:
 
 
 @pytest.fixture
-def start(store: Store, queue: Queue, tmp_path: Path) -> Start:
+def start(store, queue, tmp_path):
     """Start a worker on the queue."""
     numbers = itertools.count()
 
@@ -56,9 +56,7 @@ def _completed(store: Store, queue: Queue) -> dict[str, dict[str, Any]]:
     return {row["id"]: row for row in store.history(queue.name)["completed"]}
 
 
-def test_a_stuck_job_comes_back_and_holds_up_no_other(
-    store: Store, queue: Queue, start: Start, tmp_path: Path
-) -> None:
+def test_a_stuck_job_comes_back_and_holds_up_no_other(store, queue, start, tmp_path):
     stuck_began, began, go, late = (tmp_path / name for name in ("stuck", "began", "go", "late"))
     running = tasks.wait.enqueue(str(began), str(go), partition_key="b")
     with start("--concurrency=2", LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1) as worker:
@@ -96,9 +94,7 @@ def _fill(queue: Queue, folder: Path) -> tuple[list[str], Path, Path]:
     return ids, began, go
 
 
-def test_a_signal_lets_the_job_end_and_gives_back_the_rest(
-    store: Store, queue: Queue, start: Start, tmp_path: Path
-) -> None:
+def test_a_signal_lets_the_job_end_and_gives_back_the_rest(store, queue, start, tmp_path):
     ids, began, go = _fill(queue, tmp_path)
     with start() as worker:
         worker.wait_for_file(began)
@@ -115,8 +111,8 @@ def test_a_signal_lets_the_job_end_and_gives_back_the_rest(
 
 
 def test_a_second_signal_gives_the_job_back_and_another_worker_runs_it(
-    store: Store, queue: Queue, start: Start, tmp_path: Path
-) -> None:
+    store, queue, start, tmp_path
+):
     ids, began, go = _fill(queue, tmp_path)
     with start() as worker:
         first = int(worker.wait_for_file(began))

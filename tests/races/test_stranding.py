@@ -11,8 +11,6 @@ from typing import Any
 
 import pytest
 
-from tests.contract.stores import Store
-from tests.races.conftest import MakeQueue
 from tests.races.roles import Note
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt
@@ -50,8 +48,8 @@ def _engine(queue: Queue) -> Any:
 
 @crossing_rows
 def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    store, make_queue, monkeypatch
+):
     queue, halt = make_queue(), Halt()
     claimer = _engine(queue)._claimer
     _publish(queue)
@@ -67,8 +65,8 @@ def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
 
 @crossing_rows
 def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    store, make_queue, monkeypatch
+):
     queue, halt = make_queue(), Halt()
     parts = _engine(queue)._partitions
     only = _publish(queue)
@@ -87,12 +85,8 @@ def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
     ("end", "more"), [("ack", ()), ("fail", ("why",)), ("retry", (60,)), ("snooze", (60,))]
 )
 def test_a_place_that_becomes_free_while_an_enqueue_finds_none(
-    store: Store,
-    make_queue: MakeQueue,
-    monkeypatch: pytest.MonkeyPatch,
-    end: str,
-    more: tuple[Any, ...],
-) -> None:
+    store, make_queue, monkeypatch, end, more
+):
     queue, halt = make_queue(PARTITION_LIMIT=1), Halt()
     _publish(queue)
     running = queue.lease()[0]
@@ -107,9 +101,7 @@ def test_a_place_that_becomes_free_while_an_enqueue_finds_none(
 
 
 @crossing_rows
-def test_a_place_that_becomes_free_while_a_worker_finds_none(
-    store: Store, make_queue: MakeQueue, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_place_that_becomes_free_while_a_worker_finds_none(store, make_queue, monkeypatch):
     queue, halt = make_queue(PARTITION_LIMIT=2), Halt()
     ids = [_publish(queue) for _ in range(3)]
     running = queue.lease()[0]

@@ -16,7 +16,7 @@ from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import key_names
 
-pytestmark = pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"])
+pytestmark = pytest.mark.django_db(transaction=True)
 
 StartRedis = Callable[..., OwnRedis]
 
@@ -88,14 +88,14 @@ def user(server: OwnRedis, *patterns: str, **options: Any) -> redis.Redis:
 
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
 @pytest.mark.parametrize("tag", [False, True])
-def test_the_prefix_is_all_a_user_needs(own_redis: StartRedis, cost: Any, tag: bool) -> None:
+def test_the_prefix_is_all_a_user_needs(own_redis, cost, tag):
     client = user(own_redis(), "vtrr:*")
     config = QueueConfig(cost=cost, max_timeouts=2, options={"HASH_TAG": tag})
     live(RedisEngine("q", config, client))
 
 
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
-def test_every_script_declares_the_keys_it_touches(own_redis: StartRedis, cost: Any) -> None:
+def test_every_script_declares_the_keys_it_touches(own_redis, cost):
     """Let each run of a script touch only the keys it was called with."""
     server = own_redis()
     admin = server.client()

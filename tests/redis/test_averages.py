@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests.contract.jobs import end, put, take
-from tests.contract.redis_store import RedisStore
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 TOOK = {"x": 10.0, "xx": 2.0, 'say "x"': 4.0, "x\N{SNOWMAN}": 6.0}
@@ -21,7 +21,7 @@ FIRST = 0.5
 
 
 @pytest.fixture
-def engine(store: RedisStore) -> RedisEngine:
+def engine(store):
     return store.engine(cost="runtime")
 
 
@@ -42,14 +42,14 @@ def remembered(engine: RedisEngine) -> int:
     return int(engine.commands.call("HLEN", engine.commands.keys["average"]))
 
 
-def test_each_task_of_a_tenant_has_an_average_of_its_own(engine: RedisEngine) -> None:
+def test_each_task_of_a_tenant_has_an_average_of_its_own(engine):
     for key in ("a", "a b", ""):
         assert run(engine, key) == dict.fromkeys(TOOK, FIRST)
         assert run(engine, key) == {task: seconds / 2 for task, seconds in TOOK.items()}
     assert remembered(engine) == 3
 
 
-def test_a_tenant_that_is_forgotten_takes_its_averages_along(engine: RedisEngine) -> None:
+def test_a_tenant_that_is_forgotten_takes_its_averages_along(engine):
     for key in ("a", "aa", "b"):
         run(engine, key)
     put(engine, "b")

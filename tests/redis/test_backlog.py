@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule, run_state_machine_as_test
 
 from tests.contract.jobs import drain, end, job, put, take
-from tests.contract.redis_store import RedisStore
 from tests.contract.test_oracle import CONFIGS, PARTITIONS, Machine
 from tests.redis.engines import once
 from vtrr_django.domain.ids import new_job_ids
@@ -20,8 +19,9 @@ from vtrr_django.domain.job import NewJob, OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 LENGTHS = (15, 16, 17, 99, 100, 101, 200, 250)
@@ -51,7 +51,7 @@ def check_counts(engine: RedisEngine, waiting: list[NewJob]) -> None:
 
 
 @pytest.mark.parametrize("length", LENGTHS)
-def test_a_bulk_comes_out_in_its_order(store: RedisStore, length: int) -> None:
+def test_a_bulk_comes_out_in_its_order(store, length):
     engine = store.engine()
     ids = bulk(engine, length)
     assert in_blocks(engine) == (max(0, length - 100) if length >= 16 else 0)
@@ -60,9 +60,7 @@ def test_a_bulk_comes_out_in_its_order(store: RedisStore, length: int) -> None:
     assert engine.stats().ready == in_blocks(engine) == 0
 
 
-def test_singles_that_come_later_go_later_and_priorities_go_first_or_last(
-    store: RedisStore,
-) -> None:
+def test_singles_that_come_later_go_later_and_priorities_go_first_or_last(store):
     engine = store.engine()
     first = bulk(engine, 120)
     single = bulk(engine, 1)
@@ -76,7 +74,7 @@ def test_singles_that_come_later_go_later_and_priorities_go_first_or_last(
 
 
 @pytest.mark.parametrize("odd", [{"id": "not-a-uuid"}, {"priority": 3}, {"priority": -3}])
-def test_jobs_that_fit_in_no_block_in_the_same_call(store: RedisStore, odd: dict[str, Any]) -> None:
+def test_jobs_that_fit_in_no_block_in_the_same_call(store, odd):
     engine = store.engine()
     before = bulk(engine, 150)
     jobs = [job("a") for _ in range(60)]
@@ -96,7 +94,7 @@ def test_jobs_that_fit_in_no_block_in_the_same_call(store: RedisStore, odd: dict
     assert [one.id for one in found if one.partition_key == "b"] == [one.id for one in others]
 
 
-def test_jobs_that_are_due_later_in_the_same_call(store: RedisStore) -> None:
+def test_jobs_that_are_due_later_in_the_same_call(store):
     engine = store.engine()
     jobs = [job("a", delay=60.0 if number % 3 == 0 else None) for number in range(90)]
     engine.enqueue(jobs, {})
@@ -115,9 +113,7 @@ def with_ids(ids: list[str]) -> list[NewJob]:
 
 
 @pytest.mark.parametrize("lead", ["00", "7f", "80", "fe", "ff"])
-def test_whatever_the_ids_of_a_block_are_its_jobs_can_be_cancelled(
-    store: RedisStore, lead: str
-) -> None:
+def test_whatever_the_ids_of_a_block_are_its_jobs_can_be_cancelled(store, lead):
     """The block is looked for by the place it begins with, behind which comes an id."""
     engine = store.engine()
     ids = [lead * 4 + one[8:] for one in new_job_ids(319)]
@@ -135,7 +131,7 @@ def test_whatever_the_ids_of_a_block_are_its_jobs_can_be_cancelled(
     "positions",
     [[0], [99], [100], [101], [150], [199], [200], [299], [100, 101], [199, 198, 197]],
 )
-def test_cancelling_at_the_seams(store: RedisStore, positions: list[int]) -> None:
+def test_cancelling_at_the_seams(store, positions):
     engine = store.engine()
     ids = bulk(engine, 300)
     for position in positions:
@@ -146,7 +142,7 @@ def test_cancelling_at_the_seams(store: RedisStore, positions: list[int]) -> Non
     assert order(engine) == left
 
 
-def test_cancelling_whole_blocks(store: RedisStore) -> None:
+def test_cancelling_whole_blocks(store):
     engine = store.engine()
     ids = bulk(engine, 350)
     assert engine.cancel(ids[100:300]) == ids[100:300]
@@ -161,9 +157,7 @@ def test_cancelling_whole_blocks(store: RedisStore) -> None:
 
 @pytest.mark.parametrize("rows", [32, 100, 250, 1500])
 @pytest.mark.parametrize("before", [0, 110, 150])
-def test_cancelling_what_was_packed_from_both_sides_of_reserved_places(
-    store: RedisStore, rows: int, before: int
-) -> None:
+def test_cancelling_what_was_packed_from_both_sides_of_reserved_places(store, rows, before):
     """Jobs come while a large enqueue has its places and is not stored yet."""
     engine = store.engine()
     early, late = singles(engine, before), []
@@ -193,7 +187,7 @@ def test_cancelling_what_was_packed_from_both_sides_of_reserved_places(
     assert in_blocks(engine) == 0
 
 
-def test_purging(store: RedisStore) -> None:
+def test_purging(store):
     engine = store.engine()
     bulk(engine, 2500, "a")
     others = [bulk(engine, 150, key) for key in ("b", "aa", "A", "")]
@@ -208,7 +202,7 @@ def test_purging(store: RedisStore) -> None:
     assert others
 
 
-def test_releases_and_reclaims_while_blocks_wait(store: RedisStore) -> None:
+def test_releases_and_reclaims_while_blocks_wait(store):
     engine = store.engine(partition_limit=3)
     ids = bulk(engine, 250)
     held = take(engine, 3)
@@ -227,7 +221,7 @@ def test_releases_and_reclaims_while_blocks_wait(store: RedisStore) -> None:
     assert sorted(engine_order[247:]) == sorted(ids[:3])
 
 
-def test_a_pause_and_a_limit_leave_the_blocks_alone(store: RedisStore) -> None:
+def test_a_pause_and_a_limit_leave_the_blocks_alone(store):
     engine = store.engine()
     ids = bulk(engine, 150)
     engine.pause("a")
@@ -312,7 +306,7 @@ class Bulks(Machine):
 
 
 @pytest.mark.parametrize("config", CONFIGS)
-def test_the_engine_and_the_oracle_agree_about_long_lines(store: RedisStore, config: str) -> None:
+def test_the_engine_and_the_oracle_agree_about_long_lines(store, config):
     machine = type("Machine", (Bulks,), {"store": store, "config": CONFIGS[config]()})
     run_state_machine_as_test(
         machine,
@@ -329,7 +323,7 @@ def singles(engine: RedisEngine, count: int, key: str = "a", **fields: Any) -> l
     return [put(engine, key, **fields)[0] for _ in range(count)]
 
 
-def test_a_long_line_of_single_jobs_is_packed_too_and_keeps_its_order(store: RedisStore) -> None:
+def test_a_long_line_of_single_jobs_is_packed_too_and_keeps_its_order(store):
     engine = store.engine()
     ids = singles(engine, 500)
     assert in_blocks(engine) >= 300
@@ -340,7 +334,7 @@ def test_a_long_line_of_single_jobs_is_packed_too_and_keeps_its_order(store: Red
     assert in_blocks(engine) == 0
 
 
-def test_single_jobs_round_a_bulk_are_packed_apart_from_it(store: RedisStore) -> None:
+def test_single_jobs_round_a_bulk_are_packed_apart_from_it(store):
     engine = store.engine()
     ids = singles(engine, 100) + bulk(engine, 40) + singles(engine, 100)
     assert in_blocks(engine) == 40  # those before and behind it are no neighbours
@@ -353,7 +347,7 @@ def test_single_jobs_round_a_bulk_are_packed_apart_from_it(store: RedisStore) ->
     assert order(engine) == ids
 
 
-def test_jobs_of_other_priorities_leave_a_line_as_it_is(store: RedisStore) -> None:
+def test_jobs_of_other_priorities_leave_a_line_as_it_is(store):
     engine = store.engine()
     low = singles(engine, 1, priority=-1)
     normal = singles(engine, 250)
@@ -362,7 +356,7 @@ def test_jobs_of_other_priorities_leave_a_line_as_it_is(store: RedisStore) -> No
     assert order(engine) == high + normal + low
 
 
-def test_packed_single_jobs_are_purged_and_lines_may_grow_again(store: RedisStore) -> None:
+def test_packed_single_jobs_are_purged_and_lines_may_grow_again(store):
     engine = store.engine()
     singles(engine, 400)
     kept = singles(engine, 200, "b")

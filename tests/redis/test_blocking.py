@@ -14,14 +14,13 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import ack_all, all_pages, job, take
-from tests.own_redis import OwnRedis
 from tests.redis.engines import engine_on, intercept, once
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob, Renewal
 from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"])
+pytestmark = pytest.mark.django_db(transaction=True)
 
 logger = logging.getLogger(__name__)
 
@@ -62,7 +61,7 @@ class Meter:
 
 
 @pytest.fixture
-def watch(own_redis: Callable[..., OwnRedis]) -> Watch:
+def watch(own_redis):
     """Return what prepares an engine and then lets nothing it does take long."""
     server = own_redis({"slowlog-log-slower-than": 1000, "slowlog-max-len": 5000})
     client: Any = server.client()
@@ -101,11 +100,11 @@ def filled(*args: Any, **fields: Any) -> Callable[[RedisEngine], object]:
 
 
 @pytest.mark.parametrize("partitions", [1, 7, 20_000])
-def test_a_large_enqueue(watch: Watch, size: Size, partitions: int) -> None:
+def test_a_large_enqueue(watch, size, partitions):
     watch(nothing, filled(size(10_000, 100_000), partitions))
 
 
-def test_a_large_enqueue_with_names(watch: Watch, size: Size) -> None:
+def test_a_large_enqueue_with_names(watch, size):
     def act(engine: RedisEngine) -> None:
         for _ in range(2):
             new = [job("a", msg_id=f"m{number}") for number in range(size(3_000, 100_000))]
@@ -114,7 +113,7 @@ def test_a_large_enqueue_with_names(watch: Watch, size: Size) -> None:
     watch(nothing, act)
 
 
-def test_a_large_enqueue_that_another_has_to_finish(watch: Watch, size: Size) -> None:
+def test_a_large_enqueue_that_another_has_to_finish(watch, size):
     class Dies(BaseException):
         pass
 
@@ -132,7 +131,7 @@ def test_a_large_enqueue_that_another_has_to_finish(watch: Watch, size: Size) ->
 @pytest.mark.parametrize("partitions", [1, 50_000])
 @pytest.mark.parametrize("key", ["tenant0", None])
 @pytest.mark.parametrize("plain", [True, False])
-def test_a_purge(watch: Watch, size: Size, partitions: int, key: str | None, plain: bool) -> None:
+def test_a_purge(watch, size, partitions, key, plain):
     fields: dict[str, Any] = {} if plain else {"priority": 1}
 
     def act(engine: RedisEngine) -> None:
@@ -141,7 +140,7 @@ def test_a_purge(watch: Watch, size: Size, partitions: int, key: str | None, pla
     watch(filled(size(10_000, 200_000), size(min(partitions, 3000), partitions), **fields), act)
 
 
-def test_a_purge_of_scheduled_jobs(watch: Watch, size: Size) -> None:
+def test_a_purge_of_scheduled_jobs(watch, size):
     def act(engine: RedisEngine) -> None:
         assert engine.purge("tenant0")
         assert engine.purge()
@@ -151,7 +150,7 @@ def test_a_purge_of_scheduled_jobs(watch: Watch, size: Size) -> None:
 
 @pytest.mark.parametrize("partitions", [1, 5000])
 @pytest.mark.parametrize("by", ["lease", "reclaim"])
-def test_many_jobs_fall_due(watch: Watch, size: Size, partitions: int, by: str) -> None:
+def test_many_jobs_fall_due(watch, size, partitions, by):
     count = size(5_000, 20_000)
 
     def act(engine: RedisEngine) -> None:
@@ -167,7 +166,7 @@ def test_many_jobs_fall_due(watch: Watch, size: Size, partitions: int, by: str) 
 
 @pytest.mark.parametrize("partitions", [1, 5000])
 @pytest.mark.parametrize("by", ["lease", "reclaim"])
-def test_many_leases_run_out(watch: Watch, size: Size, partitions: int, by: str) -> None:
+def test_many_leases_run_out(watch, size, partitions, by):
     count = size(5_000, 20_000)
 
     def prepare(engine: RedisEngine) -> None:
@@ -191,7 +190,7 @@ def test_many_leases_run_out(watch: Watch, size: Size, partitions: int, by: str)
     watch(prepare, act)
 
 
-def test_large_batches(watch: Watch, size: Size) -> None:
+def test_large_batches(watch, size):
     def act(engine: RedisEngine) -> None:
         while held := take(engine, 1000):
             renewals = [Renewal(job_id=one.id, token=one.token) for one in held]
@@ -202,7 +201,7 @@ def test_large_batches(watch: Watch, size: Size) -> None:
     watch(filled(size(3_000, 20_000), 1000), act)
 
 
-def test_cancelling(watch: Watch, size: Size) -> None:
+def test_cancelling(watch, size):
     def act(engine: RedisEngine) -> None:
         client: Any = engine.commands.client
         ids = [one.decode() for one in client.hkeys(engine.commands.keys["task"])]
@@ -211,9 +210,7 @@ def test_cancelling(watch: Watch, size: Size) -> None:
     watch(filled(size(5_000, 20_000), 3), act)
 
 
-def test_a_busy_period_of_many_partitions_ends_and_they_are_looked_at_and_forgotten(
-    watch: Watch, size: Size
-) -> None:
+def test_a_busy_period_of_many_partitions_ends_and_they_are_looked_at_and_forgotten(watch, size):
     count = size(5_000, 100_000)
 
     def prepare(engine: RedisEngine) -> None:
@@ -234,7 +231,7 @@ def test_a_busy_period_of_many_partitions_ends_and_they_are_looked_at_and_forgot
 
 @pytest.mark.parametrize("state", [State.READY, State.SCHEDULED])
 @pytest.mark.parametrize("key", ["tenant1", None])
-def test_turning_pages(watch: Watch, size: Size, state: State, key: str | None) -> None:
+def test_turning_pages(watch, size, state, key):
     count = size(10_000, 200_000)
 
     def act(engine: RedisEngine) -> None:
@@ -246,7 +243,7 @@ def test_turning_pages(watch: Watch, size: Size, state: State, key: str | None) 
     watch(filled(count, 50, delay=delay), act)
 
 
-def test_many_partitions_wait(watch: Watch, size: Size) -> None:
+def test_many_partitions_wait(watch, size):
     count = size(5_000, 100_000)
 
     def act(engine: RedisEngine) -> None:

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import all_pages, drain, job, put, take
-from tests.contract.redis_store import RedisStore
 from tests.redis.engines import once
 from tests.redis.test_backlog import in_blocks, singles
 from tests.redis.test_spoilt import SPOILT
@@ -18,8 +17,9 @@ from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 READY, SCHEDULED, LEASED = State.READY, State.SCHEDULED, State.LEASED
@@ -35,7 +35,7 @@ def ids_of(jobs: list[JobInfo]) -> list[str]:
 
 
 @pytest.mark.parametrize("rows", [60, 1500])
-def test_blocks_that_lie_within_another(store: RedisStore, rows: int) -> None:
+def test_blocks_that_lie_within_another(store, rows):
     """A large enqueue takes its places, and before it is stored, jobs come and are packed."""
     engine = store.engine()
     put(engine, "A", "b")
@@ -59,7 +59,7 @@ def test_blocks_that_lie_within_another(store: RedisStore, rows: int) -> None:
         assert found[1:-1] == list(only_a)
 
 
-def test_small_blocks(store: RedisStore) -> None:
+def test_small_blocks(store):
     engine = store.engine()
     for _ in range(12):
         engine.enqueue([job("ab"[number % 2]) for number in range(40)], {})
@@ -70,7 +70,7 @@ def test_small_blocks(store: RedisStore) -> None:
         assert ids_of(all_pages(engine, READY, limit=limit)) == everything
 
 
-def test_a_line_that_is_packed_while_pages_turn(store: RedisStore) -> None:
+def test_a_line_that_is_packed_while_pages_turn(store):
     engine = store.engine()
     ids = singles(engine, 159)
     page = engine.jobs(READY, limit=110)
@@ -81,7 +81,7 @@ def test_a_line_that_is_packed_while_pages_turn(store: RedisStore) -> None:
     assert ids_of(all_pages(engine, READY, limit=7, after=page.next)) == ids[110:]
 
 
-def test_blocks_that_move_up_while_pages_turn(store: RedisStore) -> None:
+def test_blocks_that_move_up_while_pages_turn(store):
     engine = store.engine()
     ids = put(engine, *["a"] * 350)
     page = engine.jobs(READY, limit=150)
@@ -94,7 +94,7 @@ def test_blocks_that_move_up_while_pages_turn(store: RedisStore) -> None:
 
 
 @pytest.mark.parametrize("times", [1, 2])
-def test_ranks_that_change_between_two_commands(store: RedisStore, times: int) -> None:
+def test_ranks_that_change_between_two_commands(store, times):
     engine = store.engine()
     ids = [put(engine, "a", delay=60.0 + number)[0] for number in range(400)]
     page = engine.jobs(SCHEDULED, limit=300)
@@ -139,7 +139,7 @@ class Reads:
 
 
 @pytest.mark.parametrize("state", [READY, SCHEDULED])
-def test_a_page_reads_about_as_much_as_it_shows(store: RedisStore, state: State) -> None:
+def test_a_page_reads_about_as_much_as_it_shows(store, state):
     engine = store.engine()
     delay = 60.0 if state is SCHEDULED else None
     for key in ("a", "b"):
@@ -156,7 +156,7 @@ def test_a_page_reads_about_as_much_as_it_shows(store: RedisStore, state: State)
         after = page.next
 
 
-def test_one_partitions_jobs_among_many_of_others(store: RedisStore) -> None:
+def test_one_partitions_jobs_among_many_of_others(store):
     engine = store.engine()
     early = put(engine, "few", delay=60.0)
     put(engine, *["many"] * 2500, delay=61.0)
@@ -180,7 +180,7 @@ BYTES = {
 
 
 @pytest.mark.parametrize("payload", [*SPOILT.values(), *BYTES.values()], ids=[*SPOILT, *BYTES])
-def test_a_spoilt_payload_is_shown_as_it_is(store: RedisStore, payload: Any) -> None:
+def test_a_spoilt_payload_is_shown_as_it_is(store, payload):
     engine = store.engine()
     ready = put(engine, "a")
     [scheduled] = put(engine, "a", delay=60.0)
@@ -202,7 +202,7 @@ def test_a_spoilt_payload_is_shown_as_it_is(store: RedisStore, payload: Any) -> 
     "value", ["", "x", "1", "1,:", ",:", "1,zz:a", "1 2 3", "a b c d", "9" * 99]
 )
 @pytest.mark.parametrize("name", ["meta", "details", "timeouts", "lease_info"])
-def test_a_spoilt_record_does_not_spoil_the_page(store: RedisStore, name: str, value: str) -> None:
+def test_a_spoilt_record_does_not_spoil_the_page(store, name, value):
     engine = store.engine()
     ids = put(engine, *["a"] * 3)
     [leased] = take(engine)
@@ -214,7 +214,7 @@ def test_a_spoilt_record_does_not_spoil_the_page(store: RedisStore, name: str, v
 
 
 @pytest.mark.parametrize("state", [READY, SCHEDULED, LEASED])
-def test_a_job_whose_record_has_gone_is_passed_over(store: RedisStore, state: State) -> None:
+def test_a_job_whose_record_has_gone_is_passed_over(store, state):
     engine = store.engine()
     ids = put(engine, *["a"] * 5, delay=60.0 if state is SCHEDULED else None)
     if state is LEASED:
@@ -228,7 +228,7 @@ def test_a_job_whose_record_has_gone_is_passed_over(store: RedisStore, state: St
 
 
 @pytest.mark.parametrize("meta", [False, True])
-def test_jobs_that_vtrr_queue_stored(store: RedisStore, meta: bool) -> None:
+def test_jobs_that_vtrr_queue_stored(store, meta):
     engine = store.engine()
     old = Old(engine, meta=meta)
     ids = old.queue("a:b", 3, 3, 3)

@@ -35,7 +35,7 @@ def ids(**options: Any) -> list[str]:
     return [str(message.id) for message in found(**options)]
 
 
-def test_nothing_is_wrong() -> None:
+def test_nothing_is_wrong():
     assert found(URL="redis://h/1") == []
     with given(url="redis://h/1", **QUIET):
         assert found(CACHE="jobs") == []
@@ -45,19 +45,19 @@ def test_nothing_is_wrong() -> None:
     "options",
     [{}, {"URL": "redis://h", "CACHE": "jobs"}, {"URL": "h:6379"}, {"CACHE": "job"}],
 )
-def test_e012_no_way_to_a_server(options: dict[str, str]) -> None:
+def test_e012_no_way_to_a_server(options):
     with given(**QUIET):
         (message,) = found(**options)
     assert message.id == "vtrr.E012"
     assert message.msg.startswith("VTRR['QUEUES']['q']")
 
 
-def test_e012_a_cache_that_is_not_in_redis() -> None:
+def test_e012_a_cache_that_is_not_in_redis():
     with given(backend=LOCMEM, url=""):
         assert ids(CACHE="jobs") == ["vtrr.E012"]
 
 
-def test_e003_without_redis_py(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_e003_without_redis_py(monkeypatch):
     for name in [name for name in sys.modules if name.startswith("vtrr_django.engines.redis")]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "redis", None)
@@ -73,14 +73,14 @@ def test_e003_without_redis_py(monkeypatch: pytest.MonkeyPatch) -> None:
         (DJANGO, {"socket_timeout": None}),
     ],
 )
-def test_w007_a_cache_without_timeout(backend: str, options: dict[str, Any]) -> None:
+def test_w007_a_cache_without_timeout(backend, options):
     # Said aloud, for recent versions of redis-py have a timeout of their own.
     cache = {"BACKEND": backend, "LOCATION": "redis://no-timeout/1", "OPTIONS": options}
     with override_settings(CACHES={"default": {"BACKEND": LOCMEM}, "jobs": cache}):
         assert ids(CACHE="jobs") == ["vtrr.W007"]
 
 
-def test_w008_the_default_cache() -> None:
+def test_w008_the_default_cache():
     with given("default", url="redis://h/1", **QUIET):
         (message,) = found(CACHE="default")
     assert message.id == "vtrr.W008"
@@ -98,7 +98,7 @@ def test_w008_the_default_cache() -> None:
         ("redis://h:6380/1", False),
     ],
 )
-def test_w008_another_cache_in_the_same_database(where: str, wrong: bool) -> None:
+def test_w008_another_cache_in_the_same_database(where, wrong):
     with given("sessions", url="redis://h/1", **QUIET):
         assert ids(URL=where) == (["vtrr.W008"] if wrong else [])
 
@@ -106,18 +106,18 @@ def test_w008_another_cache_in_the_same_database(where: str, wrong: bool) -> Non
 @pytest.mark.parametrize(
     "options", [{"CACHE": "default"}, {"URL": "redis://h"}, {"HASH_TAG": True}]
 )
-def test_w009_settings_that_only_redis_reads(options: dict[str, Any]) -> None:
+def test_w009_settings_that_only_redis_reads(options):
     assert ids(ENGINE="orm", **options) == ["vtrr.W009"]
 
 
-def test_w009_is_quiet_about_what_is_switched_off() -> None:
+def test_w009_is_quiet_about_what_is_switched_off():
     assert ids(ENGINE="orm", CACHE=None, URL=None, HASH_TAG=False) == []
 
 
 # -- the server --------------------------------------------------------------------
 
 
-def test_only_deploy_asks_the_server(capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_deploy_asks_the_server(capsys):
     nowhere = "redis://127.0.0.1:1/0"
     assert ids(URL=nowhere) == []
     (message,) = found(deploy=True, URL=nowhere)
@@ -128,21 +128,21 @@ def test_only_deploy_asks_the_server(capsys: pytest.CaptureFixture[str]) -> None
     assert "vtrr.W014" in capsys.readouterr().err
 
 
-def test_w012_a_server_that_hangs_is_not_waited_for_for_long(own_redis: StartRedis) -> None:
+def test_w012_a_server_that_hangs_is_not_waited_for_for_long(own_redis):
     server = own_redis()
     server.freeze()
     assert ids(deploy=True, URL=f"{server.url()}?socket_timeout=0.2") == ["vtrr.W014"]
 
 
 @pytest.mark.parametrize("query", ["", "?protocol=3"])
-def test_a_server_that_is_fit(own_redis: StartRedis, query: str) -> None:
+def test_a_server_that_is_fit(own_redis, query):
     server = own_redis({"appendonly": "yes", "maxmemory": "100mb"})
     assert ids(deploy=True, URL=f"{server.url()}{query}") == []
     with given(url=server.url(), connection_pool_kwargs={"decode_responses": True}, **QUIET):
         assert ids(deploy=True, CACHE="jobs") == []
 
 
-def test_w011_no_append_only_file(own_redis: StartRedis) -> None:
+def test_w011_no_append_only_file(own_redis):
     assert ids(deploy=True, URL=own_redis().url()) == ["vtrr.W011"]
 
 
@@ -150,7 +150,7 @@ def test_w011_no_append_only_file(own_redis: StartRedis) -> None:
     ("policy", "memory", "wrong"),
     [("allkeys-lru", "100mb", True), ("allkeys-lru", "0", False), ("volatile-lru", "9mb", False)],
 )
-def test_w010_eviction(own_redis: StartRedis, policy: str, memory: str, wrong: bool) -> None:
+def test_w010_eviction(own_redis, policy, memory, wrong):
     server = own_redis({"appendonly": "yes", "maxmemory": memory, "maxmemory-policy": policy})
     assert ids(deploy=True, URL=server.url()) == (["vtrr.W010"] if wrong else [])
 
@@ -158,12 +158,12 @@ def test_w010_eviction(own_redis: StartRedis, policy: str, memory: str, wrong: b
 @pytest.mark.parametrize(
     ("version", "wrong"), [("6.0.20", True), ("5.0.7", True), ("6.2.0", False), ("10.0.0", False)]
 )
-def test_e013_too_old(version: str, wrong: bool) -> None:
+def test_e013_too_old(version, wrong):
     messages = list(checks._check_info({"redis_version": version}, "somewhere"))
     assert [message.id for message in messages] == (["vtrr.E013"] if wrong else [])
 
 
-def test_a_user_who_may_not_ask_about_the_server(own_redis: StartRedis) -> None:
+def test_a_user_who_may_not_ask_about_the_server(own_redis):
     acl = "user default off\nuser vtrr on >secret ~vtrr:* +@all -info\n"
     url = own_redis(acl=acl).url(user="vtrr", password="secret")
     assert ids(deploy=True, URL=url) == []

@@ -52,12 +52,12 @@ def timeouts(client: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("options", [{}, {"CACHE": None, "URL": None}, {"HASH_TAG": True}])
-def test_one_of_the_two_is_needed(options: dict[str, Any]) -> None:
+def test_one_of_the_two_is_needed(options):
     assert "expected exactly one of CACHE" in refused(**options)
     assert "got neither" in refused(**options)
 
 
-def test_both_are_one_too_many() -> None:
+def test_both_are_one_too_many():
     assert "got both" in refused(CACHE="jobs", URL=URL)
 
 
@@ -74,14 +74,14 @@ def test_both_are_one_too_many() -> None:
         ("redis://localhost?socket_timeout=long", "'socket_timeout'"),
     ],
 )
-def test_a_url_that_leads_nowhere(url: str, got: str) -> None:
+def test_a_url_that_leads_nowhere(url, got):
     message = refused(URL=url)
     assert message.startswith("VTRR['QUEUES']['q']['URL']: expected ")
     assert got in message
     assert "secret" not in message
 
 
-def test_timeouts_are_bounded_and_the_url_may_say_otherwise() -> None:
+def test_timeouts_are_bounded_and_the_url_may_say_otherwise():
     assert timeouts(connect({"URL": "redis://h"})) == {
         "socket_timeout": 5,
         "socket_connect_timeout": 3,
@@ -95,7 +95,7 @@ def test_timeouts_are_bounded_and_the_url_may_say_otherwise() -> None:
     }
 
 
-def test_tls() -> None:
+def test_tls():
     pool = connect({"URL": "rediss://h"}).connection_pool
     assert issubclass(pool.connection_class, redis.SSLConnection)
     assert pool.connection_kwargs["socket_timeout"] == 5
@@ -103,7 +103,7 @@ def test_tls() -> None:
 
 @pytest.mark.parametrize("query", ["", "protocol=2", "protocol=3"])
 @pytest.mark.parametrize("way", ["tcp", "unix"])
-def test_a_server_is_reached(own_redis: StartRedis, way: str, query: str) -> None:
+def test_a_server_is_reached(own_redis, way, query):
     server = own_redis({"requirepass": "p@ss:word"})
     url = server.url(3)
     if way == "unix":
@@ -113,7 +113,7 @@ def test_a_server_is_reached(own_redis: StartRedis, way: str, query: str) -> Non
     assert client.client_info()["db"] == 3
 
 
-def test_a_user_with_an_acl(own_redis: StartRedis) -> None:
+def test_a_user_with_an_acl(own_redis):
     server = own_redis(acl="user default off\nuser vtrr on >secret ~vtrr:* +@all\n")
     client = connect({"URL": server.url(user="vtrr", password="secret")})
     assert client.set("vtrr:q", "1")
@@ -121,9 +121,7 @@ def test_a_user_with_an_acl(own_redis: StartRedis) -> None:
         client.set("other", "1")
 
 
-def test_who_is_refused_hears_it_at_once_and_who_comes_back_is_found_again(
-    own_redis: StartRedis,
-) -> None:
+def test_who_is_refused_hears_it_at_once_and_who_comes_back_is_found_again(own_redis):
     server = own_redis()
     client = connect({"URL": server.url()})
     for end in (server.kill, server.stop):
@@ -142,9 +140,7 @@ def test_who_is_refused_hears_it_at_once_and_who_comes_back_is_found_again(
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_a_command_whose_answer_got_lost_is_not_repeated(
-    own_redis: StartRedis, protocol: int
-) -> None:
+def test_a_command_whose_answer_got_lost_is_not_repeated(own_redis, protocol):
     server = own_redis()
     client = connect({"URL": f"{server.url()}?socket_timeout=0.2&protocol={protocol}"})
     client.incr("n")
@@ -158,7 +154,7 @@ def test_a_command_whose_answer_got_lost_is_not_repeated(
 # -- CACHE -------------------------------------------------------------------------
 
 
-def test_an_unknown_alias() -> None:
+def test_an_unknown_alias():
     with given("jobs"):
         message = refused(CACHE="job")
         assert message.startswith("VTRR['QUEUES']['q']['CACHE']: expected an alias of CACHES")
@@ -166,19 +162,19 @@ def test_an_unknown_alias() -> None:
         assert "add it to CACHES" in refused(CACHE="elsewhere")
 
 
-def test_a_cache_that_is_not_in_redis() -> None:
+def test_a_cache_that_is_not_in_redis():
     with given(backend=LOCMEM, url=""):
         message = refused(CACHE="jobs")
     assert f"got '{LOCMEM}'" in message
     assert "give URL instead" in message
 
 
-def test_a_cache_over_several_servers() -> None:
+def test_a_cache_over_several_servers():
     with given(client_class="django_redis.client.ShardClient", url=[URL, URL]):
         assert "knows no single server" in refused(CACHE="jobs")
 
 
-def test_without_django_redis(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_django_redis(monkeypatch):
     for name in [name for name in sys.modules if name.partition(".")[0] == "django_redis"]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "django_redis", None)
@@ -190,7 +186,7 @@ def test_without_django_redis(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("backend", [DJANGO_REDIS, DJANGO])
 @pytest.mark.parametrize("query", ["", "?protocol=2", "?protocol=3"])
-def test_a_cache_leads_to_its_server(own_redis: StartRedis, backend: str, query: str) -> None:
+def test_a_cache_leads_to_its_server(own_redis, backend, query):
     server = own_redis()
     with given(backend=backend, url=f"{server.url(2)}{query}"):
         client = connect({"CACHE": "jobs"})
@@ -199,13 +195,13 @@ def test_a_cache_leads_to_its_server(own_redis: StartRedis, backend: str, query:
 
 
 @pytest.mark.parametrize("decode", [True, False])
-def test_what_the_cache_decodes_is_left_to_it(own_redis: StartRedis, decode: bool) -> None:
+def test_what_the_cache_decodes_is_left_to_it(own_redis, decode):
     server = own_redis()
     with given(url=server.url(), connection_pool_kwargs={"decode_responses": decode}):
         assert connect({"CACHE": "jobs"}).echo("x") == ("x" if decode else b"x")
 
 
-def test_replicas_are_not_written_to(own_redis: StartRedis) -> None:
+def test_replicas_are_not_written_to(own_redis):
     primary, replica = own_redis(), own_redis()
     with given(url=[primary.url(), replica.url()]):
         client = connect({"CACHE": "jobs"})
@@ -214,7 +210,7 @@ def test_replicas_are_not_written_to(own_redis: StartRedis) -> None:
         }
 
 
-def test_sentinel(own_redis: StartRedis) -> None:
+def test_sentinel(own_redis):
     server = own_redis()
     sentinel = own_redis(sentinel_of=server)
     with (
@@ -237,14 +233,14 @@ def test_sentinel(own_redis: StartRedis) -> None:
 # -- one client --------------------------------------------------------------------
 
 
-def test_it_is_one_per_process_and_setting() -> None:
+def test_it_is_one_per_process_and_setting():
     found = together(*[lambda: connect({"URL": "redis://h/1"}, "a")] * 8)
     assert len({id(client) for client in found}) == 1
     assert connect({"URL": "redis://h/1", "HASH_TAG": True}, "b") is found[0]
     assert connect({"URL": "redis://h/2"}) is not found[0]
 
 
-def test_other_caches_lead_to_other_clients() -> None:
+def test_other_caches_lead_to_other_clients():
     with given(url="redis://one"):
         one = connect({"CACHE": "jobs"})
         assert connect({"CACHE": "jobs"}) is one
@@ -256,7 +252,7 @@ def test_other_caches_lead_to_other_clients() -> None:
     assert hosts == ["one", "two"]
 
 
-def test_a_forked_process_has_connections_of_its_own(own_redis: StartRedis) -> None:
+def test_a_forked_process_has_connections_of_its_own(own_redis):
     client = connect({"URL": own_redis().url()})
     mine = client.client_id()
     with warnings.catch_warnings():
@@ -272,6 +268,6 @@ def test_a_forked_process_has_connections_of_its_own(own_redis: StartRedis) -> N
     assert client.client_id() == mine
 
 
-def test_the_timeouts_fit_what_is_promised() -> None:
+def test_the_timeouts_fit_what_is_promised():
     # Away is said within seconds, and workers carry on within ten.
     assert module.CONNECT_TIMEOUT + module.SOCKET_TIMEOUT <= 10

@@ -10,7 +10,6 @@ from redis._parsers import _HiredisParser, _RESP2Parser, _RESP3Parser
 
 from tests import services
 from tests.contract.jobs import all_pages, drain, end, job, put, take
-from tests.contract.redis_store import RedisStore
 from tests.redis.engines import once
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import OutcomeKind, Renewal
@@ -18,8 +17,9 @@ from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 PAYLOAD = '{"args":["ü\\u0000","",1e300],"kwargs":{"k":[12345678901234567890,[],{}]}}'
@@ -34,7 +34,7 @@ PAYLOAD = '{"args":["ü\\u0000","",1e300],"kwargs":{"k":[12345678901234567890,[]
     ],
     ids=lambda one: f"resp{one[0]}-{'str' if one[1] else 'bytes'}-{one[2]}",
 )
-def client(request: pytest.FixtureRequest) -> Any:
+def client(request):
     protocol, decode, parser = request.param
     python = _RESP2Parser if protocol == 2 else _RESP3Parser
     made = redis.Redis.from_url(
@@ -50,7 +50,7 @@ def client(request: pytest.FixtureRequest) -> Any:
     return made
 
 
-def test_a_whole_life(store: RedisStore, client: Any) -> None:  # noqa: PLR0915 - it is a long one
+def test_a_whole_life(store, client):  # noqa: PLR0915 - it is a long one
     name = store.new_name()
     engine = RedisEngine(name, QueueConfig(max_timeouts=2), client)
     told: list[Any] = []
@@ -121,7 +121,7 @@ def test_a_whole_life(store: RedisStore, client: Any) -> None:  # noqa: PLR0915 
     assert (stats.ready, stats.scheduled, stats.leased, stats.completed) == (0, 0, 500, 1)
 
 
-def test_a_large_enqueue_is_completed_by_others(store: RedisStore, client: Any) -> None:
+def test_a_large_enqueue_is_completed_by_others(store, client):
     name = store.new_name()
     engine = RedisEngine(name, QueueConfig(), client)
     jobs = [job("a") for _ in range(1500)]

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import drain, job, put, take
-from tests.contract.redis_store import RedisStore
 from tests.redis.engines import content
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.engines.redis.engine import RedisEngine
@@ -16,8 +15,9 @@ from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.exceptions import ConfigurationError
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 ACK = Outcome(kind=OutcomeKind.ACK, job_id="x", token="t")
@@ -55,7 +55,7 @@ def occupy(client: Any, key: str, kind: str) -> None:
 
 
 @pytest.mark.parametrize("verb", VERBS)
-def test_every_verb_says_so_and_writes_nothing(store: RedisStore, verb: str) -> None:
+def test_every_verb_says_so_and_writes_nothing(store, verb):
     name = store.new_name()
     client, names = store._client(name)
     # All keys with all verbs would take long; each has its turn.
@@ -76,7 +76,7 @@ def test_every_verb_says_so_and_writes_nothing(store: RedisStore, verb: str) -> 
 
 
 @pytest.mark.parametrize("verb", ["enqueue", "lease", "stats", "reclaim"])
-def test_what_comes_later_is_told_as_well(store: RedisStore, verb: str) -> None:
+def test_what_comes_later_is_told_as_well(store, verb):
     engine = store.engine()
     put(engine, "a")
     client, names = store._client(engine.name)
@@ -87,7 +87,7 @@ def test_what_comes_later_is_told_as_well(store: RedisStore, verb: str) -> None:
         VERBS[verb](engine)
 
 
-def test_queues_whose_names_are_alike_are_strangers(store: RedisStore) -> None:
+def test_queues_whose_names_are_alike_are_strangers(store):
     first, second = store.engine(), store.engine_named(store.new_name() + "-x")
     store._queues.add(second.name)
     put(first, "a")
@@ -100,7 +100,7 @@ def test_queues_whose_names_are_alike_are_strangers(store: RedisStore) -> None:
     )
 
 
-def test_a_job_whose_record_somebody_deleted_keeps_nobody_from_running(store: RedisStore) -> None:
+def test_a_job_whose_record_somebody_deleted_keeps_nobody_from_running(store):
     engine = store.engine(max_timeouts=1)
     ids = put(engine, *"aabb")
     client, names = store._client(engine.name)

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from tests.contract.jobs import drain, job, take
-from tests.contract.redis_store import RedisStore
 from tests.races.child import Part
 from tests.races.processes import Crew
 from tests.redis.engines import content, engine_on, intercept, let_go, once
@@ -22,8 +20,9 @@ from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 COUNT = 2500
@@ -103,9 +102,7 @@ def by_partition(jobs: Any) -> dict[str, list[str]]:
     [("stage", 0, False), ("stage", 0, True), ("stage", 2, True), ("commit", 0, False)],
 )
 @pytest.mark.parametrize("kind", ["mixed", "row"])
-def test_who_dies_before_the_decision_has_enqueued_nothing(
-    store: RedisStore, script: str, number: int, after: bool, kind: str
-) -> None:
+def test_who_dies_before_the_decision_has_enqueued_nothing(store, script, number, after, kind):
     engine = store.engine()
     interrupt(engine, script, number, Dies(), after=after)
     with pytest.raises(Dies):
@@ -124,9 +121,7 @@ def test_who_dies_before_the_decision_has_enqueued_nothing(
     [("commit", 0, True), ("admit", 1, True), ("admit", 2, False)],
 )
 @pytest.mark.parametrize("kind", KINDS)
-def test_who_dies_after_the_decision_has_enqueued_all(
-    store: RedisStore, script: str, number: int, after: bool, kind: str
-) -> None:
+def test_who_dies_after_the_decision_has_enqueued_all(store, script, number, after, kind):
     engine = store.engine()
     jobs = KINDS[kind]()
     interrupt(engine, script, number, Dies(), after=after)
@@ -155,7 +150,7 @@ def enqueue_and_die(part: Part, *, script: str, number: int, kind: str) -> None:
 
 
 @pytest.fixture
-def crew(store: RedisStore, settings: Any, tmp_path: Path) -> Iterator[Crew]:
+def crew(store, settings, tmp_path):
     name = store.new_name()
     made = Crew(tmp_path, {"QUEUES": {name: store.settings()}}, name)
     made.name = name  # type: ignore[attr-defined]
@@ -165,9 +160,7 @@ def crew(store: RedisStore, settings: Any, tmp_path: Path) -> Iterator[Crew]:
 
 @pytest.mark.parametrize("kind", ["mixed", "row"])
 @pytest.mark.parametrize(("script", "number", "left"), [("stage", 2, 0), ("admit", 1, COUNT)])
-def test_a_process_is_killed_on_the_way(
-    store: RedisStore, crew: Any, script: str, number: int, left: int, kind: str
-) -> None:
+def test_a_process_is_killed_on_the_way(store, crew, script, number, left, kind):
     role = f"{__name__}:enqueue_and_die"
     process = crew.start(role, script=script, number=number, kind=kind)
     process.join(60)
@@ -183,7 +176,7 @@ def test_a_process_is_killed_on_the_way(
 # -- answers that get lost ---------------------------------------------------------
 
 
-def test_a_decision_whose_answer_got_lost_counts_whole(store: RedisStore) -> None:
+def test_a_decision_whose_answer_got_lost_counts_whole(store):
     """What is committed must not be withdrawn: others may be storing it already."""
     engine = store.engine()
     jobs = many()
@@ -193,7 +186,7 @@ def test_a_decision_whose_answer_got_lost_counts_whole(store: RedisStore) -> Non
     assert by_partition(drain(engine, 500)) == by_partition(jobs)
 
 
-def test_a_decision_that_was_not_made_leaves_nothing(store: RedisStore) -> None:
+def test_a_decision_that_was_not_made_leaves_nothing(store):
     engine = store.engine()
     interrupt(engine, "commit", 0, StoreUnavailable("it never arrived"))
     with pytest.raises(StoreUnavailable, match="never arrived"):
@@ -202,9 +195,7 @@ def test_a_decision_that_was_not_made_leaves_nothing(store: RedisStore) -> None:
 
 
 @pytest.mark.parametrize("kind", ["mixed", "row"])
-def test_a_batch_that_arrives_after_all_was_withdrawn_is_not_kept(
-    store: RedisStore, kind: str
-) -> None:
+def test_a_batch_that_arrives_after_all_was_withdrawn_is_not_kept(store, kind):
     engine = store.engine()
     late: list[Callable[[], Any]] = []
 
@@ -226,7 +217,7 @@ def _last(answer: Any) -> Any:
     return answer[-1] if isinstance(answer, list) else answer
 
 
-def test_an_enqueue_that_takes_too_long_is_given_up_whole(store: RedisStore) -> None:
+def test_an_enqueue_that_takes_too_long_is_given_up_whole(store):
     engine = store.engine()
     other = store.engine_named(engine.name)
 
@@ -248,7 +239,7 @@ def test_an_enqueue_that_takes_too_long_is_given_up_whole(store: RedisStore) -> 
 
 
 @pytest.mark.parametrize("kind", ["msg_id", "id"])
-def test_a_repeated_enqueue_stores_nothing_twice(store: RedisStore, kind: str) -> None:
+def test_a_repeated_enqueue_stores_nothing_twice(store, kind):
     engine = store.engine(completed_retention=None)
     jobs = named(kind)
     ids = engine.enqueue(jobs, {})
@@ -259,7 +250,7 @@ def test_a_repeated_enqueue_stores_nothing_twice(store: RedisStore, kind: str) -
     assert take(engine) == []
 
 
-def test_duplicates_inside_one_call(store: RedisStore) -> None:
+def test_duplicates_inside_one_call(store):
     engine = store.engine()
     jobs = named("msg_id")
     jobs[2000] = job("a", msg_id="m3")
@@ -271,7 +262,7 @@ def test_duplicates_inside_one_call(store: RedisStore) -> None:
 
 
 @pytest.mark.parametrize("where", ["live", "ended", "the call"])
-def test_a_conflict_writes_nothing(store: RedisStore, where: str) -> None:
+def test_a_conflict_writes_nothing(store, where):
     engine = store.engine()
     jobs = named("id")
     other = job("b", id="job2200", given_id=True)
@@ -306,9 +297,7 @@ def publish_elsewhere(engine: RedisEngine, jobs: list[NewJob], *, run: bool) -> 
 
 @pytest.mark.parametrize("retention", [None, 0, 1000])
 @pytest.mark.parametrize("run", [False, True])
-def test_somebody_else_has_the_same_idea_meanwhile(
-    store: RedisStore, run: bool, retention: int | None
-) -> None:
+def test_somebody_else_has_the_same_idea_meanwhile(store, run, retention):
     engine = store.engine(completed_retention=retention)
     jobs, others = named("msg_id"), named("msg_id")[1500:1510]
     publish_elsewhere(engine, others, run=run)
@@ -321,7 +310,7 @@ def test_somebody_else_has_the_same_idea_meanwhile(
 
 
 @pytest.mark.parametrize("dies", [True, False])
-def test_jobs_whose_names_only_redis_remembers_are_enqueued(store: RedisStore, dies: bool) -> None:
+def test_jobs_whose_names_only_redis_remembers_are_enqueued(store, dies):
     """History was trimmed, so the names are free again; whoever admits the jobs sees to it."""
     engine = store.engine(completed_retention=1)
     engine.enqueue(named("msg_id"), {})
@@ -344,7 +333,7 @@ def test_jobs_whose_names_only_redis_remembers_are_enqueued(store: RedisStore, d
     assert {one.id for one in drain(engine, 500)} >= set(ids_of(jobs)[:-1])
 
 
-def test_the_answer_is_right_when_others_admit_the_jobs(store: RedisStore) -> None:
+def test_the_answer_is_right_when_others_admit_the_jobs(store):
     engine = store.engine()
     other = store.engine_named(engine.name)
     jobs, others = named("msg_id"), named("msg_id")[1500:1510]
@@ -361,7 +350,7 @@ def test_the_answer_is_right_when_others_admit_the_jobs(store: RedisStore) -> No
     assert sorted(one.id for one in drain(engine, 500)) == sorted(ids)
 
 
-def test_batches_are_bounded_by_jobs_and_by_size() -> None:
+def test_batches_are_bounded_by_jobs_and_by_size():
     plain = [job("a") for _ in range(COUNT)]
     assert [len(one) for one in wire.batches(plain)] == [1000, 1000, 500]
     mixed = [*plain[:200], job("b")]
@@ -370,7 +359,7 @@ def test_batches_are_bounded_by_jobs_and_by_size() -> None:
     assert [len(one) for one in wire.batches(large)] == [2, 2, 1]
 
 
-def test_an_own_engine_may_have_a_client_of_its_own(own_redis: Any) -> None:
+def test_an_own_engine_may_have_a_client_of_its_own(own_redis):
     engine = engine_on(own_redis())
     jobs = many()
     assert engine.enqueue(jobs, {}) == ids_of(jobs)

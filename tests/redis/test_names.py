@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import ack_all, drain, end, job, put, take
-from tests.contract.redis_store import RedisStore
 from tests.races.threads import Background, together
 from tests.redis.engines import once
 from vtrr_django.domain.job import NewJob, OutcomeKind
@@ -20,8 +19,9 @@ from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import DuplicateJobError
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 OTHER = '{"args":["other"],"kwargs":{}}'
@@ -45,7 +45,7 @@ def kept(engine: RedisEngine) -> tuple[int, int]:
 
 
 @pytest.fixture
-def ten_minutes_pass(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
+def ten_minutes_pass(monkeypatch):
     """Return what lets all that has happened be as long ago as names are remembered."""
     return lambda: monkeypatch.setattr(outbox, "KEEP_NAMES", 0.0)
 
@@ -56,9 +56,7 @@ def ten_minutes_pass(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
 @pytest.mark.parametrize("ends", ["lives", "is leased", "completes", "fails", "is archived"])
 @pytest.mark.parametrize("payload", [{}, {"payload": OTHER}], ids=["same", "other"])
 @pytest.mark.parametrize("own", [{}, {"id": "own", "given_id": True}], ids=["", "own id"])
-def test_a_msg_id_that_comes_up_meanwhile(
-    store: RedisStore, ends: str, payload: dict[str, Any], own: dict[str, Any]
-) -> None:
+def test_a_msg_id_that_comes_up_meanwhile(store, ends, payload, own):
     engine = store.engine()
     other = store.engine_named(engine.name)
     first = job("a", msg_id="m")
@@ -80,7 +78,7 @@ def test_a_msg_id_that_comes_up_meanwhile(
 
 @pytest.mark.parametrize("ends", ["lives", "completes", "fails", "is archived"])
 @pytest.mark.parametrize("same", [True, False])
-def test_an_id_that_comes_up_meanwhile(store: RedisStore, ends: str, same: bool) -> None:
+def test_an_id_that_comes_up_meanwhile(store, ends, same):
     engine = store.engine()
     other = store.engine_named(engine.name)
 
@@ -113,9 +111,7 @@ NAMES: dict[str, Callable[[int], NewJob]] = {
 
 @pytest.mark.parametrize("retention", [None, 1000])
 @pytest.mark.parametrize("names", NAMES)
-def test_enqueues_race_with_the_ends_of_the_same_jobs(
-    store: RedisStore, names: str, retention: int | None
-) -> None:
+def test_enqueues_race_with_the_ends_of_the_same_jobs(store, names, retention):
     name = store.new_name()
     engines = [store.engine_named(name, completed_retention=retention) for _ in range(6)]
     runs: Counter[str] = Counter()
@@ -152,9 +148,7 @@ def test_enqueues_race_with_the_ends_of_the_same_jobs(
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.ACK, OutcomeKind.FAIL])
-def test_names_are_remembered_until_the_history_has_them(
-    store: RedisStore, kind: OutcomeKind, ten_minutes_pass: Callable[[], None]
-) -> None:
+def test_names_are_remembered_until_the_history_has_them(store, kind, ten_minutes_pass):
     engine = store.engine()
     new = job("a", id="j", given_id=True, msg_id="m")
     engine.enqueue([new], {})
@@ -169,9 +163,7 @@ def test_names_are_remembered_until_the_history_has_them(
     assert engine.enqueue([new, job("a", msg_id="m")], {}) == ["j", "j"]
 
 
-def test_a_name_that_lives_again_is_not_forgotten_with_its_past(
-    store: RedisStore, ten_minutes_pass: Callable[[], None]
-) -> None:
+def test_a_name_that_lives_again_is_not_forgotten_with_its_past(store, ten_minutes_pass):
     engine = store.engine()
     engine.enqueue([job("a", id="j", given_id=True, msg_id="m")], {})
     assert end(engine, take(engine)[0], OutcomeKind.FAIL)
@@ -187,9 +179,7 @@ def test_a_name_that_lives_again_is_not_forgotten_with_its_past(
 
 
 @pytest.mark.parametrize("verb", ["archive", "prune"])
-def test_names_of_many_jobs_are_forgotten_in_time(
-    store: RedisStore, ten_minutes_pass: Callable[[], None], verb: str
-) -> None:
+def test_names_of_many_jobs_are_forgotten_in_time(store, ten_minutes_pass, verb):
     """Most of these jobs never reach the history, and their names must not stay for ever."""
     engine = store.engine(completed_retention=10)
     for start in range(0, 2700, 900):
@@ -207,7 +197,7 @@ def test_names_of_many_jobs_are_forgotten_in_time(
     assert kept(engine) == (0, 0)
 
 
-def test_names_of_jobs_that_are_gone_are_free(store: RedisStore) -> None:
+def test_names_of_jobs_that_are_gone_are_free(store):
     engine = store.engine(completed_retention=0)
     new = [job("a", id=f"j{n}", given_id=True, msg_id=f"m{n}") for n in range(4)]
     engine.enqueue(new, {})

@@ -14,13 +14,13 @@ from vtrr_django.domain.job import NewJob, OutcomeKind, Renewal
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 
-pytestmark = pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"])
+pytestmark = pytest.mark.django_db(transaction=True)
 
 StartRedis = Callable[..., OwnRedis]
 
 
 @pytest.fixture
-def server(own_redis: StartRedis) -> OwnRedis:
+def server(own_redis):
     return own_redis({"maxmemory-policy": "noeviction"})
 
 
@@ -55,9 +55,7 @@ INCOMING: dict[str, Callable[[], list[NewJob]]] = {
 
 
 @pytest.mark.parametrize("incoming", INCOMING)
-def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(
-    server: OwnRedis, incoming: str
-) -> None:
+def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(server, incoming):
     engine = engine_on(server)
     bulk = put(engine, *["a"] * 200, "b")
     take(engine, 2)
@@ -77,9 +75,7 @@ def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(
 
 @pytest.mark.parametrize("incoming", ["many", "many of one partition"])
 @pytest.mark.parametrize("stage", [0, 1, 4])
-def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(
-    server: OwnRedis, stage: int, incoming: str
-) -> None:
+def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(server, stage, incoming):
     engine = engine_on(server)
     put(engine, "a")
     before = content(server.client())
@@ -96,7 +92,7 @@ def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(
 
 
 @pytest.mark.parametrize("incoming", ["many", "many of one partition"])
-def test_memory_that_runs_out_behind_the_decision(server: OwnRedis, incoming: str) -> None:
+def test_memory_that_runs_out_behind_the_decision(server, incoming):
     """What is committed takes hardly more in its place than it takes aside, and is stored."""
     engine = engine_on(server)
 
@@ -114,7 +110,7 @@ KINDS = [kind for kind in OutcomeKind if kind is not OutcomeKind.ACK]
 
 
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
-def test_everything_else_goes_on(server: OwnRedis, cost: str) -> None:
+def test_everything_else_goes_on(server, cost):
     engine = engine_on(server, cost=cost, max_timeouts=2)
     everything(engine, lambda: None)
     other = engine_on(server, cost=cost, max_timeouts=2)
@@ -172,7 +168,7 @@ def _nothing() -> Any:
     return contextlib.nullcontext()
 
 
-def test_a_dead_letter_that_does_not_fit_in_stays_one(server: OwnRedis) -> None:
+def test_a_dead_letter_that_does_not_fit_in_stays_one(server):
     engine = engine_on(server)
     [job_id] = put(engine, "a")
     assert end(engine, take(engine)[0], OutcomeKind.FAIL)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -37,10 +37,10 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
     pytest.mark.django_db(
         transaction=True,
-        available_apps=["vtrr_django"],
         databases=["default", "postgres"] if "postgres" in connections else ["default"],
     ),
 ]
@@ -81,7 +81,7 @@ class Box:
 
 
 @pytest.fixture
-def box(store: RedisStore, database: str) -> Iterator[Box]:
+def box(store, database):
     return Box(store, database)  # type: ignore[return-value]
 
 
@@ -110,7 +110,7 @@ def end_some(engine: RedisEngine, count: int = 20) -> tuple[list[str], list[str]
 # -- there -------------------------------------------------------------------------
 
 
-def test_what_was_written_and_not_taken_off_is_not_written_twice(box: Box) -> None:
+def test_what_was_written_and_not_taken_off_is_not_written_twice(box):
     engine = box.engine()
     completed, failed = end_some(engine)
     dies_before(engine, "moved")
@@ -128,9 +128,7 @@ def test_what_was_written_and_not_taken_off_is_not_written_twice(box: Box) -> No
     assert other.stats().failed == 10
 
 
-def test_what_was_not_committed_stays_on_the_outbox(
-    box: Box, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_was_not_committed_stays_on_the_outbox(box, monkeypatch):
     engine = box.engine()
     completed, failed = end_some(engine)
 
@@ -146,7 +144,7 @@ def test_what_was_not_committed_stays_on_the_outbox(
     assert (box.completed(), box.failed()) == (completed, failed)
 
 
-def test_two_movers_at_once(box: Box) -> None:
+def test_two_movers_at_once(box):
     engines = [box.engine(completed_retention=None) for _ in range(3)]
     ended: list[list[str]] = [[], []]
     stop = threading.Event()
@@ -169,9 +167,7 @@ def test_two_movers_at_once(box: Box) -> None:
     assert (box.waiting("completed"), box.waiting("failed")) == (0, 0)
 
 
-def test_a_database_that_is_away_keeps_nobody_from_working(
-    box: Box, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_database_that_is_away_keeps_nobody_from_working(box, monkeypatch):
     engine = box.engine()
 
     def away(*args: Any) -> Any:
@@ -201,9 +197,7 @@ def test_a_database_that_is_away_keeps_nobody_from_working(
     assert [one.id for one in drain(engine)] == [job_id]
 
 
-def test_many_more_completed_jobs_than_are_kept_are_not_carried(
-    box: Box, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_many_more_completed_jobs_than_are_kept_are_not_carried(box, monkeypatch):
     monkeypatch.setattr(commands, "CARRIED", 20)
     engine = box.engine(completed_retention=10)
     put(engine, *["a"] * 600)
@@ -225,9 +219,7 @@ def test_many_more_completed_jobs_than_are_kept_are_not_carried(
 
 
 @pytest.mark.parametrize("task", ["", "{", "[]", '{"task_name": "x"}', "null"])
-def test_a_job_that_cannot_be_read_does_not_stop_those_behind_it(
-    box: Box, store: RedisStore, task: str
-) -> None:
+def test_a_job_that_cannot_be_read_does_not_stop_those_behind_it(box, store, task):
     engine = box.engine()
     [first] = put(engine, "a")
     [held] = take(engine)
@@ -280,7 +272,7 @@ def end_named(engine: RedisEngine, count: int) -> list[NewJob]:
 
 
 @pytest.mark.parametrize("inside", [False, True])
-def test_a_new_msg_id_does_not_read_what_is_on_its_way(box: Box, inside: bool) -> None:
+def test_a_new_msg_id_does_not_read_what_is_on_its_way(box, inside):
     engine = box.engine()
     end_some(engine, 100)
     named = end_named(engine, 20)
@@ -304,7 +296,7 @@ def test_a_new_msg_id_does_not_read_what_is_on_its_way(box: Box, inside: bool) -
     assert engine.stats().ready == 2
 
 
-def test_names_that_come_up_when_they_have_ended_and_are_on_their_way(box: Box) -> None:
+def test_names_that_come_up_when_they_have_ended_and_are_on_their_way(box):
     """Between the look and the script; also in batches of a large enqueue."""
     engine, other = box.engine(), box.engine()
     ended: list[NewJob] = []
@@ -334,9 +326,7 @@ def forget_all(box: Box) -> None:
 
 
 @pytest.mark.parametrize("inside", [False, True])
-def test_a_requeue_reads_a_long_outbox_some_at_a_time(
-    box: Box, monkeypatch: pytest.MonkeyPatch, inside: bool
-) -> None:
+def test_a_requeue_reads_a_long_outbox_some_at_a_time(box, monkeypatch, inside):
     monkeypatch.setattr(outbox, "MOVE", 7)
     engine = box.engine()
     ids = dead(engine, 30)
@@ -365,7 +355,7 @@ def dead(engine: RedisEngine, count: int = 3) -> list[str]:
     return ids
 
 
-def test_a_requeue_that_dies_before_redis_has_it_changes_nothing(box: Box) -> None:
+def test_a_requeue_that_dies_before_redis_has_it_changes_nothing(box):
     engine = box.engine()
     ids = dead(engine)
     dies_before(engine, "enqueue")
@@ -376,7 +366,7 @@ def test_a_requeue_that_dies_before_redis_has_it_changes_nothing(box: Box) -> No
 
 
 @pytest.mark.parametrize("then", ["requeue", "ack", "fail"])
-def test_a_requeue_that_dies_before_its_commit_leaves_one_job(box: Box, then: str) -> None:
+def test_a_requeue_that_dies_before_its_commit_leaves_one_job(box, then):
     engine = box.engine()
     ids = dead(engine)
     dies_before(engine, "enqueue", after=True)
@@ -401,8 +391,8 @@ def test_a_requeue_that_dies_before_its_commit_leaves_one_job(box: Box, then: st
 
 @pytest.mark.parametrize("then", ["runs", "is done", "failed"])
 def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
-    box: Box, then: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    box, then, monkeypatch
+):
     engine, other = box.engine(), box.engine()
     ids = dead(engine)
     forget, calls = History.forget_dead, []
@@ -425,9 +415,7 @@ def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
     assert {row.reason for row in rows} <= {"second"}
 
 
-def test_letters_with_a_later_death_on_its_way_hold_up_no_others(
-    box: Box, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_letters_with_a_later_death_on_its_way_hold_up_no_others(box, monkeypatch):
     """In the caller's transaction nothing is moved: those 250 stay where they are, and first."""
     engine = box.engine()
     haunted, ids = dead(engine, 250), dead(engine)
@@ -447,7 +435,7 @@ def test_letters_with_a_later_death_on_its_way_hold_up_no_others(
     assert sorted(box.live()) == sorted(haunted + ids)
 
 
-def test_a_death_that_was_written_and_is_still_on_the_outbox_comes_back_once(box: Box) -> None:
+def test_a_death_that_was_written_and_is_still_on_the_outbox_comes_back_once(box):
     engine = box.engine()
     ids = put(engine, *"aaa")
     for one in take(engine, 3):
@@ -462,7 +450,7 @@ def test_a_death_that_was_written_and_is_still_on_the_outbox_comes_back_once(box
     assert (box.waiting("completed"), box.waiting("failed")) == (0, 0)
 
 
-def test_requeues_race_with_movers_and_with_each_other(box: Box) -> None:
+def test_requeues_race_with_movers_and_with_each_other(box):
     engines = [box.engine(completed_retention=None) for _ in range(4)]
     ids = put(engines[0], *["a"] * 150)
     stop = threading.Event()
@@ -498,7 +486,7 @@ def test_requeues_race_with_movers_and_with_each_other(box: Box) -> None:
     assert box.live() == {}
 
 
-def test_large_dead_letters_come_back_in_scripts_of_bounded_size(box: Box) -> None:
+def test_large_dead_letters_come_back_in_scripts_of_bounded_size(box):
     engine = box.engine()
     payload = '{"args":["' + "x" * 700_000 + '"],"kwargs":{}}'
     ids = put(engine, *["a"] * 8, payload=payload)

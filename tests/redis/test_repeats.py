@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -14,7 +14,6 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.contract.jobs import ack_all, drain, job, put, take
-from tests.contract.redis_store import RedisStore
 from tests.redis.engines import intercept, let_go, once
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob
@@ -22,8 +21,9 @@ from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 JOBS: dict[str, Callable[[], list[NewJob]]] = {
@@ -42,7 +42,7 @@ JOBS: dict[str, Callable[[], list[NewJob]]] = {
 
 @pytest.mark.parametrize("jobs", JOBS)
 @pytest.mark.parametrize("leased", [False, True])
-def test_a_script_that_is_sent_twice(store: RedisStore, jobs: str, leased: bool) -> None:
+def test_a_script_that_is_sent_twice(store, jobs, leased):
     engine = store.engine()
 
     def twice(name: str, args: tuple[Any, ...], run: Callable[[], Any]) -> Any:
@@ -66,9 +66,7 @@ def test_a_script_that_is_sent_twice(store: RedisStore, jobs: str, leased: bool)
 
 @pytest.mark.parametrize("count", [32, 100, 101, 250, 999])
 @pytest.mark.parametrize("ended", [1, 32])
-def test_a_row_that_is_sent_again_when_jobs_of_it_have_ended(
-    store: RedisStore, count: int, ended: int
-) -> None:
+def test_a_row_that_is_sent_again_when_jobs_of_it_have_ended(store, count, ended):
     engine = store.engine()
     other = store.engine_named(engine.name)
 
@@ -89,9 +87,7 @@ def test_a_row_that_is_sent_again_when_jobs_of_it_have_ended(
 
 @pytest.mark.parametrize("jobs", ["many", "many rows"])
 @pytest.mark.parametrize("lost", [False, True])
-def test_a_decision_that_is_sent_again_when_others_have_stored_all(
-    store: RedisStore, jobs: str, lost: bool
-) -> None:
+def test_a_decision_that_is_sent_again_when_others_have_stored_all(store, jobs, lost):
     """And one whose answer is lost for good, after which the enqueuer would withdraw."""
     engine = store.engine()
     other = store.engine_named(engine.name)
@@ -166,7 +162,7 @@ def hang_up(one: socket.socket) -> None:
 
 
 @pytest.fixture
-def cutter(store: RedisStore) -> Iterator[Cutter]:
+def cutter(store):
     client, _ = store._client(store.new_name())
     at = client.connection_pool.connection_kwargs
     made = Cutter(at["host"], at["port"])
@@ -174,7 +170,7 @@ def cutter(store: RedisStore) -> Iterator[Cutter]:
     made.close()
 
 
-def test_a_client_that_repeats_what_got_no_answer(store: RedisStore, cutter: Cutter) -> None:
+def test_a_client_that_repeats_what_got_no_answer(store, cutter):
     """As those of django-redis do with redis-py 6, and before with ``retry_on_timeout``."""
     name = store.new_name()
     plain, _ = store._client(name)

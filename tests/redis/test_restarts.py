@@ -5,9 +5,8 @@ from __future__ import annotations
 import random
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -23,7 +22,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.models import CompletedJob
 from vtrr_django.exceptions import StoreUnavailable
 
-pytestmark = pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"])
+pytestmark = pytest.mark.django_db(transaction=True)
 
 Harm = Callable[[OwnRedis], None]
 
@@ -110,21 +109,19 @@ HARM: dict[str, Harm] = {"flush": flush, "hang up": hang_up, "restart": restart,
 
 
 @pytest.fixture
-def server(own_redis: Callable[..., OwnRedis]) -> OwnRedis:
+def server(own_redis):
     return own_redis({"appendonly": "yes", "appendfsync": "always"})
 
 
 @pytest.fixture
-def crew(server: OwnRedis, tmp_path: Path) -> Iterator[Crew]:
+def crew(server, tmp_path):
     queue = {"ENGINE": "redis", "URL": server.url(), "COMPLETED_RETENTION": None}
     made = Crew(tmp_path, {"QUEUES": {"q": queue}}, "q")
     yield made
     made.close()
 
 
-def test_everybody_carries_on_and_nothing_is_lost(
-    server: OwnRedis, crew: Crew, size: Callable[[int, int], int]
-) -> None:
+def test_everybody_carries_on_and_nothing_is_lost(server, crew, size):
     for seed in range(2):
         crew.start(f"{__name__}:enqueue", seed=seed, largest=size(400, 2500))
     for n in (1, 7):

@@ -72,14 +72,14 @@ def defined(name: str) -> set[str]:
 
 
 @each_file
-def test_the_keys_a_file_uses_are_those_it_declares(name: str) -> None:
+def test_the_keys_a_file_uses_are_those_it_declares(name):
     declared = read_header(FILES[name]).get("KEYS", [])
     assert sorted(declared) == sorted(used(name))
     assert set(declared) <= KEYS.keys()
 
 
 @each_file
-def test_a_file_needs_and_uses_what_it_says(name: str) -> None:
+def test_a_file_needs_and_uses_what_it_says(name):
     header = read_header(FILES[name])
     words = set(re.findall(r"\w+", code(name)))
     for one in header.get("NEEDS", []):
@@ -95,7 +95,7 @@ def test_a_file_needs_and_uses_what_it_says(name: str) -> None:
 
 
 @each_file
-def test_a_header_says_what_the_file_is_for(name: str) -> None:
+def test_a_header_says_what_the_file_is_for(name):
     title = comment(name).strip().splitlines()[0]
     if name in COMMANDS:
         assert title[0].isupper()
@@ -105,7 +105,7 @@ def test_a_header_says_what_the_file_is_for(name: str) -> None:
 
 
 @each_command
-def test_the_arguments_a_command_reads_are_those_its_header_tells(name: str) -> None:
+def test_the_arguments_a_command_reads_are_those_its_header_tells(name):
     said = field(name, "ARGV")
     told = {int(number) for number in re.findall(r"(?<![\w\"])(\d+)(?=(?:\.\.\.)? )", said)}
     told |= {int(number) for number in re.findall(r"partition in (\d)", said)}
@@ -114,12 +114,12 @@ def test_the_arguments_a_command_reads_are_those_its_header_tells(name: str) -> 
 
 
 @each_command
-def test_what_a_command_returns_is_told(name: str) -> None:
+def test_what_a_command_returns_is_told(name):
     returns = bool(re.search(r"\breturn (?!end)\S", re.sub(r"\n  .*", "", code(name))))
     assert returns == bool(field(name, "RETURNS"))
 
 
-def test_every_file_and_every_key_is_used() -> None:
+def test_every_file_and_every_key_is_used():
     assert set(FILES) == set().union(*map(needed, COMMANDS))
     assert set(KEYS) == set().union(*map(used, FILES))
 
@@ -128,7 +128,7 @@ def test_every_file_and_every_key_is_used() -> None:
 
 
 @each_file
-def test_no_script_builds_a_key_and_none_decodes_a_payload(name: str) -> None:
+def test_no_script_builds_a_key_and_none_decodes_a_payload(name):
     text = code(name)
     for word in ("vtrr:", "cjson", "cmsgpack", "KEYS", "pcall", "key[", "loadstring"):
         assert word not in text
@@ -139,7 +139,7 @@ def test_no_script_builds_a_key_and_none_decodes_a_payload(name: str) -> None:
 
 
 @each_file
-def test_nothing_is_random_and_one_file_reads_the_clock(name: str) -> None:
+def test_nothing_is_random_and_one_file_reads_the_clock(name):
     assert ("'TIME'" in code(name)) == (name == "clock")
     assert "random" not in code(name)
 
@@ -152,7 +152,7 @@ NUMBERS = re.compile(
 
 
 @each_file
-def test_strings_are_not_compared_in_the_order_of_the_servers_locale(name: str) -> None:
+def test_strings_are_not_compared_in_the_order_of_the_servers_locale(name):
     text = re.sub(r"'[^']*'", "''", code(name))
     for line in text.splitlines():
         for found in re.finditer(r" [<>]=? ", line):
@@ -162,7 +162,7 @@ def test_strings_are_not_compared_in_the_order_of_the_servers_locale(name: str) 
         assert re.search(r"one, other = string\.byte", code(name))
 
 
-def test_sets_of_arguments_fit_on_luas_stack() -> None:
+def test_sets_of_arguments_fit_on_luas_stack():
     """``unpack`` never sees more than 7,000 values: what is bounded, is bounded here."""
     from vtrr_django.engines.redis import engine, outbox, wire
 
@@ -192,7 +192,7 @@ def test_sets_of_arguments_fit_on_luas_stack() -> None:
 
 
 @each_command
-def test_scripts_have_the_keys_they_use(name: str) -> None:
+def test_scripts_have_the_keys_they_use(name):
     script = load(name)
     assert set(script.keys) == set().union(*map(used, needed(name)))
     assert script.keys == tuple(key for key in KEYS if key in script.keys)
@@ -205,7 +205,7 @@ def test_scripts_have_the_keys_they_use(name: str) -> None:
 # -- key names ---------------------------------------------------------------------
 
 
-def test_with_a_hash_tag_a_queue_lives_in_one_slot_of_a_cluster() -> None:
+def test_with_a_hash_tag_a_queue_lives_in_one_slot_of_a_cluster():
     names = key_names("up-loads_1", hash_tag=True)
     assert {key_slot(name.encode()) for name in names.values()} == {key_slot(b"up-loads_1")}
     plain = key_names("up-loads_1", hash_tag=False)
@@ -214,7 +214,7 @@ def test_with_a_hash_tag_a_queue_lives_in_one_slot_of_a_cluster() -> None:
     assert names["queue"] == "vtrr:{up-loads_1}:queue"
 
 
-def test_names_of_queues_do_not_meet() -> None:
+def test_names_of_queues_do_not_meet():
     names = [
         name
         for queue in ("a", "b", "a-b", "A")

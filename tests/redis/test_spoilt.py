@@ -29,8 +29,8 @@ SPOILT = {
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.service("redis")
 @pytest.mark.parametrize("payload", SPOILT.values(), ids=SPOILT)
-def test_a_payload_that_is_none_is_a_dead_letter_and_holds_up_nobody(payload: str) -> None:
-    store = RedisStore("redis")
+def test_a_payload_that_is_none_is_a_dead_letter_and_holds_up_nobody(payload):
+    store = RedisStore()
     engine = store.engine_named(store.new_name())
     spoilt, sound = put(engine, "a", "b")
     engine.commands.client.hset(engine.commands.keys["task"], spoilt, payload)
@@ -44,8 +44,8 @@ def test_a_payload_that_is_none_is_a_dead_letter_and_holds_up_nobody(payload: st
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.service("redis")
 @pytest.mark.parametrize("decode", [False, True])
-def test_a_payload_that_is_no_text_is_a_dead_letter_and_holds_up_nobody(decode: bool) -> None:
-    store = RedisStore("redis")
+def test_a_payload_that_is_no_text_is_a_dead_letter_and_holds_up_nobody(decode):
+    store = RedisStore()
     engine = store.engine_named(store.new_name())
     at = engine.commands.client.connection_pool.connection_kwargs
     where = {name: at[name] for name in ("host", "port", "db")}
@@ -117,10 +117,10 @@ SPOILT_RECORDS: dict[str, tuple[Spoil, bool]] = {
 @pytest.mark.service("redis")
 @pytest.mark.parametrize("spoilt", SPOILT_RECORDS)
 @pytest.mark.parametrize("batch", [1, 10, 100])
-def test_what_is_spoilt_of_one_tenant_holds_up_no_other(spoilt: str, batch: int) -> None:
+def test_what_is_spoilt_of_one_tenant_holds_up_no_other(spoilt, batch):
     """The lease script goes from tenant to tenant, and what it has done when it fails is done."""
     spoil, heals = SPOILT_RECORDS[spoilt]
-    store = RedisStore("redis")
+    store = RedisStore()
     engine = store.engine_named(store.new_name())
     ids = {key: put(engine, *[key] * COUNT) for key in "abc"}
     spoil(engine.commands.client, engine.commands.keys, ids["b"])
@@ -143,10 +143,8 @@ def test_what_is_spoilt_of_one_tenant_holds_up_no_other(spoilt: str, batch: int)
 @pytest.mark.parametrize(
     ("key", "value"), [("meta", "none"), ("details", "none"), ("lease_info", "none")]
 )
-def test_a_lease_whose_records_are_spoilt_can_be_ended(
-    kind: OutcomeKind, key: str, value: str
-) -> None:
-    store = RedisStore("redis")
+def test_a_lease_whose_records_are_spoilt_can_be_ended(kind, key, value):
+    store = RedisStore()
     engine = store.engine_named(store.new_name(), cost="runtime")
     put(engine, "a", parent_id="p")
     sound = put(engine, "b")
@@ -162,8 +160,8 @@ def test_a_lease_whose_records_are_spoilt_can_be_ended(
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.service("redis")
-def test_a_tenant_whose_head_is_gone_from_the_queue_is_served_again() -> None:
-    store = RedisStore("redis")
+def test_a_tenant_whose_head_is_gone_from_the_queue_is_served_again():
+    store = RedisStore()
     engine = store.engine_named(store.new_name())
     ids = put(engine, *"aaa")
     engine.commands.client.zrem(engine.commands.keys["queue"], ids[0])

@@ -18,8 +18,9 @@ from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [
+    pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True, available_apps=["vtrr_django"]),
+    pytest.mark.django_db(transaction=True),
 ]
 
 
@@ -79,7 +80,7 @@ def ids_of(jobs: Any) -> list[str]:
 # -- 0.1 ---------------------------------------------------------------------------
 
 
-def test_jobs_of_0_1_run_in_their_order(store: RedisStore) -> None:
+def test_jobs_of_0_1_run_in_their_order(store):
     engine = store.engine()
     old = Old(engine)
     rng = random.Random(1)
@@ -104,7 +105,7 @@ def test_jobs_of_0_1_run_in_their_order(store: RedisStore) -> None:
 
 
 @pytest.mark.parametrize("batch", [1, 10, 1000])
-def test_together_with_new_jobs(store: RedisStore, batch: int) -> None:
+def test_together_with_new_jobs(store, batch):
     engine = store.engine()
     old = Old(engine)
     first = [*old.queue("a", *[1] * 60), *old.queue("b", *[3] * 60)]
@@ -121,7 +122,7 @@ def test_together_with_new_jobs(store: RedisStore, batch: int) -> None:
         assert ids == [one for one in [*new, *more] if one in set(ids)]
 
 
-def test_many_jobs_with_the_same_tag_are_not_taken_for_an_empty_queue(store: RedisStore) -> None:
+def test_many_jobs_with_the_same_tag_are_not_taken_for_an_empty_queue(store):
     """Each of many tenants has one job; new ones are between."""
     engine = store.engine()
     old = Old(engine)
@@ -133,7 +134,7 @@ def test_many_jobs_with_the_same_tag_are_not_taken_for_an_empty_queue(store: Red
     assert sorted(ids_of(done)) == sorted([*ids, *new])
 
 
-def test_jobs_of_0_1_may_be_cancelled_and_purged(store: RedisStore) -> None:
+def test_jobs_of_0_1_may_be_cancelled_and_purged(store):
     engine = store.engine()
     old = Old(engine)
     ids = old.queue("a", *[1] * 30)
@@ -146,7 +147,7 @@ def test_jobs_of_0_1_may_be_cancelled_and_purged(store: RedisStore) -> None:
     assert len(store.live(engine.name)) == 5
 
 
-def test_jobs_of_0_2_may_be_purged_by_partition(store: RedisStore) -> None:
+def test_jobs_of_0_2_may_be_purged_by_partition(store):
     engine = store.engine()
     old = Old(engine, meta=True)
     old.queue("a", *[1] * 1500)
@@ -158,9 +159,7 @@ def test_jobs_of_0_2_may_be_purged_by_partition(store: RedisStore) -> None:
 
 
 @pytest.mark.parametrize("meta", [True, False])
-def test_waiting_jobs_are_counted_so_that_somebody_is_sent_for_them(
-    store: RedisStore, meta: bool
-) -> None:
+def test_waiting_jobs_are_counted_so_that_somebody_is_sent_for_them(store, meta):
     engine = store.engine()
     old = Old(engine, meta=meta)
     for number in range(1100):
@@ -173,7 +172,7 @@ def test_waiting_jobs_are_counted_so_that_somebody_is_sent_for_them(
     assert len(drain(engine, 100)) == 1103
 
 
-def test_jobs_of_0_1_have_the_whole_life_of_a_job(store: RedisStore) -> None:
+def test_jobs_of_0_1_have_the_whole_life_of_a_job(store):
     engine = store.engine(max_timeouts=1)
     retried, failed, released, late = Old(engine).queue("a", 1, 1, 1, 1)
     held = {one.id: one for one in take(engine, 4)}
@@ -190,7 +189,7 @@ def test_jobs_of_0_1_have_the_whole_life_of_a_job(store: RedisStore) -> None:
 # -- 0.2 ---------------------------------------------------------------------------
 
 
-def test_jobs_of_0_2_keep_their_partition_and_weight(store: RedisStore) -> None:
+def test_jobs_of_0_2_keep_their_partition_and_weight(store):
     engine = store.engine()
     old = Old(engine, meta=True)
     ids = {key: old.queue(key, *[2] * 20) for key in ("a", "b:c", "ü")}
@@ -204,7 +203,7 @@ def test_jobs_of_0_2_keep_their_partition_and_weight(store: RedisStore) -> None:
     assert [one for one in ids_of(done) if one in new] == new
 
 
-def test_a_limit_and_a_pause_hold_for_jobs_of_0_2(store: RedisStore) -> None:
+def test_a_limit_and_a_pause_hold_for_jobs_of_0_2(store):
     engine = store.engine(partition_limit=2)
     old = Old(engine, meta=True)
     first, second = old.queue("a", *[1] * 900), old.queue("b", *[1] * 10)
@@ -216,7 +215,7 @@ def test_a_limit_and_a_pause_hold_for_jobs_of_0_2(store: RedisStore) -> None:
 
 
 @pytest.mark.parametrize("meta", [True, False])
-def test_what_0_2_has_leased_is_reclaimed_and_run(store: RedisStore, meta: bool) -> None:
+def test_what_0_2_has_leased_is_reclaimed_and_run(store, meta):
     engine = store.engine(max_timeouts=3)
     old = Old(engine, meta=meta)
     ids = old.queue("a", *[4] * 6)
@@ -244,7 +243,7 @@ def test_what_0_2_has_leased_is_reclaimed_and_run(store: RedisStore, meta: bool)
 
 @pytest.mark.parametrize("kind", [kind.value for kind in OutcomeKind])
 @pytest.mark.parametrize("meta", [True, False])
-def test_a_lease_of_0_2_is_ended_by_its_token(store: RedisStore, kind: str, meta: bool) -> None:
+def test_a_lease_of_0_2_is_ended_by_its_token(store, kind, meta):
     """A worker leases with vtrr-queue and, after the upgrade, ends with this."""
     engine = store.engine()
     old = Old(engine, meta=meta)
@@ -261,8 +260,8 @@ def test_a_lease_of_0_2_is_ended_by_its_token(store: RedisStore, kind: str, meta
 
 
 @pytest.mark.parametrize("odd", ["we ird", "x" * 300, "nul\0", "ünï", "tab\t", ""])
-def test_ids_that_are_none_here_are_run_and_told_of_under_others(odd: str) -> None:
-    store = RedisStore("redis")
+def test_ids_that_are_none_here_are_run_and_told_of_under_others(odd):
+    store = RedisStore()
     engine = store.engine_named(store.new_name())
     client, keys = engine.commands.client, engine.commands.keys
     payload = '{"task_name": "t", "args": [1], "kwargs": {}}'

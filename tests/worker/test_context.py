@@ -20,7 +20,7 @@ def context_of(*args: Any, direct: bool = False, **fields: Any) -> TaskContext:
     return TaskContext(task, source.ready[0], "worker-1", called_directly=direct)
 
 
-def test_request_tells_about_the_run() -> None:
+def test_request_tells_about_the_run():
     context = context_of(1, "b", kwargs={"c": 3}, delivery_count=2, timeouts=1, id="x")
     request = context.request
     assert (context.name, context.max_retries, context.default_retry_delay) == ("task", 3, 180)
@@ -35,7 +35,7 @@ def test_request_tells_about_the_run() -> None:
     assert context.request is request
 
 
-def test_request_is_frozen() -> None:
+def test_request_is_frozen():
     request = context_of().request
     with pytest.raises(dataclasses.FrozenInstanceError):
         request.retries = 3  # type: ignore[misc]
@@ -44,58 +44,58 @@ def test_request_is_frozen() -> None:
 @pytest.mark.parametrize(
     ("options", "delay"), [({}, 180), ({"countdown": 4}, 4), ({"countdown": -4}, 0)]
 )
-def test_retry_raises_with_its_delay(options: dict[str, Any], delay: float) -> None:
+def test_retry_raises_with_its_delay(options, delay):
     with pytest.raises(Retry) as info:
         context_of().retry(**options)
     assert info.value.delay == delay
 
 
 @pytest.mark.parametrize("zone", [UTC, None])
-def test_retry_at_a_moment(zone: Any) -> None:
+def test_retry_at_a_moment(zone):
     eta = (datetime.now(UTC) + timedelta(hours=1)).replace(tzinfo=zone)
     with pytest.raises(Retry) as info:
         context_of().retry(eta=eta)
     assert 3500 < info.value.delay <= 3600
 
 
-def test_retry_in_the_past_is_at_once() -> None:
+def test_retry_in_the_past_is_at_once():
     with pytest.raises(Retry) as info:
         context_of().retry(eta=datetime(2020, 1, 1, tzinfo=UTC))
     assert info.value.delay == 0
 
 
-def test_retry_accepts_the_jobs_own_arguments() -> None:
+def test_retry_accepts_the_jobs_own_arguments():
     context = context_of(1, kwargs={"a": 2})
     with pytest.raises(Retry):
         context.retry(args=(1,), kwargs={"a": 2})
 
 
 @pytest.mark.parametrize("change", [{"args": [2]}, {"kwargs": {"a": 3}}, {"args": []}])
-def test_retry_refuses_other_arguments(change: dict[str, Any]) -> None:
+def test_retry_refuses_other_arguments(change):
     with pytest.raises(ValidationError, match="enqueue a new job instead"):
         context_of(1, kwargs={"a": 2}).retry(**change)
 
 
-def test_the_last_retry_raises_the_reason() -> None:
+def test_the_last_retry_raises_the_reason():
     error = OSError("disk")
     with pytest.raises(OSError, match="disk") as info:
         context_of(delivery_count=3).retry(exc=error)
     assert info.value is error
 
 
-def test_the_last_retry_without_a_reason() -> None:
+def test_the_last_retry_without_a_reason():
     with pytest.raises(MaxRetriesExceeded, match="max_retries is 3"):
         context_of(delivery_count=3).retry()
 
 
-def test_max_retries_of_the_call_counts_more() -> None:
+def test_max_retries_of_the_call_counts_more():
     with pytest.raises(Retry):
         context_of(delivery_count=3).retry(max_retries=4)
     with pytest.raises(MaxRetriesExceeded):
         context_of(delivery_count=1).retry(max_retries=1)
 
 
-def test_a_task_called_like_a_function_does_not_retry() -> None:
+def test_a_task_called_like_a_function_does_not_retry():
     assert context_of(direct=True).request.called_directly
     with pytest.raises(OSError, match="disk"):
         context_of(direct=True).retry(exc=OSError("disk"))
@@ -111,13 +111,13 @@ def run(function: Callable[[TaskContext], object], **fields: Any) -> Any:
     return source.outcomes[0]
 
 
-def test_retry_in_a_job() -> None:
+def test_retry_in_a_job():
     outcome = run(lambda self: self.retry(exc=OSError("disk"), countdown=8))
     assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 8)
     assert outcome.reason == "OSError: disk"
 
 
-def test_retry_that_is_returned_counts_when_the_job_returns() -> None:
+def test_retry_that_is_returned_counts_when_the_job_returns():
     def job(self: TaskContext) -> str:
         self.retry(countdown=8, throw=False)
         return "done"
@@ -127,12 +127,12 @@ def test_retry_that_is_returned_counts_when_the_job_returns() -> None:
 
 
 @pytest.mark.parametrize("exc", [None, OSError("disk")])
-def test_no_retry_left_is_a_dead_letter_whatever_the_policy(exc: BaseException | None) -> None:
+def test_no_retry_left_is_a_dead_letter_whatever_the_policy(exc):
     outcome = run(lambda self: self.retry(exc=exc), delivery_count=3)
     assert outcome.kind is OutcomeKind.FAIL
 
 
-def test_other_arguments_are_a_dead_letter() -> None:
+def test_other_arguments_are_a_dead_letter():
     outcome = run(lambda self: self.retry(args=["other"]))
     assert outcome.kind is OutcomeKind.FAIL
     assert outcome.reason.startswith("ValidationError: retry.args:")

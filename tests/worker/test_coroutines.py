@@ -8,7 +8,7 @@ import random
 import signal
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from types import FrameType
 from typing import Any
@@ -35,7 +35,7 @@ async def for_ever() -> None:
     await asyncio.Event().wait()
 
 
-def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried() -> None:
+def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried():
     seen: list[object] = []
 
     async def job(context: TaskContext) -> None:
@@ -62,7 +62,7 @@ def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried() -> None:
     assert thread.name.startswith("vtrr-slot"), "where the connections are looked after"
 
 
-def test_a_coroutine_may_end_well_after_its_soft_limit() -> None:
+def test_a_coroutine_may_end_well_after_its_soft_limit():
     async def job(context: TaskContext) -> None:
         with suppress(asyncio.CancelledError):
             await for_ever()
@@ -74,7 +74,7 @@ def test_a_coroutine_may_end_well_after_its_soft_limit() -> None:
     assert burst(source).succeeded == 1
 
 
-def test_what_a_coroutine_raises_after_its_soft_limit_counts() -> None:
+def test_what_a_coroutine_raises_after_its_soft_limit_counts():
     async def job(context: TaskContext) -> None:
         try:
             await for_ever()
@@ -88,7 +88,7 @@ def test_what_a_coroutine_raises_after_its_soft_limit_counts() -> None:
     assert source.outcomes[0].reason == "LookupError: gone"
 
 
-def test_what_a_coroutine_started_ends_with_it() -> None:
+def test_what_a_coroutine_started_ends_with_it():
     ended: list[str] = []
 
     async def helper() -> None:
@@ -109,7 +109,7 @@ def test_what_a_coroutine_started_ends_with_it() -> None:
     assert ended == ["helper"]
 
 
-def test_a_coroutine_that_cancels_itself_was_not_interrupted() -> None:
+def test_a_coroutine_that_cancels_itself_was_not_interrupted():
     async def job(context: TaskContext) -> None:
         raise asyncio.CancelledError
 
@@ -138,13 +138,13 @@ class Deaf:
 
 
 @pytest.fixture
-def deaf() -> Iterator[Deaf]:
+def deaf():
     job = Deaf()
     yield job
     job.go.set()
 
 
-def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(deaf: Deaf) -> None:
+def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(deaf):
     source = MemorySource()
     declare(source, deaf, soft_time_limit=0.02, time_limit=0.3)
     stuck_id = source.put()
@@ -158,7 +158,7 @@ def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(deaf: 
     assert deaf.cancelled == 1
 
 
-def test_a_coroutine_that_blocks_its_loop_is_stuck_at_its_hard_limit() -> None:
+def test_a_coroutine_that_blocks_its_loop_is_stuck_at_its_hard_limit():
     go = threading.Event()
 
     async def job(context: TaskContext) -> None:
@@ -174,7 +174,7 @@ def test_a_coroutine_that_blocks_its_loop_is_stuck_at_its_hard_limit() -> None:
 
 # It may come in a callback of the garbage that a run leaves behind; there it is lost.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker() -> None:
+def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker():
     """They end about when their soft limits pass, and some begin only then."""
     source = MemorySource()
     lane = Lane(source, "w", NoHooks())
@@ -220,7 +220,7 @@ def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker() -> None:
     assert completed
 
 
-def test_an_interruption_that_comes_before_there_is_a_loop_is_not_lost() -> None:
+def test_an_interruption_that_comes_before_there_is_a_loop_is_not_lost():
     led = coroutines._Led()
     led.interrupt(SoftTimeLimitExceeded)
     with pytest.raises(SoftTimeLimitExceeded):
@@ -228,9 +228,7 @@ def test_an_interruption_that_comes_before_there_is_a_loop_is_not_lost() -> None
     led.interrupt(SoftTimeLimitExceeded)  # and one that comes after it does nothing
 
 
-def test_an_interruption_that_comes_too_early_for_a_coroutine_that_never_waits_does_nothing() -> (
-    None
-):
+def test_an_interruption_that_comes_too_early_for_a_coroutine_that_never_waits_does_nothing():
     async def quick() -> int:
         return 7
 
@@ -239,7 +237,7 @@ def test_an_interruption_that_comes_too_early_for_a_coroutine_that_never_waits_d
     assert async_to_sync(led.lead)(quick, (), {}) == 7
 
 
-def test_a_coroutine_within_another_is_interrupted_alone() -> None:
+def test_a_coroutine_within_another_is_interrupted_alone():
     """As where a job enqueues one that runs eagerly: the limits of each are its own."""
     source = MemorySource()
     lane = Lane(source, "w", NoHooks())
@@ -267,7 +265,7 @@ def test_a_coroutine_within_another_is_interrupted_alone() -> None:
     assert told == ["inner", "outer"]
 
 
-def test_a_coroutine_whose_thread_is_called_away_is_cancelled() -> None:
+def test_a_coroutine_whose_thread_is_called_away_is_cancelled():
     """As by a handler of signals that raises, in the main thread of a process."""
     ended = threading.Event()
 

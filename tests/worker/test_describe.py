@@ -13,7 +13,7 @@ def caught(error: BaseException) -> BaseException:
 
 
 @pytest.mark.parametrize("length", [0, 1, 99, 100, 101, 150, 10_000])
-def test_text_is_cut_in_the_middle(length: int) -> None:
+def test_text_is_cut_in_the_middle(length):
     text = "a" * (length // 2) + "z" * (length - length // 2)
     got = describe.storable(text, 100)
     assert len(got) <= 100
@@ -26,24 +26,24 @@ def test_text_is_cut_in_the_middle(length: int) -> None:
 
 
 @pytest.mark.parametrize("limit", [0, 1, 10, 40])
-def test_a_tiny_limit_holds(limit: int) -> None:
+def test_a_tiny_limit_holds(limit):
     assert len(describe.storable("x" * 1000, limit)) <= limit
 
 
-def test_what_no_database_keeps_is_replaced() -> None:
+def test_what_no_database_keeps_is_replaced():
     got = describe.storable("a\0b\ud800c\udfffd", 100)
     assert got == "a�b�c�d"
     assert got.encode()
 
 
-def test_a_group_shows_its_members() -> None:
+def test_a_group_shows_its_members():
     group = ExceptionGroup("several", [ValueError("one"), KeyError("two")])
     text = describe.format_traceback(caught(group))
     assert "one" in text
     assert "two" in text
 
 
-def test_the_cause_is_shown() -> None:
+def test_the_cause_is_shown():
     def fail() -> None:
         try:
             raise KeyError("inner")
@@ -57,7 +57,7 @@ def test_the_cause_is_shown() -> None:
     assert "outer" in text
 
 
-def test_a_huge_message_is_bounded() -> None:
+def test_a_huge_message_is_bounded():
     told = describe.describe_exception(caught(ValueError("x" * 1_000_000)))
     assert len(told["reason"]) <= describe.MAX_REASON
     assert len(told["traceback"]) <= describe.MAX_TRACEBACK
@@ -65,7 +65,7 @@ def test_a_huge_message_is_bounded() -> None:
 
 
 @pytest.mark.parametrize("failure", [ValueError, RecursionError, SystemExit, MemoryError])
-def test_an_exception_that_fights_back_is_described(failure: type[BaseException]) -> None:
+def test_an_exception_that_fights_back_is_described(failure):
     class Hostile(Exception):
         def __str__(self) -> str:
             raise failure
@@ -81,5 +81,5 @@ def test_an_exception_that_fights_back_is_described(failure: type[BaseException]
     assert "Hostile" in told["traceback"]
 
 
-def test_an_exception_without_a_message_is_its_name() -> None:
+def test_an_exception_without_a_message_is_its_name():
     assert describe.reason(ValueError()) == "ValueError"

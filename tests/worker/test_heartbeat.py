@@ -20,7 +20,7 @@ def waiting_for(go: threading.Event) -> Callable[[TaskContext], None]:
     return job
 
 
-def test_leases_are_renewed_while_their_jobs_run() -> None:
+def test_leases_are_renewed_while_their_jobs_run():
     go = threading.Event()
     source = MemorySource(lease_seconds=0.05)
     source.task(waiting_for(go))
@@ -32,7 +32,7 @@ def test_leases_are_renewed_while_their_jobs_run() -> None:
     assert {renewal.job_id for renewal in source.renewals} == ids
 
 
-def test_a_renewal_tells_how_long_the_job_ran() -> None:
+def test_a_renewal_tells_how_long_the_job_ran():
     go = threading.Event()
     source = MemorySource(lease_seconds=0.05)
     source.task(waiting_for(go))
@@ -47,7 +47,7 @@ def test_a_renewal_tells_how_long_the_job_ran() -> None:
     assert source.outcomes[0].runtime >= told[-1]
 
 
-def test_without_heartbeat_nothing_is_renewed() -> None:
+def test_without_heartbeat_nothing_is_renewed():
     go = threading.Event()
     other = MemorySource("renewed", lease_seconds=0.03)
     source = MemorySource("silent", lease_seconds=0.03, heartbeat=False)
@@ -60,7 +60,7 @@ def test_without_heartbeat_nothing_is_renewed() -> None:
     assert source.renewals == []
 
 
-def test_a_lost_lease_is_said_and_its_outcome_refused(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_lost_lease_is_said_and_its_outcome_refused(caplog):
     go = threading.Event()
     source = MemorySource(lease_seconds=0.03)
     source.task(waiting_for(go))
@@ -80,7 +80,7 @@ def test_a_lost_lease_is_said_and_its_outcome_refused(caplog: pytest.LogCaptureF
     assert caplog.text.count("not ours any more") == 1
 
 
-def test_a_store_that_fails_to_renew_is_asked_again(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_store_that_fails_to_renew_is_asked_again(caplog):
     go = threading.Event()
     source = MemorySource(lease_seconds=0.03)
     source.task(waiting_for(go))
@@ -99,7 +99,7 @@ def test_a_store_that_fails_to_renew_is_asked_again(caplog: pytest.LogCaptureFix
 
 
 @pytest.mark.parametrize("error", [OSError("bug"), SystemExit(1)], ids=repr)
-def test_nothing_ends_the_thread_that_renews(error: BaseException) -> None:
+def test_nothing_ends_the_thread_that_renews(error):
     go = threading.Event()
     source = MemorySource(lease_seconds=0.03)
     source.task(waiting_for(go))
@@ -112,7 +112,7 @@ def test_nothing_ends_the_thread_that_renews(error: BaseException) -> None:
         go.set()
 
 
-def test_a_job_that_died_is_renewed_no_more() -> None:
+def test_a_job_that_died_is_renewed_no_more():
     go = threading.Event()
     source = MemorySource(lease_seconds=0.03)
     source.task(waiting_for(go))

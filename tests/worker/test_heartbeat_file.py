@@ -7,7 +7,6 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +22,7 @@ from vtrr_django.worker.slot import Slot
 
 
 @pytest.fixture
-def path(tmp_path: Path) -> Path:
+def path(tmp_path):
     return tmp_path / "heartbeat"
 
 
@@ -46,7 +45,7 @@ class Counted:
 
 
 @pytest.fixture
-def counted(monkeypatch: pytest.MonkeyPatch) -> Counted:
+def counted(monkeypatch):
     """Have it written, and threads found hanging, after a moment."""
     monkeypatch.setattr(heartbeat_file, "WRITE_INTERVAL", 0.01)
     monkeypatch.setattr(heartbeat_file, "HUNG_SECONDS", 0.1)
@@ -69,7 +68,7 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> Counted:
 # -- what is in it, and when -----------------------------------------------------------------
 
 
-def test_it_says_when_and_who_and_goes_with_the_worker(path: Path, counted: Counted) -> None:
+def test_it_says_when_and_who_and_goes_with_the_worker(path, counted):
     path.write_text("of an earlier run")
     with running([MemorySource()], heartbeat_file=path, worker_id="me and you") as worker:
         wait_until(lambda: counted.writes, "the first heartbeat")
@@ -84,13 +83,13 @@ def test_it_says_when_and_who_and_goes_with_the_worker(path: Path, counted: Coun
     assert list(path.parent.iterdir()) == []
 
 
-def test_without_a_path_there_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_path_there_is_none(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Worker([MemorySource()]).run_burst()
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_link_is_followed(path: Path, counted: Counted) -> None:
+def test_a_link_is_followed(path, counted):
     link = path.with_name("link")
     link.symlink_to(path)
     with running([MemorySource()], heartbeat_file=str(link)):
@@ -99,7 +98,7 @@ def test_a_link_is_followed(path: Path, counted: Counted) -> None:
         assert path.is_file()
 
 
-def test_it_is_written_while_the_last_jobs_end(path: Path, counted: Counted) -> None:
+def test_it_is_written_while_the_last_jobs_end(path, counted):
     began, go = threading.Event(), threading.Event()
     source = MemorySource()
 
@@ -128,7 +127,7 @@ def refusal(path: Path) -> str:
     return str(caught.value)
 
 
-def test_a_path_that_cannot_be_written_is_refused(tmp_path: Path) -> None:
+def test_a_path_that_cannot_be_written_is_refused(tmp_path):
     (tmp_path / "file").touch()
     for place, problem in (("no/such", "No such file"), ("file/in", "Not a directory")):
         said = refusal(tmp_path / place / "heartbeat")
@@ -137,7 +136,7 @@ def test_a_path_that_cannot_be_written_is_refused(tmp_path: Path) -> None:
         assert said.endswith("; create its folder, or let this user write there")
 
 
-def test_what_is_no_file_is_left_alone(tmp_path: Path) -> None:
+def test_what_is_no_file_is_left_alone(tmp_path):
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     for place in (tmp_path, pipe):
@@ -145,7 +144,7 @@ def test_what_is_no_file_is_left_alone(tmp_path: Path) -> None:
     assert pipe.is_fifo()
 
 
-def test_it_is_not_written_through_somebody_elses_link(path: Path) -> None:
+def test_it_is_not_written_through_somebody_elses_link(path):
     victim = path.with_name("victim")
     victim.write_text("precious")
     path.with_name(f"{path.name}.new").symlink_to(victim)
@@ -156,7 +155,7 @@ def test_it_is_not_written_through_somebody_elses_link(path: Path) -> None:
 # -- progress --------------------------------------------------------------------------------
 
 
-def test_a_store_that_is_lost_is_waited_for_alive(path: Path, counted: Counted) -> None:
+def test_a_store_that_is_lost_is_waited_for_alive(path, counted):
     source = MemorySource()
     source.down = StoreUnavailable("gone")
     with running([source], heartbeat_file=path):
@@ -164,7 +163,7 @@ def test_a_store_that_is_lost_is_waited_for_alive(path: Path, counted: Counted) 
         counted.is_written()
 
 
-def test_a_long_job_is_no_hung_thread(path: Path, counted: Counted) -> None:
+def test_a_long_job_is_no_hung_thread(path, counted):
     source, go = MemorySource(), threading.Event()
     began: list[float] = []
 
@@ -190,9 +189,7 @@ def test_a_long_job_is_no_hung_thread(path: Path, counted: Counted) -> None:
     ],
     ids=lambda param: param[0],
 )
-def hanging(
-    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[tuple[Hanging, str]]:
+def hanging(request, monkeypatch):
     """A source that hangs, and the thread that will hang in it."""
     monkeypatch.setattr(upkeep, "ARCHIVE_INTERVAL", 0.01)
     verb, thread = request.param
@@ -204,12 +201,7 @@ def hanging(
     source.go.set()
 
 
-def test_a_thread_that_hangs_is_found(
-    path: Path,
-    counted: Counted,
-    hanging: tuple[Hanging, str],
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_a_thread_that_hangs_is_found(path, counted, hanging, caplog):
     source, thread = hanging
     problem = f"thread {thread} is in one call for more than"
     with running([source], heartbeat_file=path):
@@ -223,7 +215,7 @@ def test_a_thread_that_hangs_is_found(
         counted.is_written()
 
 
-def test_a_thread_that_is_dead_is_found() -> None:
+def test_a_thread_that_is_dead_is_found():
     source = MemorySource()
     with running([source]) as run_of_it:
         wait_until(lambda: source.calls)
@@ -239,9 +231,7 @@ def test_a_thread_that_is_dead_is_found() -> None:
     ]
 
 
-def test_a_slot_that_failed_is_missed_while_others_go_on(
-    path: Path, counted: Counted, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_slot_that_failed_is_missed_while_others_go_on(path, counted, monkeypatch):
     began, go = threading.Event(), threading.Event()
     source, take = MemorySource(), Slot._take
 
@@ -267,9 +257,7 @@ def test_a_slot_that_failed_is_missed_while_others_go_on(
     assert not path.exists()
 
 
-def test_a_file_that_cannot_be_written_any_more_is_said(
-    path: Path, counted: Counted, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_file_that_cannot_be_written_any_more_is_said(path, counted, caplog):
     caplog.set_level("INFO", "vtrr_django.worker")
     with running([MemorySource()], heartbeat_file=path):
         wait_until(lambda: counted.writes, "the first heartbeat")
@@ -287,7 +275,7 @@ def test_a_file_that_cannot_be_written_any_more_is_said(
 PROBE = "test $(($(date +%s) - $(cut -d' ' -f1 {path}))) -lt 30"
 
 
-def test_a_probe_that_every_container_can_run(path: Path) -> None:
+def test_a_probe_that_every_container_can_run(path):
     def probe() -> bool:
         command = ["sh", "-c", PROBE.format(path=path)]
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
@@ -307,12 +295,12 @@ def test_a_probe_that_every_container_can_run(path: Path) -> None:
 
 
 @pytest.fixture
-def database(transactional_db: None) -> None:
+def database(transactional_db):
     """What processes need."""
 
 
 @pytest.mark.usefixtures("database")
-def test_a_process_removes_it_at_its_end(tmp_path: Path, path: Path) -> None:
+def test_a_process_removes_it_at_its_end(tmp_path, path):
     with manage(tmp_path, "vtrr_worker", f"--heartbeat-file={path}") as worker:
         _, who = worker.wait_for_file(path).split(" ", 1)
         assert who.split(":")[1] == str(worker.pid)
@@ -322,7 +310,7 @@ def test_a_process_removes_it_at_its_end(tmp_path: Path, path: Path) -> None:
 
 
 @pytest.mark.usefixtures("database")
-def test_one_that_is_killed_leaves_it_to_grow_old(tmp_path: Path, path: Path) -> None:
+def test_one_that_is_killed_leaves_it_to_grow_old(tmp_path, path):
     with manage(tmp_path, "vtrr_worker", f"--heartbeat-file={path}", "--worker-id=a") as worker:
         last = worker.wait_for_file(path)
         worker.signal(signal.SIGKILL)
@@ -334,7 +322,7 @@ def test_one_that_is_killed_leaves_it_to_grow_old(tmp_path: Path, path: Path) ->
 
 
 @pytest.mark.usefixtures("database")
-def test_a_process_refuses_a_path_that_cannot_be_written(tmp_path: Path) -> None:
+def test_a_process_refuses_a_path_that_cannot_be_written(tmp_path):
     ended = run(tmp_path, "vtrr_worker", f"--heartbeat-file={tmp_path}/no/such", "--burst")
     assert ended.status == 1
     assert ended.err.splitlines()[-1].startswith(
@@ -344,7 +332,7 @@ def test_a_process_refuses_a_path_that_cannot_be_written(tmp_path: Path) -> None
 
 
 @pytest.mark.usefixtures("database")
-def test_a_process_that_is_replaced_goes_on_with_it(tmp_path: Path, path: Path) -> None:
+def test_a_process_that_is_replaced_goes_on_with_it(tmp_path, path):
     began = tmp_path / "began"
     tasks.get_stuck.enqueue(str(began), partition_key="acme")
     vtrr = {"QUEUES": {"default": {"LEASE_SECONDS": 1, "RECLAIM_INTERVAL": 0.1}}}

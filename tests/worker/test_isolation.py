@@ -65,9 +65,7 @@ def coroutine_with_a_thread(seen: list[tuple[Any, ...]]) -> Callable[..., object
 
 @pytest.mark.parametrize("kind", [function, coroutine, coroutine_with_a_thread])
 @pytest.mark.parametrize("limits", [{}, {"soft_time_limit": 60, "time_limit": 60}])
-def test_context_of_one_job_is_not_that_of_the_next(
-    kind: Callable[..., Any], limits: dict[str, Any]
-) -> None:
+def test_context_of_one_job_is_not_that_of_the_next(kind, limits):
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
     source.task(kind(seen), **limits)
     for number in range(5):
@@ -77,7 +75,7 @@ def test_context_of_one_job_is_not_that_of_the_next(
     assert look() == CLEAN
 
 
-def test_hooks_and_listeners_share_the_context_of_their_job() -> None:
+def test_hooks_and_listeners_share_the_context_of_their_job():
     """Who binds something to log records for each job, and undoes it."""
     tokens: list[Token[str]] = []
     seen: list[tuple[str, str]] = []
@@ -107,7 +105,7 @@ def test_hooks_and_listeners_share_the_context_of_their_job() -> None:
     assert tokens == []
 
 
-def test_what_a_job_raises_is_logged_in_its_context(caplog: pytest.LogCaptureFixture) -> None:
+def test_what_a_job_raises_is_logged_in_its_context(caplog):
     seen: list[str] = []
     source = MemorySource()
 
@@ -130,7 +128,7 @@ def test_what_a_job_raises_is_logged_in_its_context(caplog: pytest.LogCaptureFix
     assert "acme" in seen
 
 
-def test_caches_are_kept_from_one_job_to_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_caches_are_kept_from_one_job_to_the_next(monkeypatch):
     """They are kept in a context variable, and have connections of their own."""
     monkeypatch.setattr(connections, "_thread", connections._Thread())  # of all threads anew
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
@@ -141,7 +139,7 @@ def test_caches_are_kept_from_one_job_to_the_next(monkeypatch: pytest.MonkeyPatc
     assert len({id(cache) for cache in seen}) == 1
 
 
-def test_a_cache_that_cannot_be_made_stops_nobody(settings: Any) -> None:
+def test_a_cache_that_cannot_be_made_stops_nobody(settings):
     settings.CACHES = {"default": {"BACKEND": "not.here"}, "other": settings.CACHES["default"]}
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
     source.task(lambda context: seen.append(caches["other"]))
@@ -153,9 +151,7 @@ def test_a_cache_that_cannot_be_made_stops_nobody(settings: Any) -> None:
 
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("anew", [False, True])
-def test_a_connection_is_kept_unless_each_job_begins_with_a_new_one(
-    anew: bool, settings: Any
-) -> None:
+def test_a_connection_is_kept_unless_each_job_begins_with_a_new_one(anew, settings):
     """As README says."""
     [code] = [code for *_, code in BLOCKS if "def begin_anew" in code]
     made: dict[str, Any] = {}

@@ -25,7 +25,7 @@ def spin(context: TaskContext) -> None:
         time.sleep(0.0005)
 
 
-def test_a_soft_limit_interrupts_the_job_which_is_then_retried() -> None:
+def test_a_soft_limit_interrupts_the_job_which_is_then_retried():
     source = MemorySource()
     source.task(spin, soft_time_limit=0.02, retry_delay=9.0)
     source.task(lambda context: None, name="after")
@@ -40,7 +40,7 @@ def test_a_soft_limit_interrupts_the_job_which_is_then_retried() -> None:
     assert (summary.retried, summary.succeeded) == (1, 1)
 
 
-def test_a_job_may_clean_up_after_its_soft_limit() -> None:
+def test_a_job_may_clean_up_after_its_soft_limit():
     cleaned = []
 
     def job(context: TaskContext) -> None:
@@ -56,7 +56,7 @@ def test_a_job_may_clean_up_after_its_soft_limit() -> None:
     assert cleaned == [job_id]
 
 
-def test_a_job_within_its_limits_is_left_alone() -> None:
+def test_a_job_within_its_limits_is_left_alone():
     source = MemorySource()
     source.task(lambda context: None, soft_time_limit=60.0, time_limit=90.0)
     for _ in range(50):
@@ -80,7 +80,7 @@ def eager_switching() -> Iterator[None]:
         sys.setswitchinterval(before)
 
 
-def test_the_exception_never_reaches_the_worker() -> None:
+def test_the_exception_never_reaches_the_worker():
     """Jobs end within microseconds of their soft limit, thousands of times."""
     source = MemorySource()
     lane = Lane(source, "w", NoHooks())
@@ -115,7 +115,7 @@ def test_the_exception_never_reaches_the_worker() -> None:
     assert completed
 
 
-def test_a_late_exception_leaves_what_the_job_did_alone() -> None:
+def test_a_late_exception_leaves_what_the_job_did_alone():
     """Through the whole worker: every job ends somehow, and the worker never by accident."""
     source = MemorySource(prefetch=5)
     rng = random.Random(11)
@@ -136,7 +136,7 @@ def test_a_late_exception_leaves_what_the_job_did_alone() -> None:
     assert summary.failed
 
 
-def test_an_exception_that_comes_while_closing_is_dropped_and_the_guard_closed() -> None:
+def test_an_exception_that_comes_while_closing_is_dropped_and_the_guard_closed():
     class Late(Guard):
         closings = 0
 
@@ -176,13 +176,13 @@ class Stuck:
 
 
 @pytest.fixture
-def stuck() -> Iterator[Stuck]:
+def stuck():
     job = Stuck()
     yield job
     job.go.set()
 
 
-def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck: Stuck) -> None:
+def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck):
     source = MemorySource()
     source.task(stuck, time_limit=0.05)
     stuck_id = source.put()
@@ -201,9 +201,7 @@ def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck: Stuck) ->
     stuck.go.set()
 
 
-def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropped(
-    stuck: Stuck,
-) -> None:
+def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropped(stuck):
     source = MemorySource(lease_seconds=0.03)
     other = Stuck()
     source.task(stuck, time_limit=0.05)
@@ -228,7 +226,7 @@ def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropp
     assert (summary.stuck, summary.succeeded, summary.died) == (1, 1, 0)
 
 
-def test_no_job_is_leased_after_a_hard_limit(stuck: Stuck) -> None:
+def test_no_job_is_leased_after_a_hard_limit(stuck):
     source = MemorySource()
     source.task(stuck, time_limit=0.03)
     source.task(lambda context: None, name="later")
@@ -239,7 +237,7 @@ def test_no_job_is_leased_after_a_hard_limit(stuck: Stuck) -> None:
     assert len(source.ready) == 1
 
 
-def test_jobs_that_do_not_end_before_the_replacement_are_released(stuck: Stuck) -> None:
+def test_jobs_that_do_not_end_before_the_replacement_are_released(stuck):
     source = MemorySource()
     other = Stuck()
     source.task(stuck, time_limit=0.05)
@@ -256,7 +254,7 @@ def test_jobs_that_do_not_end_before_the_replacement_are_released(stuck: Stuck) 
     other.go.set()
 
 
-def test_a_worker_that_was_asked_to_stop_is_not_replaced(stuck: Stuck) -> None:
+def test_a_worker_that_was_asked_to_stop_is_not_replaced(stuck):
     source, runs = MemorySource(), list[Running]()
 
     def job(context: TaskContext) -> None:
@@ -273,7 +271,7 @@ def test_a_worker_that_was_asked_to_stop_is_not_replaced(stuck: Stuck) -> None:
     assert not replaced.is_set()
 
 
-def test_stop_after_a_hard_limit_lets_the_others_finish(stuck: Stuck) -> None:
+def test_stop_after_a_hard_limit_lets_the_others_finish(stuck):
     source = MemorySource()
     other = Stuck()
     source.task(stuck, time_limit=0.05)

@@ -1,7 +1,5 @@
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from tests.worker.fakes import MemorySource
@@ -25,23 +23,23 @@ from vtrr_django.worker import JobSource, Runnable, Worker
         ("replace_grace", True),
     ],
 )
-def test_a_value_out_of_range_is_named(name: str, value: Any) -> None:
+def test_a_value_out_of_range_is_named(name, value):
     with pytest.raises(ConfigurationError, match=f"^{name}: expected"):
         Worker([MemorySource()], **{name: value})
 
 
 @pytest.mark.parametrize("names", [[], ["a", "a"]])
-def test_sources_are_named_once(names: list[str]) -> None:
+def test_sources_are_named_once(names):
     with pytest.raises(ConfigurationError, match=r"^sources: expected"):
         Worker([MemorySource(name) for name in names])
 
 
-def test_a_worker_id_is_checked() -> None:
+def test_a_worker_id_is_checked():
     with pytest.raises(ValidationError, match="worker_id"):
         Worker([MemorySource()], worker_id="w" * 256)
 
 
-def test_the_doubles_keep_the_protocols() -> None:
+def test_the_doubles_keep_the_protocols():
     source = MemorySource()
     as_source: JobSource = source
     as_runnable: Runnable = source.task(lambda context: None)

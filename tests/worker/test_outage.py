@@ -14,7 +14,7 @@ DOWN = StoreUnavailable("down")
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock(monkeypatch):
     clock = Clock()
     monkeypatch.setattr(logs, "time", clock)
     # Else a pause may be of any length between the half of it and the whole.
@@ -22,7 +22,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return clock
 
 
-def test_pauses_grow(clock: Clock) -> None:
+def test_pauses_grow(clock):
     outage, pauses = logs.Outage("it", {}), []
     for _ in range(8):
         pauses.append(outage.failed(DOWN))
@@ -32,9 +32,7 @@ def test_pauses_grow(clock: Clock) -> None:
     assert outage.failed(DOWN) == 0.5
 
 
-def test_threads_that_fail_at_once_make_no_longer_pause(
-    clock: Clock, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_threads_that_fail_at_once_make_no_longer_pause(clock, caplog):
     outage = logs.Outage("it", {})
     assert {outage.failed(DOWN) for _ in range(8)} == {0.5}
     assert caplog.text.count("it does not work") == 1

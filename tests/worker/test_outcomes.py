@@ -37,7 +37,7 @@ def run_one(
     return source.outcomes[0], summary
 
 
-def test_a_job_that_returns_is_acked() -> None:
+def test_a_job_that_returns_is_acked():
     seen = []
     source = MemorySource()
     source.task(lambda context, a, b: seen.append((a, b)))
@@ -49,25 +49,25 @@ def test_a_job_that_returns_is_acked() -> None:
     assert source.outcomes[0].runtime is not None
 
 
-def test_the_token_of_the_lease_is_handed_in() -> None:
+def test_the_token_of_the_lease_is_handed_in():
     outcome, _ = run_one(lambda context: None, token="the-token")
     assert outcome.token == "the-token"
 
 
-def test_snooze_keeps_the_attempt() -> None:
+def test_snooze_keeps_the_attempt():
     outcome, summary = run_one(raising(Snooze(7.5)))
     assert (outcome.kind, outcome.delay) == (OutcomeKind.SNOOZE, 7.5)
     assert summary.snoozed == 1
 
 
-def test_discard_is_a_dead_letter_with_its_reason_whatever_the_policy() -> None:
+def test_discard_is_a_dead_letter_with_its_reason_whatever_the_policy():
     outcome, summary = run_one(raising(Discard("no such\0file")), retry_delay=1.0)
     assert (outcome.kind, outcome.reason) == (OutcomeKind.FAIL, "no such�file")
     assert outcome.error_class == "vtrr_django.exceptions.Discard"
     assert summary.failed == 1
 
 
-def test_retry_tells_the_exception_behind_it() -> None:
+def test_retry_tells_the_exception_behind_it():
     outcome, summary = run_one(raising(Retry(3, KeyError("x"))))
     assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 3)
     assert outcome.error_class == "builtins.KeyError"
@@ -75,13 +75,13 @@ def test_retry_tells_the_exception_behind_it() -> None:
     assert summary.retried == 1
 
 
-def test_retry_without_an_exception() -> None:
+def test_retry_without_an_exception():
     outcome, _ = run_one(raising(Retry(3)))
     assert outcome.reason == "the job asked for a retry"
     assert outcome.error_class == outcome.traceback == ""
 
 
-def test_an_exception_is_retried_as_the_policy_says() -> None:
+def test_an_exception_is_retried_as_the_policy_says():
     asked: list[tuple[str, int]] = []
 
     def policy(exc: BaseException, job: LeasedJob) -> float:
@@ -95,7 +95,7 @@ def test_an_exception_is_retried_as_the_policy_says() -> None:
     assert "raise error" in outcome.traceback
 
 
-def test_an_exception_that_the_policy_does_not_retry_is_a_dead_letter() -> None:
+def test_an_exception_that_the_policy_does_not_retry_is_a_dead_letter():
     outcome, _ = run_one(raising(ZeroDivisionError("boom")))
     assert outcome.kind is OutcomeKind.FAIL
     assert outcome.error_class == "builtins.ZeroDivisionError"
@@ -104,31 +104,31 @@ def test_an_exception_that_the_policy_does_not_retry_is_a_dead_letter() -> None:
     assert "vtrr_django/worker" not in outcome.traceback
 
 
-def test_a_payload_that_cannot_be_decoded_is_not_retried() -> None:
+def test_a_payload_that_cannot_be_decoded_is_not_retried():
     outcome, _ = run_one(raising(ValidationError("payload", "broken")), retry_delay=1.0)
     assert outcome.kind is OutcomeKind.FAIL
 
 
-def test_cancelled_error_is_an_ordinary_failure() -> None:
+def test_cancelled_error_is_an_ordinary_failure():
     outcome, _ = run_one(raising(asyncio.CancelledError()), retry_delay=1.0)
     assert outcome.kind is OutcomeKind.RETRY
 
 
 @pytest.mark.parametrize("delay", [float("nan"), float("inf"), -1, "soon", None])
 @pytest.mark.parametrize("signal", [Snooze, Retry])
-def test_a_delay_that_is_none_is_a_dead_letter_not_a_broken_store(signal: Any, delay: Any) -> None:
+def test_a_delay_that_is_none_is_a_dead_letter_not_a_broken_store(signal, delay):
     outcome, _ = run_one(raising(signal(delay)))
     assert outcome.kind is OutcomeKind.FAIL
     assert f"{signal.__name__}.delay" in outcome.reason
 
 
 @pytest.mark.parametrize("answer", [float("nan"), "soon", -3.0])
-def test_a_policy_that_answers_nonsense_loses_no_job(answer: Any) -> None:
+def test_a_policy_that_answers_nonsense_loses_no_job(answer):
     outcome, _ = run_one(raising(OSError("disk")), retry_delay=lambda exc, job: answer)
     assert (outcome.kind, outcome.reason) == (OutcomeKind.FAIL, "OSError: disk")
 
 
-def test_a_policy_that_raises_loses_no_job() -> None:
+def test_a_policy_that_raises_loses_no_job():
     def policy(exc: BaseException, job: LeasedJob) -> float:
         raise SystemExit
 
@@ -146,7 +146,7 @@ def test_a_policy_that_raises_loses_no_job() -> None:
     ],
     ids=lambda death: type(death).__name__,
 )
-def test_death_hands_nothing_in_and_the_thread_goes_on(death: BaseException) -> None:
+def test_death_hands_nothing_in_and_the_thread_goes_on(death):
     source = MemorySource()
     source.task(raising(death), name="dying")
     source.task(lambda context: None)
@@ -159,7 +159,7 @@ def test_death_hands_nothing_in_and_the_thread_goes_on(death: BaseException) -> 
     assert (summary.jobs, summary.died, summary.succeeded) == (2, 1, 1)
 
 
-def test_an_unknown_task_is_put_back_and_said_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unknown_task_is_put_back_and_said_once(caplog):
     source = MemorySource()
     source.task(lambda context: None)
     unknown = [source.put(task="from.the.future") for _ in range(3)]
@@ -177,7 +177,7 @@ def test_an_unknown_task_is_put_back_and_said_once(caplog: pytest.LogCaptureFixt
     assert "restart this worker" in said[0].getMessage()
 
 
-def test_a_task_that_cannot_be_loaded_is_put_back(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_task_that_cannot_be_loaded_is_put_back(caplog):
     class Broken(MemorySource):
         def resolve(self, task_name: str) -> FakeTask | None:
             raise ImportError("no module named shop")
@@ -190,7 +190,7 @@ def test_a_task_that_cannot_be_loaded_is_put_back(caplog: pytest.LogCaptureFixtu
     assert caplog.text.count("cannot be loaded") == 1
 
 
-def test_a_failing_listener_or_hook_harms_no_job(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failing_listener_or_hook_harms_no_job(caplog):
     class Deaf(MemorySource):
         def job_started(self, job: LeasedJob, worker_id: str) -> None:
             raise RuntimeError("listener")
@@ -216,7 +216,7 @@ def test_a_failing_listener_or_hook_harms_no_job(caplog: pytest.LogCaptureFixtur
     assert caplog.text.count("hook") >= 3
 
 
-def test_hooks_surround_every_job_in_its_thread() -> None:
+def test_hooks_surround_every_job_in_its_thread():
     import threading
 
     events: list[tuple[str, str]] = []
@@ -253,7 +253,7 @@ def test_hooks_surround_every_job_in_its_thread() -> None:
     assert len({thread for _, thread in events}) == 1
 
 
-def test_records_carry_the_job_and_never_its_arguments(caplog: pytest.LogCaptureFixture) -> None:
+def test_records_carry_the_job_and_never_its_arguments(caplog):
     source = MemorySource("uploads")
     source.task(lambda context, secret: 1 / 0)
     source.put("hunter2", partition_key="acme", id="upload-1")
@@ -278,8 +278,8 @@ def test_records_carry_the_job_and_never_its_arguments(caplog: pytest.LogCapture
 
 @pytest.mark.parametrize("retry_delay", [None, 60.0])
 def test_what_a_task_raises_is_logged_unless_the_filter_of_the_readme_keeps_it_out(
-    caplog: pytest.LogCaptureFixture, retry_delay: float | None
-) -> None:
+    caplog, retry_delay
+):
     [code] = [code for *_, code in BLOCKS if "class NoErrorTexts" in code]
     made: dict[str, Any] = {}
     exec(code, made)  # noqa: S102 - ours
@@ -302,7 +302,7 @@ def test_what_a_task_raises_is_logged_unless_the_filter_of_the_readme_keeps_it_o
     assert "job job-x: builtins.ValueError" in text
 
 
-def test_a_deep_recursion_is_a_dead_letter() -> None:
+def test_a_deep_recursion_is_a_dead_letter():
     def ping(context: TaskContext) -> None:
         pong(context)
 
@@ -316,7 +316,7 @@ def test_a_deep_recursion_is_a_dead_letter() -> None:
     assert sys.getrecursionlimit() > 100
 
 
-def test_a_message_that_cannot_be_shown_is_a_dead_letter() -> None:
+def test_a_message_that_cannot_be_shown_is_a_dead_letter():
     class Nasty(Exception):
         def __str__(self) -> str:
             raise SystemExit("gotcha")

@@ -35,13 +35,13 @@ class Held:
 
 
 @pytest.fixture
-def held() -> Iterator[Held]:
+def held():
     job = Held()
     yield job
     job.go.set()
 
 
-def test_stop_finishes_the_running_job_with_its_lease_renewed(held: Held) -> None:
+def test_stop_finishes_the_running_job_with_its_lease_renewed(held):
     source = MemorySource(lease_seconds=0.03)
     source.task(held)
     first, second = source.put(), source.put()
@@ -58,9 +58,7 @@ def test_stop_finishes_the_running_job_with_its_lease_renewed(held: Held) -> Non
     assert summary == WorkerSummary(jobs=1, succeeded=1)
 
 
-def test_stop_gives_back_what_has_not_started_at_once(
-    held: Held, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stop_gives_back_what_has_not_started_at_once(held, monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 1000.0)
     source = MemorySource(prefetch=8)
     source.task(lambda context: None, name="short")
@@ -81,7 +79,7 @@ def test_stop_gives_back_what_has_not_started_at_once(
     assert (summary.succeeded, summary.released) == (8, 7)
 
 
-def test_stop_ends_idle_slots_at_once() -> None:
+def test_stop_ends_idle_slots_at_once():
     source = MemorySource()
     with running([source], concurrency=5, poll_interval=1000.0) as run:
         wait_until(lambda: source.calls)
@@ -90,7 +88,7 @@ def test_stop_ends_idle_slots_at_once() -> None:
         assert run.end().jobs == 0
 
 
-def test_stop_before_the_run_and_after_it() -> None:
+def test_stop_before_the_run_and_after_it():
     source = MemorySource()
     source.task(lambda context: None)
     source.put()
@@ -101,7 +99,7 @@ def test_stop_before_the_run_and_after_it() -> None:
     assert worker.run().jobs == 0
 
 
-def test_a_job_may_stop_its_worker(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_job_may_stop_its_worker(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 1000.0)
     source = MemorySource(prefetch=100)
     worker = Worker([source])
@@ -118,7 +116,7 @@ def test_a_job_may_stop_its_worker(monkeypatch: pytest.MonkeyPatch) -> None:
     assert not source.leased
 
 
-def test_stop_during_an_outage_hands_in_when_the_store_is_back(held: Held) -> None:
+def test_stop_during_an_outage_hands_in_when_the_store_is_back(held):
     source = MemorySource()
     source.task(held)
     job_id = source.put()
@@ -135,9 +133,7 @@ def test_stop_during_an_outage_hands_in_when_the_store_is_back(held: Held) -> No
     assert source.kinds_of(job_id) == [OutcomeKind.ACK]
 
 
-def test_stop_during_an_outage_ends_when_the_leases_have_run_out(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_stop_during_an_outage_ends_when_the_leases_have_run_out(caplog):
     source = MemorySource(lease_seconds=0.05)
 
     def job(context: TaskContext) -> None:
@@ -152,7 +148,7 @@ def test_stop_during_an_outage_ends_when_the_leases_have_run_out(
     assert "did not take 1 outcomes" in caplog.text
 
 
-def test_abort_releases_running_jobs_and_returns(held: Held) -> None:
+def test_abort_releases_running_jobs_and_returns(held):
     source = MemorySource()
     source.task(held)
     jobs = [source.put() for _ in range(3)]
@@ -169,7 +165,7 @@ def test_abort_releases_running_jobs_and_returns(held: Held) -> None:
     wait_until(lambda: len(source.refused) == 2, "the late results to be refused")
 
 
-def test_abort_ends_the_wait_for_a_store_that_is_down() -> None:
+def test_abort_ends_the_wait_for_a_store_that_is_down():
     source = MemorySource()
 
     def job(context: TaskContext) -> None:
@@ -184,14 +180,14 @@ def test_abort_ends_the_wait_for_a_store_that_is_down() -> None:
         assert run.end().aborted
 
 
-def test_a_worker_runs_once_at_a_time() -> None:
+def test_a_worker_runs_once_at_a_time():
     with running([MemorySource()]) as run:
         wait_until(lambda: run.worker._crew is not None)
         with pytest.raises(WorkerError, match="does not run yet"):
             run.worker.run()
 
 
-def test_no_thread_is_left_behind() -> None:
+def test_no_thread_is_left_behind():
     before = set(threading.enumerate())
     source = MemorySource()
     source.task(lambda context: None)
@@ -200,7 +196,7 @@ def test_no_thread_is_left_behind() -> None:
     wait_until(lambda: set(threading.enumerate()) <= before)
 
 
-def test_signal_handlers_want_the_main_thread() -> None:
+def test_signal_handlers_want_the_main_thread():
     errors: list[BaseException] = []
 
     def install() -> None:
@@ -215,7 +211,7 @@ def test_signal_handlers_want_the_main_thread() -> None:
     assert "main thread" in str(errors[0])
 
 
-def test_signal_handlers_can_be_restored() -> None:
+def test_signal_handlers_can_be_restored():
     before = signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)
     restore = Worker([MemorySource()]).install_signal_handlers()
     assert signal.getsignal(signal.SIGTERM) != before[0]
@@ -223,9 +219,7 @@ def test_signal_handlers_can_be_restored() -> None:
     assert (signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)) == before
 
 
-def test_a_forked_process_leases_by_hand_under_a_name_of_its_own(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_forked_process_leases_by_hand_under_a_name_of_its_own(monkeypatch):
     queue, other = Queue("default"), Queue("other")
     before = queue._own_id(None)
     assert before == queue._own_id(None) == other._own_id(None)
@@ -235,7 +229,7 @@ def test_a_forked_process_leases_by_hand_under_a_name_of_its_own(
     assert queue._own_id("me") == "me"
 
 
-def test_the_default_worker_id(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_default_worker_id(monkeypatch):
     assert str(os.getpid()) in default_worker_id()
     assert default_worker_id() != default_worker_id()
     monkeypatch.setattr("socket.gethostname", lambda: "h" * 300)
@@ -305,7 +299,7 @@ def process(*options: str) -> Iterator[Process]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_the_first_signal_lets_the_running_job_finish(number: int) -> None:
+def test_the_first_signal_lets_the_running_job_finish(number):
     with process("long") as worker:
         worker.wait_for("began long")
         worker.signal(number)
@@ -319,9 +313,7 @@ def test_the_first_signal_lets_the_running_job_finish(number: int) -> None:
     ("number", "status"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)], ids=["TERM", "INT"]
 )
 @pytest.mark.parametrize("job", ["deaf", "adeaf"])
-def test_the_second_signal_releases_and_ends_the_process(
-    number: int, status: int, job: str
-) -> None:
+def test_the_second_signal_releases_and_ends_the_process(number, status, job):
     with process(job) as worker:
         worker.wait_for(f"began {job}")
         worker.signal(number)
@@ -331,7 +323,7 @@ def test_the_second_signal_releases_and_ends_the_process(
         assert worker.lines[-1] == f"release {job}"
 
 
-def test_ctrl_c_without_handlers_ends_like_stop() -> None:
+def test_ctrl_c_without_handlers_ends_like_stop():
     with process("long", "unhandled") as worker:
         worker.wait_for("began long")
         worker.signal(signal.SIGINT)
@@ -342,9 +334,7 @@ def test_ctrl_c_without_handlers_ends_like_stop() -> None:
         assert "KeyboardInterrupt" in worker.errors()
 
 
-def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(monkeypatch):
     started: list[Slot] = []
     start = Slot.start
 
@@ -361,7 +351,7 @@ def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(
     assert len(started) == len(set(started)) == 2
 
 
-def test_a_stuck_process_replaces_itself() -> None:
+def test_a_stuck_process_replaces_itself():
     with process("stuck", "quick") as worker:
         worker.wait_for("began stuck")
         wait_until(lambda: any(line.startswith("replaced") for line in worker.lines))
@@ -374,7 +364,7 @@ def test_a_stuck_process_replaces_itself() -> None:
 
 
 @pytest.mark.parametrize("job", ["stuck", "astuck"])
-def test_a_process_ends_though_a_job_that_nobody_can_end_goes_on(job: str) -> None:
+def test_a_process_ends_though_a_job_that_nobody_can_end_goes_on(job):
     with process(job, "unreplaced") as worker:
         worker.wait_for(f"began {job}")
         worker.wait_for("summary 1 False")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -16,7 +15,7 @@ from vtrr_django.worker import upkeep
 
 
 @pytest.fixture
-def go() -> Iterator[threading.Event]:
+def go():
     """What the jobs wait for."""
     event = threading.Event()
     yield event
@@ -24,7 +23,7 @@ def go() -> Iterator[threading.Event]:
 
 
 @pytest.fixture(autouse=True)
-def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def _quick(monkeypatch):
     for name in ("ARCHIVE_INTERVAL", "FIRST_PRUNE", "PRUNE_INTERVAL"):
         monkeypatch.setattr(upkeep, name, 0.01)
     for name in ("FIRST_MEASURE", "MEASURE_INTERVAL"):
@@ -34,7 +33,7 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def away(request: pytest.FixtureRequest, go: threading.Event) -> Iterator[Hanging]:
+def away(request, go):
     """A store of which some verbs hang; the test's parameters say which, or all."""
     all_of_them = ("finish_and_lease", "renew_many", "reclaim", "archive", "prune", "measure")
     verbs = getattr(request, "param", all_of_them)
@@ -45,7 +44,7 @@ def away(request: pytest.FixtureRequest, go: threading.Event) -> Iterator[Hangin
 
 
 @pytest.fixture
-def near(go: threading.Event) -> MemorySource:
+def near(go):
     """A store that answers."""
     source = MemorySource("near", database="near", lease_seconds=0.05, reclaim_interval=0.1)
     source.task(lambda context: go.wait(60))
@@ -58,9 +57,7 @@ def grows(calls: Any, by: int = 3) -> None:
 
 
 @pytest.mark.parametrize("away", [("renew_many",)], indirect=True)
-def test_a_store_that_hangs_keeps_no_other_from_being_renewed(
-    away: Hanging, near: MemorySource, go: threading.Event
-) -> None:
+def test_a_store_that_hangs_keeps_no_other_from_being_renewed(away, near, go):
     away.put()
     near.put()
     away.hang.set()
@@ -74,9 +71,7 @@ def test_a_store_that_hangs_keeps_no_other_from_being_renewed(
 @pytest.mark.parametrize(
     "away", [("reclaim",), ("archive",), ("prune",), ("measure",)], indirect=True, ids=lambda v: v
 )
-def test_a_store_that_hangs_keeps_no_other_from_its_upkeep(
-    away: Hanging, near: MemorySource
-) -> None:
+def test_a_store_that_hangs_keeps_no_other_from_its_upkeep(away, near):
     away.hang.set()
     with running([away, near], concurrency=2):
         wait_until(away.hung.is_set)
@@ -86,9 +81,7 @@ def test_a_store_that_hangs_keeps_no_other_from_its_upkeep(
 
 
 @pytest.mark.parametrize("away", [("renew_many",)], indirect=True)
-def test_a_store_that_hangs_keeps_no_other_s_jobs_behind_a_long_one(
-    away: Hanging, near: MemorySource, go: threading.Event, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_store_that_hangs_keeps_no_other_s_jobs_behind_a_long_one(away, near, go, monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 0.5)
     away.put()
     away.hang.set()
@@ -104,9 +97,7 @@ def test_a_store_that_hangs_keeps_no_other_s_jobs_behind_a_long_one(
         go.set()
 
 
-def test_a_store_that_hangs_keeps_no_worker_from_its_end(
-    away: Hanging, near: MemorySource, go: threading.Event
-) -> None:
+def test_a_store_that_hangs_keeps_no_worker_from_its_end(away, near, go):
     job_id = near.put()
     with running([away, near], concurrency=2) as run:
         wait_until(lambda: near.started)
@@ -122,9 +113,7 @@ def test_a_store_that_hangs_keeps_no_worker_from_its_end(
 
 
 @pytest.mark.parametrize("away", [("finish_and_lease",)], indirect=True)
-def test_abort_releases_what_the_other_stores_take(
-    away: Hanging, near: MemorySource, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_abort_releases_what_the_other_stores_take(away, near, monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.crew.ABORT_SECONDS", 0.5)
     away.put()
     job_id = near.put()
@@ -139,9 +128,7 @@ def test_abort_releases_what_the_other_stores_take(
 
 
 @pytest.mark.parametrize("away", [("finish_and_lease",)], indirect=True)
-def test_outcomes_reach_the_other_stores_at_the_end(
-    away: Hanging, near: MemorySource, go: threading.Event
-) -> None:
+def test_outcomes_reach_the_other_stores_at_the_end(away, near, go):
     away.put()
     job_id = near.put()
     away.config = replace(away.config, lease_seconds=60)  # for so long it is waited for
@@ -159,7 +146,7 @@ def test_outcomes_reach_the_other_stores_at_the_end(
         assert run.end().aborted
 
 
-def test_there_is_one_thread_of_each_kind_for_each_store() -> None:
+def test_there_is_one_thread_of_each_kind_for_each_store():
     sources = [
         MemorySource("first", database="one"),
         MemorySource("second", database="two"),

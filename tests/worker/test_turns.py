@@ -21,7 +21,7 @@ from vtrr_django.worker.source import NoHooks
 # -- batches ---------------------------------------------------------------------------
 
 
-def test_one_call_ends_a_batch_and_leases_the_next() -> None:
+def test_one_call_ends_a_batch_and_leases_the_next():
     source = MemorySource(prefetch=1)
     source.task(lambda context: None)
     for _ in range(5):
@@ -37,7 +37,7 @@ def test_one_call_ends_a_batch_and_leases_the_next() -> None:
     ]
 
 
-def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 60.0)
     source = MemorySource(prefetch=10)
     source.task(lambda context: None)
@@ -48,7 +48,7 @@ def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch: pytest.MonkeyPat
     assert {kind for call in source.calls for kind in call.kinds} == {OutcomeKind.ACK}
 
 
-def test_batches_of_long_jobs_stay_at_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batches_of_long_jobs_stay_at_one(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 0.0)
     source = MemorySource(prefetch=10)
     source.task(lambda context: None)
@@ -58,7 +58,7 @@ def test_batches_of_long_jobs_stay_at_one(monkeypatch: pytest.MonkeyPatch) -> No
     assert {call.n for call in source.calls} == {1}
 
 
-def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
     clock = SimpleNamespace(ahead=0.0)
     clock.monotonic = lambda: time.monotonic() + clock.ahead
     monkeypatch.setattr("vtrr_django.worker.slot.time", clock)
@@ -82,9 +82,7 @@ def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch: pytest.MonkeyPat
     assert acked == sorted(acked, key=source.places.__getitem__)
 
 
-def test_what_a_slot_gave_back_does_not_count_for_max_jobs(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_what_a_slot_gave_back_does_not_count_for_max_jobs(monkeypatch):
     clock = SimpleNamespace(ahead=0.0)
     clock.monotonic = lambda: time.monotonic() + clock.ahead
     monkeypatch.setattr("vtrr_django.worker.slot.time", clock)
@@ -102,7 +100,7 @@ def test_what_a_slot_gave_back_does_not_count_for_max_jobs(
     assert (summary.succeeded, summary.released) == (12, 2)
 
 
-def test_what_waits_behind_a_long_job_is_given_back_while_it_runs() -> None:
+def test_what_waits_behind_a_long_job_is_given_back_while_it_runs():
     source = MemorySource(prefetch=8)
     began, go = threading.Event(), threading.Event()
 
@@ -127,7 +125,7 @@ def test_what_waits_behind_a_long_job_is_given_back_while_it_runs() -> None:
     assert {source.kinds_of(job_id)[-1] for job_id in behind} == {OutcomeKind.ACK}
 
 
-def test_what_is_given_back_is_run_by_an_idle_slot() -> None:
+def test_what_is_given_back_is_run_by_an_idle_slot():
     source = MemorySource(prefetch=8)
     began, go = threading.Event(), threading.Event()
 
@@ -149,7 +147,7 @@ def test_what_is_given_back_is_run_by_an_idle_slot() -> None:
 # -- polling ---------------------------------------------------------------------------
 
 
-def test_only_one_slot_polls_while_idle() -> None:
+def test_only_one_slot_polls_while_idle():
     rota = make_rota(poll_interval=50.0)
     seats = [Seat() for _ in range(3)]
     turn = rota.next_turn(seats[0])
@@ -180,7 +178,7 @@ def make_rota(*sources: MemorySource, burst: bool = False, **options: float) -> 
     )
 
 
-def test_polls_back_off_after_max_empty_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_polls_back_off_after_max_empty_rounds(monkeypatch):
     rota = make_rota(poll_interval=1.0, backoff_interval=100.0)
     flow = rota._flows[0]
     now = 1000.0
@@ -206,7 +204,7 @@ def test_polls_back_off_after_max_empty_rounds(monkeypatch: pytest.MonkeyPatch) 
     assert flow.ready_at - now == 1.0, "work in between starts the count again"
 
 
-def test_an_empty_answer_that_came_late_does_not_stop_the_others() -> None:
+def test_an_empty_answer_that_came_late_does_not_stop_the_others():
     rota = make_rota()
     first, late = Seat(), Seat()
     turn = rota.next_turn(first)
@@ -221,7 +219,7 @@ def test_an_empty_answer_that_came_late_does_not_stop_the_others() -> None:
     assert rota._flows[0].flowing
 
 
-def test_a_slot_that_only_hands_in_makes_no_pause_longer() -> None:
+def test_a_slot_that_only_hands_in_makes_no_pause_longer():
     rota = make_rota()
     flow = rota._flows[0]
     turn = rota.next_turn(Seat())
@@ -234,7 +232,7 @@ def test_a_slot_that_only_hands_in_makes_no_pause_longer() -> None:
     assert flow.outage.failures == 1
 
 
-def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
     rota = make_rota(poll_interval=10.0)
     flow = rota._flows[0]
     clock = SimpleNamespace(now=1000.0)
@@ -265,7 +263,7 @@ def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch: pytest.MonkeyPatc
     assert flow.flowing
 
 
-def test_a_job_behind_a_long_one_waits_for_a_poll_and_not_for_its_end() -> None:
+def test_a_job_behind_a_long_one_waits_for_a_poll_and_not_for_its_end():
     source = MemorySource(prefetch=10)
     began, go = threading.Event(), threading.Event()
 
@@ -289,7 +287,7 @@ def test_a_job_behind_a_long_one_waits_for_a_poll_and_not_for_its_end() -> None:
             go.clear()
 
 
-def test_wake_polls_at_once() -> None:
+def test_wake_polls_at_once():
     source = MemorySource()
     source.task(lambda context: None)
     with running([source], poll_interval=1000.0, backoff_interval=1000.0, concurrency=3) as run:
@@ -300,7 +298,7 @@ def test_wake_polls_at_once() -> None:
             wait_until(partial(source.kinds_of, job_id))
 
 
-def test_all_slots_take_part() -> None:
+def test_all_slots_take_part():
     source = MemorySource()
     barrier = threading.Barrier(4)
     source.task(lambda context: barrier.wait(PATIENCE))
@@ -320,7 +318,7 @@ def idle_slots(run: Running) -> int:
 # -- several sources -------------------------------------------------------------------
 
 
-def test_sources_are_served_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sources_are_served_in_turn(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 0.0)
     order: list[str] = []
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b", "c")]
@@ -332,7 +330,7 @@ def test_sources_are_served_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "".join(order) == "abc" * 5
 
 
-def test_a_source_with_short_jobs_is_kept_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_source_with_short_jobs_is_kept_for_a_while(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 1000.0)
     order: list[str] = []
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b")]
@@ -344,7 +342,7 @@ def test_a_source_with_short_jobs_is_kept_for_a_while(monkeypatch: pytest.Monkey
     assert "".join(order) == "aaaaabbbbb"
 
 
-def test_a_slot_hands_in_before_it_leaves_a_source(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slot_hands_in_before_it_leaves_a_source(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 0.0)
     first, second = MemorySource("first", prefetch=1), MemorySource("second", prefetch=1)
     unfinished: list[int] = []
@@ -360,7 +358,7 @@ def test_a_slot_hands_in_before_it_leaves_a_source(monkeypatch: pytest.MonkeyPat
     assert unfinished == [0] * 20
 
 
-def test_an_empty_source_does_not_delay_a_busy_one() -> None:
+def test_an_empty_source_does_not_delay_a_busy_one():
     busy, empty = MemorySource("busy"), MemorySource("empty")
     busy.task(lambda context: None)
     for _ in range(500):
@@ -370,7 +368,7 @@ def test_an_empty_source_does_not_delay_a_busy_one() -> None:
     assert len(empty.calls) <= 2
 
 
-def test_idle_slots_watch_every_source() -> None:
+def test_idle_slots_watch_every_source():
     sources = [MemorySource(name) for name in ("a", "b", "c")]
     for source in sources:
         source.task(lambda context: None)
@@ -381,7 +379,7 @@ def test_idle_slots_watch_every_source() -> None:
             wait_until(partial(source.kinds_of, job_id))
 
 
-def test_a_source_that_hangs_leaves_the_others_alone() -> None:
+def test_a_source_that_hangs_leaves_the_others_alone():
     hangs, inside, go = threading.Event(), threading.Event(), threading.Event()
 
     class Hanging(MemorySource):
@@ -405,7 +403,7 @@ def test_a_source_that_hangs_leaves_the_others_alone() -> None:
         go.set()
 
 
-def test_slots_are_spread_over_the_sources(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slots_are_spread_over_the_sources(monkeypatch):
     """Long jobs of one queue do not end up on every slot while another has work."""
     monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 0.0)
     slow, quick = MemorySource("slow"), MemorySource("quick")
@@ -426,7 +424,7 @@ def test_slots_are_spread_over_the_sources(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.fixture
-def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_pauses(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.005)
     monkeypatch.setattr("vtrr_django.worker.logs.LONGEST_PAUSE", 0.02)
     monkeypatch.setattr("vtrr_django.worker.lanes.SUSPECT_PAUSE", 0.005)
@@ -437,9 +435,7 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     "error", [StoreUnavailable("down"), OSError("odd"), SystemExit()], ids=repr
 )
-def test_an_outage_is_ridden_through(
-    error: BaseException, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_outage_is_ridden_through(error, caplog):
     source = MemorySource()
     ran: Counter[str] = Counter()
 
@@ -474,7 +470,7 @@ def told(caplog: pytest.LogCaptureFixture, what: str) -> list[logging.LogRecord]
 
 
 @pytest.mark.usefixtures("short_pauses")
-def test_an_outage_of_one_source_leaves_the_others_alone() -> None:
+def test_an_outage_of_one_source_leaves_the_others_alone():
     well, ill = MemorySource("well"), MemorySource("ill")
     well.task(lambda context: None)
     ill.down = StoreUnavailable("down")
@@ -485,7 +481,7 @@ def test_an_outage_of_one_source_leaves_the_others_alone() -> None:
         wait_until(lambda: len(well.outcomes) == 50)
 
 
-def test_outcomes_of_an_outage_are_handed_in_after_the_job_moved_on() -> None:
+def test_outcomes_of_an_outage_are_handed_in_after_the_job_moved_on():
     """Kept outcomes go with the next call, whichever slot makes it."""
     source = MemorySource()
     lane = Lane(source, "w", NoHooks())
@@ -505,9 +501,7 @@ def test_outcomes_of_an_outage_are_handed_in_after_the_job_moved_on() -> None:
 
 
 @pytest.mark.usefixtures("short_pauses")
-def test_one_bad_outcome_holds_up_nothing_and_is_given_up(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_one_bad_outcome_holds_up_nothing_and_is_given_up(caplog):
     source = MemorySource()
     source.task(lambda context: None)
     bad = source.put()
@@ -524,7 +518,7 @@ def test_one_bad_outcome_holds_up_nothing_and_is_given_up(
 
 
 @pytest.mark.usefixtures("short_pauses")
-def test_an_outage_with_odd_errors_gives_nothing_up(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_outage_with_odd_errors_gives_nothing_up(caplog):
     source = MemorySource()
     go = threading.Event()
     source.task(lambda context: go.wait(60))
@@ -542,14 +536,14 @@ def test_an_outage_with_odd_errors_gives_nothing_up(caplog: pytest.LogCaptureFix
 # -- ends ------------------------------------------------------------------------------
 
 
-def test_a_burst_ends_when_nothing_is_ready() -> None:
+def test_a_burst_ends_when_nothing_is_ready():
     sources = [MemorySource(name) for name in ("a", "b")]
     assert burst(*sources, concurrency=3).jobs == 0
     assert all(len(source.calls) >= 1 for source in sources)
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
-def test_a_burst_runs_what_its_jobs_enqueue(concurrency: int) -> None:
+def test_a_burst_runs_what_its_jobs_enqueue(concurrency):
     here, there = MemorySource("here"), MemorySource("there")
 
     def job(context: TaskContext, depth: int) -> None:
@@ -565,7 +559,7 @@ def test_a_burst_runs_what_its_jobs_enqueue(concurrency: int) -> None:
     assert summary.succeeded == 2**7 - 1
 
 
-def test_a_burst_runs_retries_that_are_due() -> None:
+def test_a_burst_runs_retries_that_are_due():
     source = MemorySource()
 
     def job(context: TaskContext) -> None:
@@ -578,7 +572,7 @@ def test_a_burst_runs_retries_that_are_due() -> None:
     assert (summary.retried, summary.succeeded) == (3, 1)
 
 
-def test_a_burst_may_be_repeated() -> None:
+def test_a_burst_may_be_repeated():
     from vtrr_django.worker import Worker
 
     source = MemorySource()
@@ -590,7 +584,7 @@ def test_a_burst_may_be_repeated() -> None:
 
 
 @pytest.mark.parametrize("concurrency", [1, 5])
-def test_max_jobs_is_never_exceeded(concurrency: int) -> None:
+def test_max_jobs_is_never_exceeded(concurrency):
     source = MemorySource()
     source.task(lambda context: None)
     for _ in range(100):
@@ -602,7 +596,7 @@ def test_max_jobs_is_never_exceeded(concurrency: int) -> None:
     assert source.leased == {}
 
 
-def test_max_jobs_counts_what_ran_not_what_was_given_back() -> None:
+def test_max_jobs_counts_what_ran_not_what_was_given_back():
     source = MemorySource(prefetch=8)
 
     def job(context: TaskContext, long: bool) -> None:
@@ -619,7 +613,7 @@ def test_max_jobs_counts_what_ran_not_what_was_given_back() -> None:
     assert len(source.ready) == 5
 
 
-def test_max_jobs_waits_for_jobs() -> None:
+def test_max_jobs_waits_for_jobs():
     source = MemorySource()
     source.task(lambda context: None)
     with running([source], max_jobs=3, concurrency=2) as run:
@@ -629,9 +623,7 @@ def test_max_jobs_waits_for_jobs() -> None:
         assert run.end().succeeded == 3
 
 
-def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(caplog, monkeypatch):
     from vtrr_django.worker import WorkerError
 
     source = MemorySource()
@@ -647,7 +639,7 @@ def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(
     assert "a bug in the worker" in caplog.text
 
 
-def test_reclaim_archive_and_prune_are_called(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reclaim_archive_and_prune_are_called(monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.upkeep.ARCHIVE_INTERVAL", 0.01)
     monkeypatch.setattr("vtrr_django.worker.upkeep.FIRST_PRUNE", 0.0)
     monkeypatch.setattr("vtrr_django.worker.upkeep.PRUNE_INTERVAL", 0.01)
@@ -659,7 +651,7 @@ def test_reclaim_archive_and_prune_are_called(monkeypatch: pytest.MonkeyPatch) -
         wait_until(lambda: source.reclaims > reclaims + 2)
 
 
-def test_what_a_reclaim_brings_back_is_run_at_once() -> None:
+def test_what_a_reclaim_brings_back_is_run_at_once():
     class Reclaiming(MemorySource):
         lost: LeasedJob | None = None
 
@@ -681,9 +673,7 @@ def test_what_a_reclaim_brings_back_is_run_at_once() -> None:
         wait_until(lambda: source.kinds_of(job_id))
 
 
-def test_progress_is_said_while_busy(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_progress_is_said_while_busy(caplog, monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.crew.PROGRESS_INTERVAL", 0.01)
     source = MemorySource()
     go = threading.Event()
@@ -699,9 +689,7 @@ def test_progress_is_said_while_busy(
         assert len(caplog.records) == said, "nothing is said while idle"
 
 
-def test_a_job_that_is_put_back_is_not_said_to_be_done(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_job_that_is_put_back_is_not_said_to_be_done(caplog, monkeypatch):
     monkeypatch.setattr("vtrr_django.worker.crew.PROGRESS_INTERVAL", 0.01)
     source = MemorySource()
     source.put(task="of.another.version")

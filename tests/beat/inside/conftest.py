@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -36,7 +35,7 @@ def last_update() -> Any:
 
 
 @pytest.fixture
-def schedule(db: None) -> Callable[..., str]:
+def schedule(db):
     """``vtrr_schedule``, which returns what it printed."""
     from tests.commands.manage import call
 

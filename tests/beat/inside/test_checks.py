@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import Any
-
 import pytest
 from celery import Celery
 from django.core.checks import CheckMessage, run_checks
@@ -27,7 +24,7 @@ def rows(*databases: str) -> list[CheckMessage]:
     ]
 
 
-def test_missing_rows(schedule: Callable[..., str]) -> None:
+def test_missing_rows(schedule):
     with queues(uploads=UPLOADS, mails={}, other={"CELERY_QUEUE": "c"}):
         (message,) = rows("default")
         assert "calls vtrr_queue.reclaim.uploads, vtrr_queue.reclaim.other:" in message.msg
@@ -38,7 +35,7 @@ def test_missing_rows(schedule: Callable[..., str]) -> None:
         assert "vtrr_queue.upkeep" in rows("default")[0].msg
 
 
-def test_rows_that_are_disabled_or_anothers_are_not_missing() -> None:
+def test_rows_that_are_disabled_or_anothers_are_not_missing():
     PeriodicTask.objects.create(
         name="mine",
         task="vtrr_queue.reclaim.uploads",
@@ -49,9 +46,7 @@ def test_rows_that_are_disabled_or_anothers_are_not_missing() -> None:
         assert rows("default") == []
 
 
-def test_it_asks_only_the_database_of_the_rows(
-    app: Celery, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_it_asks_only_the_database_of_the_rows(app, monkeypatch):
     with queues(uploads=UPLOADS):
         assert run_checks(tags=["vtrr"]) == []
         assert check_beat_rows(databases=None) == []
@@ -69,7 +64,7 @@ class Own(DatabaseScheduler):  # type: ignore[misc]
 
 
 @pytest.fixture
-def app() -> Iterator[Celery]:
+def app():
     app = Celery("checks", broker="memory://", set_as_current=True)
     yield app
     app.close()
@@ -91,9 +86,7 @@ def app() -> Iterator[Celery]:
     ],
 )
 @pytest.mark.parametrize("by_settings", [False, True])
-def test_scheduler(
-    app: Celery, scheduler: Any, wrong: bool, by_settings: bool, settings: Any
-) -> None:
+def test_scheduler(app, scheduler, wrong, by_settings, settings):
     if scheduler is not None and by_settings:
         settings.CELERY_BEAT_SCHEDULER = scheduler
         app.config_from_object("django.conf:settings", namespace="CELERY")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
 
@@ -25,14 +24,14 @@ pytestmark = pytest.mark.django_db
 
 
 @pytest.fixture
-def app() -> Iterator[Celery]:
+def app():
     app = Celery("entries", broker="memory://", set_as_current=True)
     yield app
     app.close()
 
 
 @pytest.fixture
-def name() -> Iterator[str]:
+def name():
     name = f"q{uuid.uuid4().hex[:8]}"
     with queues(**{name: {"CELERY_QUEUE": f"c-{name}", "RECLAIM_INTERVAL": 7}, "mails": {}}):
         yield name
@@ -43,7 +42,7 @@ def declare(queue: Any) -> None:
     def job(self: Any) -> None: ...
 
 
-def test_settings_make_rows_and_no_entries(app: Celery, name: str) -> None:
+def test_settings_make_rows_and_no_entries(app, name):
     declare(get_queue(name))
     app.finalize()
     assert f"vtrr_queue.reclaim.{name}" in app.tasks
@@ -51,7 +50,7 @@ def test_settings_make_rows_and_no_entries(app: Celery, name: str) -> None:
 
 
 @pytest.mark.service("redis")
-def test_a_queue_of_ones_own_has_its_entry(app: Celery) -> None:
+def test_a_queue_of_ones_own_has_its_entry(app):
     """Settings do not know it, so it has no row."""
     own = f"v{uuid.uuid4().hex[:8]}"
     with redis.Redis.from_url(services.SERVICES["redis"].url("redis")) as client:
@@ -60,9 +59,7 @@ def test_a_queue_of_ones_own_has_its_entry(app: Celery) -> None:
         assert app.conf.beat_schedule[f"vtrr_queue.reclaim.{own}"]["schedule"] == 5
 
 
-def test_a_scheduler_without_rows_is_given_entries(
-    app: Celery, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_scheduler_without_rows_is_given_entries(app, name, caplog):
     scheduler = Scheduler(app, lazy=True)
     periodic.schedule_reclaims(SimpleNamespace(scheduler=scheduler))
     entry = scheduler.schedule[f"vtrr_queue.reclaim.{name}"]
@@ -72,13 +69,13 @@ def test_a_scheduler_without_rows_is_given_entries(
     assert "Scheduler, does not read the rows" in caplog.text
 
 
-def test_a_scheduler_with_rows_is_not(app: Celery, name: str) -> None:
+def test_a_scheduler_with_rows_is_not(app, name):
     before = PeriodicTask.objects.count()
     scheduler = DatabaseScheduler(app=app, lazy=True)
     periodic.schedule_reclaims(SimpleNamespace(scheduler=scheduler))
     assert PeriodicTask.objects.count() == before
 
 
-def test_the_form_in_the_admin_offers_our_tasks(app: Celery, name: str) -> None:
+def test_the_form_in_the_admin_offers_our_tasks(app, name):
     offered = {value for value, _ in TaskSelectWidget().tasks_as_choices()}
     assert {"vtrr_queue.enqueue", "vtrr_queue.upkeep", f"vtrr_queue.reclaim.{name}"} <= offered

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -17,7 +16,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
-def queue() -> Iterator[Queue]:
+def queue():
     with queues(uploads={"CELERY_QUEUE": "c", "RECLAIM_INTERVAL": 10}):
         yield get_queue("uploads")
 
@@ -32,7 +31,7 @@ def entry() -> Any:
     return PeriodicTask.objects.get(task="vtrr_queue.reclaim.uploads")
 
 
-def test_a_row_that_never_ran(queue: Queue, schedule: Callable[..., str]) -> None:
+def test_a_row_that_never_ran(queue, schedule):
     assert beat(queue).status == "ok"
     schedule()
     assert beat(queue).status == "warning"
@@ -43,7 +42,7 @@ def test_a_row_that_never_ran(queue: Queue, schedule: Callable[..., str]) -> Non
     assert beat(queue).status == "ok"
 
 
-def test_a_row_that_runs_no_more(queue: Queue, schedule: Callable[..., str]) -> None:
+def test_a_row_that_runs_no_more(queue, schedule):
     from django_celery_beat.models import CrontabSchedule, IntervalSchedule
 
     queue.measure(beat=True)
@@ -73,12 +72,12 @@ def test_a_row_that_runs_no_more(queue: Queue, schedule: Callable[..., str]) -> 
 
 
 @pytest.fixture
-def own() -> Iterator[Queue]:
+def own():
     with queues(mails={"RECLAIM_INTERVAL": 10}):
         yield get_queue("mails")
 
 
-def test_upkeep_that_runs_no_more(own: Queue, schedule: Callable[..., str]) -> None:
+def test_upkeep_that_runs_no_more(own, schedule):
     from django_celery_beat.models import PeriodicTask
 
     PeriodicTask.objects.all().delete()  # what "migrate" made
@@ -100,7 +99,7 @@ def test_upkeep_that_runs_no_more(own: Queue, schedule: Callable[..., str]) -> N
     assert "beat" not in findings(own)
 
 
-def test_upkeep_that_never_ran(own: Queue, schedule: Callable[..., str]) -> None:
+def test_upkeep_that_never_ran(own, schedule):
     schedule()
     assert beat(own).status == "warning"
     assert "its periodic upkeep is enabled" in beat(own).sentence
@@ -110,7 +109,7 @@ def test_upkeep_that_never_ran(own: Queue, schedule: Callable[..., str]) -> None
 
 
 @pytest.mark.parametrize("name", ["uploads", "mails"])
-def test_rows_that_cannot_be_read(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_that_cannot_be_read(name, monkeypatch):
     """What beat is to do is unknown then, and not that it is to do nothing."""
 
     def fail(alias: str) -> None:
@@ -127,9 +126,7 @@ def test_rows_that_cannot_be_read(name: str, monkeypatch: pytest.MonkeyPatch) ->
         )
 
 
-def test_rows_are_read_once_for_all_queues(
-    monkeypatch: pytest.MonkeyPatch, schedule: Callable[..., str]
-) -> None:
+def test_rows_are_read_once_for_all_queues(monkeypatch, schedule):
     asked: list[str] = []
     read = rows.read
     monkeypatch.setattr(rows, "read", lambda alias: asked.append(alias) or read(alias))

@@ -28,12 +28,12 @@ def migrate(**options: Any) -> list[str]:
     return [line.strip() for line in out.getvalue().splitlines() if "Periodic task" in line]
 
 
-def test_the_database_of_the_tests_has_them() -> None:
+def test_the_database_of_the_tests_has_them():
     """It was made by migrations alone, with no settings: one queue, run by vtrr_worker."""
     assert [one["name"] for one in table()] == ["vtrr_queue.upkeep"]
 
 
-def test_migrate_makes_them_and_says_what_changes() -> None:
+def test_migrate_makes_them_and_says_what_changes():
     with queues(uploads=UPLOADS):
         created, removed = migrate()
         assert created.startswith(f"Periodic task {RECLAIM}: created, every 10 seconds")
@@ -44,7 +44,7 @@ def test_migrate_makes_them_and_says_what_changes() -> None:
     assert [one["expire_seconds"] for one in table()] == [3]
 
 
-def test_migrate_says_what_it_leaves_alone() -> None:
+def test_migrate_says_what_it_leaves_alone():
     five = IntervalSchedule.objects.create(every=5, period="seconds")
     PeriodicTask.objects.create(name=RECLAIM, task="else", interval=five)
     with queues(uploads=UPLOADS):
@@ -52,7 +52,7 @@ def test_migrate_says_what_it_leaves_alone() -> None:
     assert any(line.startswith(f"Periodic task {RECLAIM}: left alone") for line in said), said
 
 
-def test_an_edit_survives_a_migrate() -> None:
+def test_an_edit_survives_a_migrate():
     with queues(uploads=UPLOADS):
         migrate()
         found = PeriodicTask.objects.get(name=RECLAIM)
@@ -65,16 +65,14 @@ def test_an_edit_survives_a_migrate() -> None:
 
 
 @override_settings(VTRR={"QUEUES": {"a b": {}}})
-def test_wrong_settings_stop_no_migrate(caplog: pytest.LogCaptureFixture) -> None:
+def test_wrong_settings_stop_no_migrate(caplog):
     with caplog.at_level(logging.WARNING, logger="vtrr_django.beat"):
         assert migrate() == []
     assert "'a b'" in caplog.text
     assert "manage.py vtrr_schedule" in caplog.text
 
 
-def test_a_database_that_refuses_stops_no_migrate(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_database_that_refuses_stops_no_migrate(caplog, monkeypatch):
     def refuse(*args: Any, **kwargs: Any) -> None:
         raise DatabaseError("no such column")
 
@@ -83,7 +81,7 @@ def test_a_database_that_refuses_stops_no_migrate(
     assert "no such column" in caplog.text
 
 
-def test_before_its_tables_are_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_before_its_tables_are_there(monkeypatch):
     """As when only other apps are migrated."""
     monkeypatch.setattr(connection.introspection, "table_names", list)
     with queues(uploads=UPLOADS):
@@ -101,7 +99,7 @@ class Elsewhere:
 
 
 @pytest.mark.service("postgres")
-def test_rows_are_where_the_router_says(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_are_where_the_router_says(monkeypatch):
     from django.db import router
 
     before = table()

@@ -31,7 +31,7 @@ UPKEEP = "vtrr_queue.upkeep"
 
 
 @pytest.fixture(autouse=True)
-def _empty(db: None) -> None:
+def _empty(db):
     """Without the rows that migrating the test database has made."""
     PeriodicTask.objects.all().delete()
     IntervalSchedule.objects.all().delete()
@@ -59,7 +59,7 @@ def every(number: int, period: str = "seconds") -> IntervalSchedule:
 # -- making them --------------------------------------------------------------------------
 
 
-def test_rows_are_made(schedule: Schedule) -> None:
+def test_rows_are_made(schedule):
     with queues(uploads=UPLOADS, mails={}, other={"CELERY_QUEUE": "c", "RECLAIM_QUEUE": "r"}):
         said = schedule()
     own, other, upkeep = said.splitlines()
@@ -89,9 +89,7 @@ def test_rows_are_made(schedule: Schedule) -> None:
         (315_360_000, 315_360_000, "seconds", 315_360_000),
     ],
 )
-def test_intervals(
-    schedule: Schedule, seconds: float, number: int, period: str, expires: int
-) -> None:
+def test_intervals(schedule, seconds, number, period, expires):
     with queues(uploads={**UPLOADS, "RECLAIM_INTERVAL": seconds}):
         schedule()
         assert "unchanged" in schedule()
@@ -100,7 +98,7 @@ def test_intervals(
     assert made.expire_seconds == expires
 
 
-def test_an_interval_that_is_there_is_used(schedule: Schedule) -> None:
+def test_an_interval_that_is_there_is_used(schedule):
     """They are not unique: of several, one."""
     first = every(10)
     every(10)
@@ -110,7 +108,7 @@ def test_an_interval_that_is_there_is_used(schedule: Schedule) -> None:
     assert IntervalSchedule.objects.filter(every=10).count() == 2
 
 
-def test_no_upkeep_without_queues_for_it(schedule: Schedule) -> None:
+def test_no_upkeep_without_queues_for_it(schedule):
     with queues(uploads=UPLOADS):
         schedule()
     assert [one["name"] for one in table()] == [RECLAIM]
@@ -119,7 +117,7 @@ def test_no_upkeep_without_queues_for_it(schedule: Schedule) -> None:
 # -- once more ----------------------------------------------------------------------------
 
 
-def test_once_more_changes_nothing(schedule: Schedule) -> None:
+def test_once_more_changes_nothing(schedule):
     with queues(uploads=UPLOADS, mails={}):
         schedule()
         before, told = table(), last_update()
@@ -130,7 +128,7 @@ def test_once_more_changes_nothing(schedule: Schedule) -> None:
     assert said.splitlines() == [f"Periodic task {name}: unchanged." for name in (RECLAIM, UPKEEP)]
 
 
-def test_a_changed_setting_arrives_and_beat_is_told(schedule: Schedule) -> None:
+def test_a_changed_setting_arrives_and_beat_is_told(schedule):
     with queues(uploads=UPLOADS):
         schedule()
     PeriodicTask.objects.update(total_run_count=7)
@@ -149,7 +147,7 @@ def test_a_changed_setting_arrives_and_beat_is_told(schedule: Schedule) -> None:
     assert (row().queue, str(row().interval)) == ("c-uploads", "every 10 seconds")
 
 
-def test_what_beat_writes_meanwhile_is_kept(schedule: Schedule, monkeypatch: Any) -> None:
+def test_what_beat_writes_meanwhile_is_kept(schedule, monkeypatch):
     with queues(uploads=UPLOADS):
         schedule()
     sync_write = rows._write
@@ -183,7 +181,7 @@ CHANGED = {"CELERY_QUEUE": "c2", "RECLAIM_INTERVAL": 20}
         ({"headers": '{"a": 1}'}, None),
     ],
 )
-def test_edits_survive(schedule: Schedule, edits: dict[str, Any], kept: str | None) -> None:
+def test_edits_survive(schedule, edits, kept):
     with queues(uploads=UPLOADS):
         schedule()
         edit(**edits)
@@ -206,7 +204,7 @@ def test_edits_survive(schedule: Schedule, edits: dict[str, Any], kept: str | No
         assert row().queue == "c2"
 
 
-def test_an_edited_interval_survives(schedule: Schedule) -> None:
+def test_an_edited_interval_survives(schedule):
     with queues(uploads=UPLOADS):
         schedule()
     edit(interval=every(300))
@@ -220,7 +218,7 @@ def test_an_edited_interval_survives(schedule: Schedule) -> None:
 
 
 @pytest.mark.parametrize("kind", ["crontab", "clocked"])
-def test_another_kind_of_schedule_survives(schedule: Schedule, kind: str) -> None:
+def test_another_kind_of_schedule_survives(schedule, kind):
     from django.utils import timezone
 
     other = {
@@ -237,7 +235,7 @@ def test_another_kind_of_schedule_survives(schedule: Schedule, kind: str) -> Non
     assert row().queue == "c2"
 
 
-def test_an_interval_that_was_edited_itself(schedule: Schedule) -> None:
+def test_an_interval_that_was_edited_itself(schedule):
     with queues(uploads=UPLOADS):
         schedule()
     IntervalSchedule.objects.update(every=77)
@@ -246,7 +244,7 @@ def test_an_interval_that_was_edited_itself(schedule: Schedule) -> None:
     assert row().interval.every == 77
 
 
-def test_an_edit_taken_back(schedule: Schedule) -> None:
+def test_an_edit_taken_back(schedule):
     with queues(uploads=UPLOADS):
         schedule()
         edit(queue="mine")
@@ -257,7 +255,7 @@ def test_an_edit_taken_back(schedule: Schedule) -> None:
     assert row().queue == "c2"
 
 
-def test_name_and_text_survive(schedule: Schedule) -> None:
+def test_name_and_text_survive(schedule):
     with queues(uploads=UPLOADS):
         schedule()
     own = "What Ann should know.\n" + row().description + "\nAnd Bob.  "
@@ -273,7 +271,7 @@ def test_name_and_text_survive(schedule: Schedule) -> None:
     assert after.replace("20", "10").replace("c2", "c-uploads") == own
 
 
-def test_what_was_deleted_is_made_again(schedule: Schedule) -> None:
+def test_what_was_deleted_is_made_again(schedule):
     with queues(uploads=UPLOADS):
         schedule()
         edit(queue="mine")
@@ -285,7 +283,7 @@ def test_what_was_deleted_is_made_again(schedule: Schedule) -> None:
 # -- what goes ----------------------------------------------------------------------------
 
 
-def test_stale_rows_go(schedule: Schedule) -> None:
+def test_stale_rows_go(schedule):
     with queues(uploads=UPLOADS, gone={"CELERY_QUEUE": "g"}, worker={}):
         schedule()
     edit("vtrr_queue.reclaim.gone", name="Renamed", queue="mine")
@@ -299,7 +297,7 @@ def test_stale_rows_go(schedule: Schedule) -> None:
     assert now > told
 
 
-def test_a_copy_stays_while_its_queue_does(schedule: Schedule) -> None:
+def test_a_copy_stays_while_its_queue_does(schedule):
     with queues(uploads=UPLOADS):
         schedule()
         ours = row()
@@ -315,7 +313,7 @@ def test_a_copy_stays_while_its_queue_does(schedule: Schedule) -> None:
     assert [one["name"] for one in table()] == [UPKEEP]
 
 
-def test_dry_run(schedule: Schedule) -> None:
+def test_dry_run(schedule):
     with queues(uploads=UPLOADS):
         assert f"Periodic task {RECLAIM}: would be created, every 10" in schedule("--dry-run")
         assert table() == []
@@ -331,7 +329,7 @@ def test_dry_run(schedule: Schedule) -> None:
     assert IntervalSchedule.objects.count() == 1
 
 
-def test_remove(schedule: Schedule) -> None:
+def test_remove(schedule):
     stranger = PeriodicTask.objects.create(name="mine", task=RECLAIM, interval=every(5))
     with queues(uploads=UPLOADS, mails={}):
         schedule()
@@ -344,7 +342,7 @@ def test_remove(schedule: Schedule) -> None:
 # -- what is not ours ---------------------------------------------------------------------
 
 
-def test_rows_of_others_are_left_alone(schedule: Schedule) -> None:
+def test_rows_of_others_are_left_alone(schedule):
     """Also those that call our tasks, have our names, or were copied from ours."""
     with queues(uploads=UPLOADS):
         schedule()
@@ -370,7 +368,7 @@ def test_rows_of_others_are_left_alone(schedule: Schedule) -> None:
     assert "Periodic task vtrr_queue.reclaim.new: left alone, for it is not ours" in said
 
 
-def test_a_row_whose_line_was_taken_out_is_an_operators(schedule: Schedule) -> None:
+def test_a_row_whose_line_was_taken_out_is_an_operators(schedule):
     with queues(uploads=UPLOADS):
         schedule()
         edit(description="mine now")
@@ -381,7 +379,7 @@ def test_a_row_whose_line_was_taken_out_is_an_operators(schedule: Schedule) -> N
     assert before[0] in table()
 
 
-def test_a_row_that_calls_another_task_now_is_an_operators(schedule: Schedule) -> None:
+def test_a_row_that_calls_another_task_now_is_an_operators(schedule):
     with queues(uploads=UPLOADS):
         schedule()
         edit(name="reports", task="myapp.reports")
@@ -395,7 +393,7 @@ def test_a_row_that_calls_another_task_now_is_an_operators(schedule: Schedule) -
 # -- two at once --------------------------------------------------------------------------
 
 
-def test_two_processes_at_once(schedule: Schedule) -> None:
+def test_two_processes_at_once(schedule):
     """Both have looked before either writes."""
     with queues(uploads=UPLOADS):
         first = list(rows._steps("default", wanted_rows()))
@@ -406,7 +404,7 @@ def test_two_processes_at_once(schedule: Schedule) -> None:
     assert [one["name"] for one in table()] == [RECLAIM]
 
 
-def test_another_error_is_no_race(schedule: Schedule, monkeypatch: Any) -> None:
+def test_another_error_is_no_race(schedule, monkeypatch):
     def broken(*args: Any, **kwargs: Any) -> None:
         raise IntegrityError("another one")
 
@@ -418,7 +416,7 @@ def test_another_error_is_no_race(schedule: Schedule, monkeypatch: Any) -> None:
 # -- the line -----------------------------------------------------------------------------
 
 
-def test_the_line() -> None:
+def test_the_line():
     values = {"schedule": "10 seconds", "queue": 'a"]b', "priority": None}
     text = f"before\r\n{marker.line('a.task', values)}\r\nafter"
     assert marker.read(text) == {"task": "a.task", **values}
@@ -430,6 +428,6 @@ def test_the_line() -> None:
 @pytest.mark.parametrize(
     "text", ["", "[vtrr_django: {]", "[vtrr_django: {}]", "[vtrr_django: []]", 'x: {"task": 1}]']
 )
-def test_no_line(text: str) -> None:
+def test_no_line(text):
     assert marker.read(text) is None
     assert marker.read(f"[vtrr_django: {json.dumps({'task': 1})}]") is None

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from tests.celery.conftest import StartsSite
 from tests.celery.site import Site, Worker
 from tests.races.waiting import until
 from vtrr_django.testing import run_jobs
@@ -22,14 +21,14 @@ DEFAULT = "celery"  # Celery's name of it
 
 
 @pytest.fixture(scope="module", params=["sqlite-redis", "redis-redis"])
-def site(request: pytest.FixtureRequest, open_site: StartsSite) -> Site:
+def site(request, open_site):
     return open_site(
         request.param, {"plain": {}, "polled": {"CELERY_QUEUE": None, "LEASE_SECONDS": 1}}
     )
 
 
 @pytest.fixture(scope="module")
-def worker(site: Site) -> Worker:
+def worker(site):
     return site.worker("-c", "2", "-P", "threads", "-Q", DEFAULT)
 
 
@@ -45,7 +44,7 @@ def done(worker: Worker, message_id: str, count: int = 1) -> None:
     until(lambda: worker.log.read_text().count(end) == count, f"{message_id} to be done")
 
 
-def test_a_queue_that_celery_runs(site: Site, worker: Worker) -> None:
+def test_a_queue_that_celery_runs(site, worker):
     done(worker, send(site, "plain", partition_key="acme", args=["once"], weight=2))
     [job] = site.queue("plain").partitions("acme")
     assert job.ready == 1
@@ -54,13 +53,13 @@ def test_a_queue_that_celery_runs(site: Site, worker: Worker) -> None:
     site.heard("end", "once")
 
 
-def test_a_queue_that_is_polled(site: Site, worker: Worker) -> None:
+def test_a_queue_that_is_polled(site, worker):
     done(worker, send(site, "polled", partition_key="acme", args=["polled"]))
     run_jobs(site.queue("polled"))
     site.heard("end", "polled")
 
 
-def test_a_message_that_comes_twice(site: Site, worker: Worker) -> None:
+def test_a_message_that_comes_twice(site, worker):
     queue = site.queue("polled")
     message_id = send(site, "polled", partition_key="twice", args=["x"])
     done(worker, message_id)
@@ -70,13 +69,13 @@ def test_a_message_that_comes_twice(site: Site, worker: Worker) -> None:
     run_jobs(queue)
 
 
-def test_wrong_arguments_are_in_the_log(site: Site, worker: Worker) -> None:
+def test_wrong_arguments_are_in_the_log(site, worker):
     message_id = send(site, "polled", partition_keys=["a"])
     until(lambda: worker.told(f"vtrr_queue.enqueue[{message_id}] raised"), "it to fail")
     until(lambda: worker.told("did you mean 'partition_key'?"), "the cure")
 
 
-def test_upkeep(site: Site, worker: Worker) -> None:
+def test_upkeep(site, worker):
     """A lease of a worker that is gone, on a queue for which no worker is up."""
     queue = site.queue("polled")
     site.tasks["polled"].enqueue("orphan", partition_key="orphan")

@@ -19,7 +19,7 @@ shared = pytest.mark.parametrize(
 )
 """Processes work on the queue."""
 
-sqlite_only = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+sqlite_only = pytest.mark.stores("sqlite")
 """What happens before any store is asked."""
 
 

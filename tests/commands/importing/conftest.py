@@ -2,25 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.commands.importing.files import File, send_email
-from tests.contract.conftest import pytest_collection_modifyitems, store
-from tests.contract.stores import Store
-from tests.races.conftest import make_crew
 from vtrr_django import Queue, get_queue
-
-__all__ = ["make_crew", "pytest_collection_modifyitems", "store"]
-
-MakeQueue = Callable[..., Queue]
 
 
 @pytest.fixture
-def make_queue(store: Store, settings: Any) -> MakeQueue:
+def make_queue(store, settings):
     """Return what declares a queue."""
 
     def make(**config: Any) -> Queue:
@@ -34,10 +25,10 @@ def make_queue(store: Store, settings: Any) -> MakeQueue:
 
 
 @pytest.fixture
-def queue(make_queue: MakeQueue) -> Queue:
+def queue(make_queue):
     return make_queue()
 
 
 @pytest.fixture
-def file(tmp_path: Path) -> File:
+def file(tmp_path):
     return File(tmp_path)

@@ -71,7 +71,7 @@ class File:
         with closing(sqlite3.connect(self.path)) as file, file:
             for row in full:
                 marks = ", ".join("?" * len(row))
-                sql = f"INSERT INTO {table} ({', '.join(row)}) VALUES ({marks})"  # noqa: S608 - ours
+                sql = f"INSERT INTO {table} ({', '.join(row)}) VALUES ({marks})"
                 file.execute(sql, list(row.values()))
         return [row["id"] for row in full]
 

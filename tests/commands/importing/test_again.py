@@ -7,9 +7,7 @@ import signal
 import sqlite3
 import threading
 from collections import Counter
-from collections.abc import Callable
 from contextlib import closing, nullcontext, suppress
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -24,10 +22,7 @@ from tests.commands.importing.calling import (
     shared,
     sqlite_only,
 )
-from tests.commands.importing.conftest import MakeQueue
 from tests.commands.importing.files import File, envelope
-from tests.contract.stores import Store
-from tests.races.processes import Crew
 from tests.races.threads import Background, Halt, together
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue
@@ -41,7 +36,7 @@ NOUNS = {"jobs": "waiting job", "failed_jobs": "dead letter", "completed_jobs": 
 ROLES = "tests.commands.importing.roles"
 
 
-def test_again_takes_over_only_what_came_since(store: Store, queue: Queue, file: File) -> None:
+def test_again_takes_over_only_what_came_since(store, queue, file):
     ids = file.jobs({}, {"msg_id": "m"})
     file.add("failed_jobs", {})
     file.add("completed_jobs", {})
@@ -57,8 +52,8 @@ def test_again_takes_over_only_what_came_since(store: Store, queue: Queue, file:
 
 @pytest.mark.parametrize("retention", [0, 1])
 def test_what_ran_here_does_not_come_back_though_history_forgot_it(
-    store: Store, make_queue: MakeQueue, file: File, retention: int
-) -> None:
+    store, make_queue, file, retention
+):
     queue = make_queue(COMPLETED_RETENTION=retention, FAILED_RETENTION=0)
     ids = file.jobs(*[{}] * 5)
     file.add("failed_jobs", {})
@@ -74,7 +69,7 @@ def test_what_ran_here_does_not_come_back_though_history_forgot_it(
     assert f"{5 - retention} waiting jobs, 1 dead letter" in told
 
 
-def test_what_was_purged_comes_back_when_asked_for(queue: Queue, file: File) -> None:
+def test_what_was_purged_comes_back_when_asked_for(queue, file):
     ids = file.jobs({}, {}, {})
     apply(file, "--partition=wrong")
     queue.ack(queue.lease()[0])
@@ -88,9 +83,7 @@ def test_what_was_purged_comes_back_when_asked_for(queue: Queue, file: File) -> 
     ]
 
 
-def test_a_job_that_completed_in_liteworks_since_is_not_taken_over_twice(
-    store: Store, queue: Queue, file: File
-) -> None:
+def test_a_job_that_completed_in_liteworks_since_is_not_taken_over_twice(store, queue, file):
     [job_id] = file.jobs({"created_at": 7})
     apply(file)
     with closing(sqlite3.connect(file.path)) as raw, raw:
@@ -102,9 +95,7 @@ def test_a_job_that_completed_in_liteworks_since_is_not_taken_over_twice(
 
 @pytest.mark.parametrize("table", ["jobs", "failed_jobs", "completed_jobs"])
 @pytest.mark.parametrize("run", [True, False], ids=["gone", "here"])
-def test_another_file_of_the_same_name_loses_nothing(
-    store: Store, make_queue: MakeQueue, tmp_path: Path, table: str, run: bool
-) -> None:
+def test_another_file_of_the_same_name_loses_nothing(store, make_queue, tmp_path, table, run):
     """Both number their jobs from 1; even what these are to do is the same."""
     queue = make_queue(COMPLETED_RETENTION=1, FAILED_RETENTION=0)
     for folder in ("a", "b"):
@@ -129,9 +120,7 @@ def test_another_file_of_the_same_name_loses_nothing(
 
 
 @pytest.mark.parametrize("table", ["jobs", "failed_jobs", "completed_jobs"])
-def test_files_whose_ids_are_no_mere_numbers_are_told_apart_too(
-    store: Store, queue: Queue, tmp_path: Path, table: str
-) -> None:
+def test_files_whose_ids_are_no_mere_numbers_are_told_apart_too(store, queue, tmp_path, table):
     for folder in ("a", "b"):
         (tmp_path / folder).mkdir()
     first, second = File(tmp_path / "a", "q.db"), File(tmp_path / "b", "q.db")
@@ -158,9 +147,7 @@ def test_files_whose_ids_are_no_mere_numbers_are_told_apart_too(
     assert parents == {"text": None, "more": "text"} | theirs
 
 
-def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(
-    queue: Queue, file: File
-) -> None:
+def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(queue, file):
     file.jobs({})
     apply(file)
     ImportedJob.objects.using(queue.config.database).update(mark="")
@@ -179,14 +166,7 @@ def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(
     ],
 )
 @shared
-def test_a_process_killed_half_way(
-    store: Store,
-    make_queue: MakeQueue,
-    make_crew: Callable[[Queue], Crew],
-    file: File,
-    step: str,
-    batch: int,
-) -> None:
+def test_a_process_killed_half_way(store, make_queue, make_crew, file, step, batch):
     queue = make_queue()
     ids = file.jobs(*[{}] * 350)
     letters = file.add("failed_jobs", *[{}] * 150)
@@ -208,9 +188,7 @@ def test_a_process_killed_half_way(
 
 
 @shared
-def test_several_at_once(
-    store: Store, make_queue: MakeQueue, make_crew: Callable[[Queue], Crew], file: File
-) -> None:
+def test_several_at_once(store, make_queue, make_crew, file):
     queue = make_queue()
     ids = file.jobs(*({"msg_id": f"m{i}"} for i in range(350)))
     letters = file.add("failed_jobs", *[{}] * 50)
@@ -227,9 +205,7 @@ def test_several_at_once(
 
 @pytest.mark.parametrize("again", [False, True])
 @shared
-def test_of_two_at_once_each_counts_what_it_has_taken_over(
-    store: Store, queue: Queue, file: File, monkeypatch: pytest.MonkeyPatch, again: bool
-) -> None:
+def test_of_two_at_once_each_counts_what_it_has_taken_over(store, queue, file, monkeypatch, again):
     ids = file.jobs(*[{}] * 150)
     letters = file.add("failed_jobs", *[{}] * 50)
     if again:
@@ -253,8 +229,8 @@ def test_of_two_at_once_each_counts_what_it_has_taken_over(
 
 
 def test_what_another_run_took_over_since_this_one_began_is_not_taken_over_again(
-    store: Store, make_queue: MakeQueue, file: File
-) -> None:
+    store, make_queue, file
+):
     queue = make_queue(COMPLETED_RETENTION=0)
     ids = file.jobs({}, {}, {})
     letters = file.add("failed_jobs", {}, {})
@@ -272,15 +248,13 @@ def test_what_another_run_took_over_since_this_one_began_is_not_taken_over_again
     assert "3 waiting jobs, 2 dead letters" in apply(file, "--again")
 
 
-@pytest.mark.parametrize("store", ["fakeredis", "redis"], indirect=True)
+@pytest.mark.stores("redis")
 @pytest.mark.service("redis")
 @pytest.mark.service("postgres")
-@pytest.mark.django_db(
-    transaction=True, databases=["default", "postgres"], available_apps=["vtrr_django"]
-)
+@pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
 def test_what_another_run_stored_in_redis_and_has_run_since_this_one_looked_runs_once(
-    make_queue: MakeQueue, file: File, monkeypatch: pytest.MonkeyPatch
-) -> None:
+    make_queue, file, monkeypatch
+):
     queue, halt = make_queue(DATABASE="postgres", COMPLETED_RETENTION=0), Halt()
     ids = file.jobs({}, {}, {})
     monkeypatch.setattr(TakeOver, "_fates_of_jobs", halt.behind(TakeOver._fates_of_jobs))
@@ -301,8 +275,9 @@ def test_what_another_run_stored_in_redis_and_has_run_since_this_one_looked_runs
 
 @pytest.mark.parametrize("again", [False, True])
 def test_a_transaction_that_the_database_undoes_and_repeats_takes_over_once(
-    store: Store, queue: Queue, file: File, monkeypatch: pytest.MonkeyPatch, again: bool
-) -> None:
+    store, make_queue, file, monkeypatch, again
+):
+    queue = make_queue(COMPLETED_RETENTION=0)  # Without history, a duplicate would run again.
     ids, ran = file.jobs({}, {}, {}), []
     if again:
         apply(file)
@@ -353,9 +328,7 @@ def meeting(
 
 
 @sqlite_only
-def test_a_store_that_goes_away_half_way(
-    store: Store, queue: Queue, file: File, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_store_that_goes_away_half_way(store, queue, file, monkeypatch):
     ids = file.jobs(*[{}] * 250)
     real, calls = type(queue.engine).enqueue, []
 

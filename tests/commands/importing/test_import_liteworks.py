@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,19 +18,15 @@ from tests.commands.importing.calling import (
     refusal,
     sqlite_only,
 )
-from tests.commands.importing.conftest import MakeQueue
 from tests.commands.importing.files import START, File, SendEmail, envelope
-from tests.contract.stores import Store
-from vtrr_django import Queue, get_queue
+from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob
 from vtrr_django.signals import job_enqueued
 
 # -- what is taken over ----------------------------------------------------------------
 
 
-def test_a_dry_run_says_what_there_is_and_writes_nothing(
-    store: Store, queue: Queue, file: File
-) -> None:
+def test_a_dry_run_says_what_there_is_and_writes_nothing(store, queue, file):
     file.jobs({}, {}, {"payload": envelope(type_name="app.messages.SendEmail")})
     file.add("failed_jobs", {})
     file.add("completed_jobs", {}, {"payload": envelope(type_name="Gone")})
@@ -49,7 +44,7 @@ def test_a_dry_run_says_what_there_is_and_writes_nothing(
     assert file.path.read_bytes() == before
 
 
-def test_waiting_jobs_keep_what_they_are(store: Store, queue: Queue, file: File) -> None:
+def test_waiting_jobs_keep_what_they_are(store, queue, file):
     due = datetime.now(UTC) + timedelta(days=1)
     ids = file.jobs(
         {"payload": envelope("ü@\N{ROCKET}"), "msg_id": "m-1", "delivery_count": 2},
@@ -71,7 +66,7 @@ def test_waiting_jobs_keep_what_they_are(store: Store, queue: Queue, file: File)
     assert (second.id, second.parent_id, second.delivery_count) == (ids[1], "p-1", 0)
 
 
-def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue: Queue, file: File) -> None:
+def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue, file):
     at = START.timestamp()
     ids = file.jobs(*({"scheduled_at": at - (7 * i) % 250, "created_at": at} for i in range(250)))
     apply(file)
@@ -79,7 +74,7 @@ def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue: Queue, f
     assert [job.id for job in drain(queue)] == sorted(ids, key=lambda job_id: due[job_id])
 
 
-def test_the_message_arrives(queue: Queue, file: File) -> None:
+def test_the_message_arrives(queue, file):
     got: list[SendEmail] = []
 
     def receive(message: SendEmail) -> None:
@@ -93,7 +88,7 @@ def test_the_message_arrives(queue: Queue, file: File) -> None:
     assert got == [SendEmail("a@b.c", copies=2)]
 
 
-def test_history_is_taken_over(store: Store, queue: Queue, file: File) -> None:
+def test_history_is_taken_over(store, queue, file):
     at = START.timestamp()
     trace = "Traceback (most recent call last):\n  File x\nValueError: no"
     failed = file.add(
@@ -128,8 +123,8 @@ def test_history_is_taken_over(store: Store, queue: Queue, file: File) -> None:
     assert {(job.id, job.delivery_count) for job in drain(queue)} == {(i, 0) for i in failed}
 
 
-@pytest.mark.parametrize("store", ["sqlite", "mariadb"], indirect=True)
-def test_history_without_time_zones(queue: Queue, file: File, settings: Any) -> None:
+@pytest.mark.stores("sqlite", "mariadb")
+def test_history_without_time_zones(queue, file, settings):
     file.add("failed_jobs", {})
     file.add("completed_jobs", {"claimed_at": START.timestamp()})
     with override_settings(USE_TZ=False, TIME_ZONE="Asia/Tokyo"):
@@ -141,7 +136,7 @@ def test_history_without_time_zones(queue: Queue, file: File, settings: Any) -> 
 
 
 @sqlite_only
-def test_listeners_hear_of_the_jobs(queue: Queue, file: File) -> None:
+def test_listeners_hear_of_the_jobs(queue, file):
     heard: list[str] = []
 
     def listen(ids: list[str], **kwargs: Any) -> None:
@@ -160,9 +155,7 @@ def test_listeners_hear_of_the_jobs(queue: Queue, file: File) -> None:
 # -- retention -------------------------------------------------------------------------
 
 
-def test_no_completed_jobs_where_none_are_kept(
-    store: Store, make_queue: MakeQueue, file: File, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_no_completed_jobs_where_none_are_kept(store, make_queue, file, capsys):
     queue = make_queue(COMPLETED_RETENTION=0)
     file.add("completed_jobs", {})
     assert "0 completed jobs" in apply(file)
@@ -171,9 +164,7 @@ def test_no_completed_jobs_where_none_are_kept(
 
 
 @sqlite_only
-def test_more_history_than_is_kept_is_told(
-    make_queue: MakeQueue, file: File, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_more_history_than_is_kept_is_told(make_queue, file, capsys):
     make_queue(COMPLETED_RETENTION=1, FAILED_RETENTION=2)
     file.add("completed_jobs", {}, {})
     file.add("failed_jobs", {}, {}, {})
@@ -187,12 +178,12 @@ def test_more_history_than_is_kept_is_told(
 
 
 @sqlite_only
-def test_an_empty_file_of_liteworks(queue: Queue, file: File) -> None:
+def test_an_empty_file_of_liteworks(queue, file):
     assert "The file holds no jobs." in call(file)
 
 
 @sqlite_only
-def test_quiet(queue: Queue, file: File, capsys: pytest.CaptureFixture[str]) -> None:
+def test_quiet(queue, file, capsys):
     file.jobs({"claimed_by": "w"})
     assert apply(file, "--verbosity=0") == ""
     assert capsys.readouterr().err == ""
@@ -200,11 +191,11 @@ def test_quiet(queue: Queue, file: File, capsys: pytest.CaptureFixture[str]) -> 
 
 
 @sqlite_only
-def test_the_queue_must_be_declared(queue: Queue, file: File) -> None:
+def test_the_queue_must_be_declared(queue, file):
     assert "expected a queue declared" in refusal(file, "--queue=emials")
 
 
-def test_from_the_command_line(tmp_path: Path, transactional_db: None) -> None:
+def test_from_the_command_line(tmp_path, transactional_db):
     file = File(tmp_path)
     file.jobs({"payload": json.dumps({"began": "x"})})
     arguments = ("vtrr_import_liteworks", str(file.path), "--task=tests.app.tasks.get_stuck")
@@ -220,7 +211,7 @@ def test_from_the_command_line(tmp_path: Path, transactional_db: None) -> None:
     assert ended.err.startswith("CommandError: expected")
 
 
-def test_many_large_rows_are_taken_over(store: Store, queue: Queue, file: File) -> None:
+def test_many_large_rows_are_taken_over(store, queue, file):
     """MariaDB takes no statement over 16 MiB, unless told otherwise."""
     large = {"payload": envelope("x" * 900_000)}
     ids = {table: file.add(table, *[large] * 20) for table in ("jobs", "failed_jobs")}

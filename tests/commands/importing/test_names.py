@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-from pathlib import Path
 
 import pytest
 from django.core.management import CommandError
@@ -18,17 +17,12 @@ from tests.commands.importing.calling import (
     refusal,
     sqlite_only,
 )
-from tests.commands.importing.conftest import MakeQueue
 from tests.commands.importing.files import File, SendEmail, envelope
-from tests.contract.stores import Store
-from vtrr_django import Queue
 from vtrr_django.domain.job import MAX_ID_LENGTH
 from vtrr_django.domain.values import describe
 
 
-def test_a_msg_id_that_is_known_here_stands_for_the_job(
-    store: Store, queue: Queue, file: File
-) -> None:
+def test_a_msg_id_that_is_known_here_stands_for_the_job(store, queue, file):
     mine = queue.publish(SendEmail("here"), msg_id="m")
     file.jobs({"msg_id": "m"}, {"msg_id": "n"})
     assert "1 waiting job" in apply(file)
@@ -36,9 +30,7 @@ def test_a_msg_id_that_is_known_here_stands_for_the_job(
     assert len(store.live(queue.name)) == 2
 
 
-def test_jobs_that_share_a_msg_id_are_all_taken_over(
-    queue: Queue, file: File, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_jobs_that_share_a_msg_id_are_all_taken_over(queue, file, capsys):
     ids = file.jobs({"msg_id": "m"}, {"msg_id": "m"}, {"msg_id": "n"}, {"msg_id": "m"})
     file.add("completed_jobs", {"msg_id": "n"})
     apply(file)
@@ -48,9 +40,7 @@ def test_jobs_that_share_a_msg_id_are_all_taken_over(
     )
 
 
-def test_ids_that_are_mere_numbers_get_the_name_of_their_queue(
-    store: Store, make_queue: MakeQueue, tmp_path: Path
-) -> None:
+def test_ids_that_are_mere_numbers_get_the_name_of_their_queue(store, make_queue, tmp_path):
     queue = make_queue()
     files = [File(tmp_path, f"{name}.db") for name in ("emails", "reports")]
     for one in files:
@@ -68,9 +58,7 @@ def test_ids_that_are_mere_numbers_get_the_name_of_their_queue(
     assert "3 waiting jobs" in call(files[1], "--source=other")
 
 
-def test_ids_that_cannot_be_ids_here_become_others_always_the_same(
-    queue: Queue, file: File, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_ids_that_cannot_be_ids_here_become_others_always_the_same(queue, file, capsys):
     odd = ["with space", "ümlaut", "x" * 65, "new\nline", "9" * 60]
     ids = file.jobs({"id": "a/b?c"}, *({"id": one, "parent_id": odd[0]} for one in odd))
     apply(file)
@@ -83,9 +71,7 @@ def test_ids_that_cannot_be_ids_here_become_others_always_the_same(
     assert {job.parent_id for job in jobs[1:]} == {jobs[1].id}
 
 
-def test_ends_of_jobs_that_live_again_or_ended_since_are_left_out(
-    store: Store, queue: Queue, file: File
-) -> None:
+def test_ends_of_jobs_that_live_again_or_ended_since_are_left_out(store, queue, file):
     file.jobs({"id": "back", "payload": envelope("b")})
     file.add("completed_jobs", {"id": "done", "payload": envelope("d")})
     file.add(
@@ -99,9 +85,7 @@ def test_ends_of_jobs_that_live_again_or_ended_since_are_left_out(
     assert [job.id for job in drain(queue)] == ["back"]
 
 
-def test_different_jobs_of_one_id_are_all_taken_over(
-    store: Store, queue: Queue, file: File
-) -> None:
+def test_different_jobs_of_one_id_are_all_taken_over(store, queue, file):
     file.jobs({"id": 1, "payload": envelope("new")})
     file.add("failed_jobs", {"id": 1, "payload": envelope("old")}, {"id": 2})
     file.add(
@@ -121,7 +105,7 @@ def test_different_jobs_of_one_id_are_all_taken_over(
     assert all(job_id.startswith("liteworks-") for job_id in completed[2:])
 
 
-def test_an_id_of_a_different_job_here_is_refused(store: Store, queue: Queue, file: File) -> None:
+def test_an_id_of_a_different_job_here_is_refused(store, queue, file):
     queue.publish(SendEmail("other"), id="mine")
     file.jobs({"id": "mine"}, {})
     told = refusal(file)
@@ -131,7 +115,7 @@ def test_an_id_of_a_different_job_here_is_refused(store: Store, queue: Queue, fi
 
 
 @sqlite_only
-def test_two_waiting_jobs_of_one_id_are_refused(store: Store, queue: Queue, file: File) -> None:
+def test_two_waiting_jobs_of_one_id_are_refused(store, queue, file):
     file.jobs({"id": "twice"}, {"id": "twice"})
     assert refusal(file).count("expected it to be unique in jobs") == 2
     assert is_empty(store, queue)
@@ -145,8 +129,8 @@ TABLES = ["jobs", "failed_jobs", "completed_jobs"]
 @pytest.mark.parametrize("table", TABLES)
 @pytest.mark.parametrize("ids", [(17, "emails-17"), ("emails-17", 17)], ids=str)
 def test_two_ids_that_would_be_one_are_told_before_anything_is_written(
-    store: Store, queue: Queue, file: File, table: str, ids: tuple[int | str, ...]
-) -> None:
+    store, queue, file, table, ids
+):
     file.add(table, *({"id": one, "payload": envelope(str(one))} for one in ids), {"id": "own"})
     for arguments in ([], ["--apply"]):
         with pytest.raises(CommandError) as error:
@@ -167,13 +151,13 @@ def test_two_ids_that_would_be_one_are_told_before_anything_is_written(
     assert len(jobs) == 2
 
 
-def test_another_name_keeps_two_ids_different(queue: Queue, file: File) -> None:
+def test_another_name_keeps_two_ids_different(queue, file):
     file.jobs({"id": 17}, {"id": "emails-17"})
     assert "2 waiting jobs" in apply(file, "--source=mails")
     assert [job.id for job in drain(queue)] == ["mails-17", "emails-17"]
 
 
-def test_ids_of_several_tables_that_would_be_one(store: Store, queue: Queue, file: File) -> None:
+def test_ids_of_several_tables_that_would_be_one(store, queue, file):
     """What has the same id in the file, too, is the same job, as ever."""
     file.jobs({"id": 17})
     file.add("failed_jobs", {"id": "emails-17"}, {"id": 17, "payload": envelope("old")})
@@ -186,7 +170,7 @@ def test_ids_of_several_tables_that_would_be_one(store: Store, queue: Queue, fil
 
 
 @sqlite_only
-def test_an_id_that_is_the_digest_of_another_one(queue: Queue, file: File) -> None:
+def test_an_id_that_is_the_digest_of_another_one(queue, file):
     file.jobs({"id": "with space"})
     apply(file)
     [job] = drain(queue)
@@ -195,7 +179,7 @@ def test_an_id_that_is_the_digest_of_another_one(queue: Queue, file: File) -> No
 
 
 @sqlite_only
-def test_a_row_that_is_refused_for_another_reason_takes_no_id(queue: Queue, file: File) -> None:
+def test_a_row_that_is_refused_for_another_reason_takes_no_id(queue, file):
     file.jobs({"id": 17, "msg_id": "m", "parent_id": b"\xff"}, {"id": "emails-17", "msg_id": "m"})
     told = refusal(file)
     assert "jobs row 1 (id 17 (int)): parent_id" in told
@@ -205,7 +189,7 @@ def test_a_row_that_is_refused_for_another_reason_takes_no_id(queue: Queue, file
 
 
 @sqlite_only
-def test_a_file_whose_name_is_no_text(queue: Queue, tmp_path: Path) -> None:
+def test_a_file_whose_name_is_no_text(queue, tmp_path):
     file = File(tmp_path, os.fsdecode(b"\xff.db"))
     file.jobs({"id": 17}, {"id": "own"})
     apply(file)

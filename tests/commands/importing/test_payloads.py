@@ -16,9 +16,7 @@ from tests.commands.importing.calling import (
     refusal,
     sqlite_only,
 )
-from tests.commands.importing.files import File, envelope
-from tests.contract.stores import Store
-from vtrr_django import Queue
+from tests.commands.importing.files import envelope
 from vtrr_django.models import FailedJob
 
 # -- what jobs are ---------------------------------------------------------------------
@@ -48,7 +46,7 @@ FIELDS = {"to": "x"}
     ids=str,
 )
 @sqlite_only
-def test_envelopes(queue: Queue, file: File, payload: Any, arguments: list[str]) -> None:
+def test_envelopes(queue, file, payload, arguments):
     file.jobs({"payload": json.dumps(payload)}, {"payload": json.dumps(payload).encode()})
     apply(file, *arguments)
     assert [(job.task_name, job.kwargs) for job in drain(queue)] == [("SendEmail", FIELDS)] * 2
@@ -64,7 +62,7 @@ def show(message: Picture) -> None: ...
 
 
 @sqlite_only
-def test_a_message_whose_fields_look_like_an_envelope(queue: Queue, file: File) -> None:
+def test_a_message_whose_fields_look_like_an_envelope(queue, file):
     queue.handler(show)
     fields = {"type": "png", "data": {"size": 3}}
     file.jobs({"payload": json.dumps(fields)})
@@ -73,7 +71,7 @@ def test_a_message_whose_fields_look_like_an_envelope(queue: Queue, file: File) 
 
 
 @sqlite_only
-def test_a_task_takes_the_fields_as_keywords(queue: Queue, file: File) -> None:
+def test_a_task_takes_the_fields_as_keywords(queue, file):
     def deliver(self: Any, to: str, copies: int = 1) -> None: ...
 
     task = queue.task(deliver)
@@ -107,9 +105,7 @@ def test_a_task_takes_the_fields_as_keywords(queue: Queue, file: File) -> None:
     ids=str,
 )
 @sqlite_only
-def test_payloads_that_are_not_understood(
-    store: Store, queue: Queue, file: File, payload: Any, arguments: list[str], told: str
-) -> None:
+def test_payloads_that_are_not_understood(store, queue, file, payload, arguments, told):
     [_, bad] = file.jobs({}, {"payload": json.dumps(payload)})
     said = refusal(file, *arguments)
     assert told in said
@@ -127,16 +123,14 @@ def tick(message: Tick) -> None: ...
 
 
 @sqlite_only
-def test_none_of_the_fields_is_known(queue: Queue, file: File) -> None:
+def test_none_of_the_fields_is_known(queue, file):
     queue.handler(tick)
     file.jobs({"payload": json.dumps({"type": "Tick", "body": {"nr": 1}})})
     assert "expected fields of Tick (number), got none of them" in refusal(file)
 
 
 @sqlite_only
-def test_unknown_fields_are_told(
-    queue: Queue, file: File, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_unknown_fields_are_told(queue, file, capsys):
     file.jobs(*[{"payload": envelope(old=1)}] * 3)
     apply(file)
     err = capsys.readouterr().err
@@ -146,7 +140,7 @@ def test_unknown_fields_are_told(
 
 @pytest.mark.parametrize("option", ["--task=SendMail", "--map=Mail=SendMail"])
 @sqlite_only
-def test_options_that_name_no_task_are_refused(queue: Queue, file: File, option: str) -> None:
+def test_options_that_name_no_task_are_refused(queue, file, option):
     file.jobs({})
     assert "did you mean 'SendEmail'?" in refusal(file, option)
 
@@ -161,14 +155,12 @@ def test_options_that_name_no_task_are_refused(queue: Queue, file: File, option:
     ],
 )
 @sqlite_only
-def test_options_that_contradict(queue: Queue, file: File, arguments: list[str], told: str) -> None:
+def test_options_that_contradict(queue, file, arguments, told):
     assert told in refusal(file, *arguments)
 
 
 @sqlite_only
-def test_a_process_that_knows_no_handler(
-    queue: Queue, file: File, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_process_that_knows_no_handler(queue, file, capsys):
     queue._runnables.clear()
     file.jobs({})
     assert "this process knows none" in refusal(file)
@@ -178,7 +170,7 @@ def test_a_process_that_knows_no_handler(
 
 
 @sqlite_only
-def test_a_process_that_knows_no_handler_and_is_told_the_task(queue: Queue, file: File) -> None:
+def test_a_process_that_knows_no_handler_and_is_told_the_task(queue, file):
     queue._runnables.clear()
     file.jobs({"payload": envelope(type_name="app.Elsewhere")})
     apply(file, "--task=Elsewhere")
@@ -198,14 +190,14 @@ def halve(message: Even) -> None: ...
 
 
 @sqlite_only
-def test_a_message_that_its_class_refuses(queue: Queue, file: File) -> None:
+def test_a_message_that_its_class_refuses(queue, file):
     queue.handler(halve)
     file.jobs({"payload": json.dumps({"type": "Even", "data": {"number": 3}})})
     assert "expected the fields of an Even, got an error: LookupError('odd')" in refusal(file)
 
 
 @sqlite_only
-def test_a_name_that_two_tasks_have(queue: Queue, file: File) -> None:
+def test_a_name_that_two_tasks_have(queue, file):
     def send(self: Any, to: str) -> None: ...
 
     one = queue.task(send)
@@ -219,7 +211,7 @@ def test_a_name_that_two_tasks_have(queue: Queue, file: File) -> None:
 
 
 @sqlite_only
-def test_types_that_are_gone_are_fine_for_completed_jobs_only(queue: Queue, file: File) -> None:
+def test_types_that_are_gone_are_fine_for_completed_jobs_only(queue, file):
     gone = {"payload": envelope(type_name="Gone")}
     file.add("completed_jobs", gone)
     assert "1 completed job" in apply(file)
@@ -230,7 +222,7 @@ def test_types_that_are_gone_are_fine_for_completed_jobs_only(queue: Queue, file
 # -- whose they are --------------------------------------------------------------------
 
 
-def test_partitions(queue: Queue, file: File) -> None:
+def test_partitions(queue, file):
     file.jobs(*({"payload": envelope(tenant=tenant)} for tenant in ("a", "b", "", "a")))
     file.add("failed_jobs", {"payload": envelope(tenant="c")})
     apply(file, "--partition-field=tenant")
@@ -240,14 +232,14 @@ def test_partitions(queue: Queue, file: File) -> None:
 
 
 @sqlite_only
-def test_one_partition_for_all(queue: Queue, file: File) -> None:
+def test_one_partition_for_all(queue, file):
     file.jobs({}, {})
     apply(file, "--partition=Ünï key")
     assert {job.partition_key for job in drain(queue)} == {"Ünï key"}
 
 
 @sqlite_only
-def test_a_partition_from_deep_inside(queue: Queue, file: File) -> None:
+def test_a_partition_from_deep_inside(queue, file):
     file.jobs({"payload": envelope(user={"id": 17})})
     apply(file, "--partition-field=user.id")
     assert [job.partition_key for job in drain(queue)] == ["17"]
@@ -255,7 +247,7 @@ def test_a_partition_from_deep_inside(queue: Queue, file: File) -> None:
 
 @pytest.mark.parametrize("value", [None, True, 1.5, [], "x" * 256, "a\x01"], ids=str)
 @sqlite_only
-def test_partitions_that_cannot_be(store: Store, queue: Queue, file: File, value: Any) -> None:
+def test_partitions_that_cannot_be(store, queue, file, value):
     file.jobs({"payload": envelope(user=value)})
     assert "payload.user: expected" in refusal(file, "--partition-field=user")
     assert is_empty(store, queue)
@@ -282,7 +274,7 @@ DUE = datetime(2199, 1, 2, 3, 4, 5, 500_000, tzinfo=UTC)
     ids=str,
 )
 @sqlite_only
-def test_times(queue: Queue, file: File, value: Any) -> None:
+def test_times(queue, file, value):
     [job_id] = file.jobs({"scheduled_at": value})
     apply(file)
     info = queue.job(job_id)
@@ -317,9 +309,7 @@ def test_times(queue: Queue, file: File, value: Any) -> None:
     ids=str,
 )
 @sqlite_only
-def test_columns_that_are_not_understood(
-    store: Store, queue: Queue, file: File, column: str, value: Any
-) -> None:
+def test_columns_that_are_not_understood(store, queue, file, column, value):
     file.jobs({column: value})
     assert f"{column}: expected" in refusal(file)
     assert is_empty(store, queue)
@@ -334,9 +324,7 @@ def test_columns_that_are_not_understood(
     ],
 )
 @sqlite_only
-def test_history_that_is_not_understood(
-    store: Store, queue: Queue, file: File, table: str, column: str
-) -> None:
+def test_history_that_is_not_understood(store, queue, file, table, column):
     file.jobs({})
     file.add(table, {column: "?"})
     assert f"{table} row 1" in refusal(file)
@@ -345,7 +333,7 @@ def test_history_that_is_not_understood(
 
 
 @sqlite_only
-def test_reasons_and_workers_may_be_anything(store: Store, queue: Queue, file: File) -> None:
+def test_reasons_and_workers_may_be_anything(store, queue, file):
     file.add("failed_jobs", {"reason": "a\x00" + "y" * 5000}, {"reason": None})
     file.add("completed_jobs", {"worker_id": b"\xff" * 300})
     apply(file)

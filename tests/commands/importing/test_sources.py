@@ -5,9 +5,7 @@ from __future__ import annotations
 import os
 import sqlite3
 import tracemalloc
-from collections.abc import Callable
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -21,8 +19,6 @@ from tests.commands.importing.calling import (
     sqlite_only,
 )
 from tests.commands.importing.files import File, envelope
-from tests.contract.stores import Store
-from vtrr_django import Queue
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.contrib.liteworks.takeover import TakeOver
 
@@ -47,9 +43,7 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize("table", ["jobs", "completed_jobs"])
-def test_hostile_payloads_are_refused_with_their_row(
-    store: Store, queue: Queue, file: File, table: str
-) -> None:
+def test_hostile_payloads_are_refused_with_their_row(store, queue, file, table):
     file.add(table, *({"id": name, "payload": payload} for name, payload in HOSTILE.items()))
     file.jobs({"id": "good"})
     told = refusal(file)
@@ -64,7 +58,7 @@ def test_hostile_payloads_are_refused_with_their_row(
 
 
 @sqlite_only
-def test_no_more_rows_are_named_than_anybody_reads(queue: Queue, file: File) -> None:
+def test_no_more_rows_are_named_than_anybody_reads(queue, file):
     file.jobs(*[{"payload": "?"}] * 33)
     told = refusal(file)
     assert told.count("jobs row") == 20
@@ -72,7 +66,7 @@ def test_no_more_rows_are_named_than_anybody_reads(queue: Queue, file: File) -> 
 
 
 @sqlite_only
-def test_ten_thousand_jobs_in_bounded_memory(store: Store, queue: Queue, file: File) -> None:
+def test_ten_thousand_jobs_in_bounded_memory(store, queue, file):
     file.many({"payload": envelope("x" * 3000)} for _ in range(10_000))
     assert file.path.stat().st_size > 30_000_000
     call(file)  # what is loaded once
@@ -100,9 +94,7 @@ def test_ten_thousand_jobs_in_bounded_memory(store: Store, queue: Queue, file: F
     ids=["missing", "empty", "directory", "text", "damaged", "dangling", "pipe"],
 )
 @sqlite_only
-def test_what_is_no_file_of_sqlite(
-    queue: Queue, tmp_path: Path, make: Callable[[Path], Any]
-) -> None:
+def test_what_is_no_file_of_sqlite(queue, tmp_path, make):
     path = tmp_path / "emails.db"
     make(path)
     told = refusal(path)
@@ -112,12 +104,12 @@ def test_what_is_no_file_of_sqlite(
 
 
 @sqlite_only
-def test_a_path_that_cannot_be(queue: Queue) -> None:
+def test_a_path_that_cannot_be(queue):
     assert "expected" in refusal("a\0b.db")
 
 
 @sqlite_only
-def test_a_path_with_everything(queue: Queue, tmp_path: Path) -> None:
+def test_a_path_with_everything(queue, tmp_path):
     file = File(tmp_path, "a b?mode=rwc#%41.db")
     file.jobs({"id": 1})
     apply(file)
@@ -135,16 +127,12 @@ def test_a_path_with_everything(queue: Queue, tmp_path: Path) -> None:
     ],
 )
 @sqlite_only
-def test_files_of_other_programs(
-    queue: Queue, tmp_path: Path, tables: dict[str, str | None], told: str
-) -> None:
+def test_files_of_other_programs(queue, tmp_path, tables, told):
     assert told in refusal(File(tmp_path, **tables))
 
 
 @sqlite_only
-def test_what_is_missing_or_more_is_told(
-    queue: Queue, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_what_is_missing_or_more_is_told(queue, tmp_path, capsys):
     file = File(
         tmp_path,
         jobs="id TEXT PRIMARY KEY, payload, scheduled_at, priority",
@@ -163,7 +151,7 @@ def test_what_is_missing_or_more_is_told(
 
 
 @sqlite_only
-def test_a_table_without_row_numbers(queue: Queue, tmp_path: Path) -> None:
+def test_a_table_without_row_numbers(queue, tmp_path):
     file = File(tmp_path, jobs="id PRIMARY KEY, payload, scheduled_at) WITHOUT ROWID --")
     with closing(sqlite3.connect(file.path)) as raw, raw:
         for job_id in "ba":
@@ -175,7 +163,7 @@ def test_a_table_without_row_numbers(queue: Queue, tmp_path: Path) -> None:
 # -- live files ------------------------------------------------------------------------
 
 
-def test_claims_are_told_of(queue: Queue, file: File, capsys: pytest.CaptureFixture[str]) -> None:
+def test_claims_are_told_of(queue, file, capsys):
     file.jobs(*({"claimed_by": f"w-{i}", "claimed_at": 1} for i in range(5)), {})
     call(file)
     assert "5 waiting jobs are claimed (by w-0, w-1, w-2, ...)" in capsys.readouterr().err
@@ -184,9 +172,7 @@ def test_claims_are_told_of(queue: Queue, file: File, capsys: pytest.CaptureFixt
 
 
 @sqlite_only
-def test_a_file_that_a_server_has_open(
-    queue: Queue, file: File, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_file_that_a_server_has_open(queue, file, capsys, monkeypatch):
     with closing(sqlite3.connect(file.path)) as server:
         server.execute("PRAGMA journal_mode=WAL")
         server.execute("SELECT * FROM jobs").fetchall()
@@ -208,7 +194,7 @@ def test_a_file_that_a_server_has_open(
 
 
 @sqlite_only
-def test_a_file_that_is_locked(queue: Queue, file: File, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_that_is_locked(queue, file, monkeypatch):
     monkeypatch.setattr("vtrr_django.contrib.liteworks.source._BUSY_SECONDS", 0)
     file.jobs({})
     with closing(sqlite3.connect(file.path, isolation_level=None)) as other:
@@ -217,6 +203,6 @@ def test_a_file_that_is_locked(queue: Queue, file: File, monkeypatch: pytest.Mon
 
 
 @sqlite_only
-def test_the_file_is_opened_to_be_read_only(queue: Queue, file: File) -> None:
+def test_the_file_is_opened_to_be_read_only(queue, file):
     with open_file(file.path) as source, pytest.raises(sqlite3.OperationalError, match="readonly"):
         source._connection.execute("DELETE FROM jobs")

@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,7 +17,7 @@ AddUpload = Callable[..., Upload]
 
 
 @pytest.fixture(autouse=True)
-def media(settings: Any, tmp_path: Path) -> Path:
+def media(settings, tmp_path):
     settings.MEDIA_ROOT = tmp_path / "media"
     # The real hashers are slow on purpose.
     settings.PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
@@ -26,38 +25,38 @@ def media(settings: Any, tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def ann(db: None) -> User:
+def ann(db):
     return User.objects.create_user("ann", password="a password for ann")
 
 
 @pytest.fixture
-def bob(db: None) -> User:
+def bob(db):
     return User.objects.create_user("bob")
 
 
 @pytest.fixture
-def as_ann(ann: User) -> Client:
+def as_ann(ann):
     client = Client()
     client.force_login(ann)
     return client
 
 
 @pytest.fixture
-def as_bob(bob: User) -> Client:
+def as_bob(bob):
     client = Client()
     client.force_login(bob)
     return client
 
 
 @pytest.fixture
-def png() -> bytes:
+def png():
     content = io.BytesIO()
     Image.new("RGB", (640, 320)).save(content, format="PNG")
     return content.getvalue()
 
 
 @pytest.fixture
-def add_upload(ann: User) -> AddUpload:
+def add_upload(ann):
     """Return a function that stores an upload without queueing a job."""
 
     def add_upload(content: bytes = b"one two\n", owner: User = ann, **values: Any) -> Upload:

@@ -25,7 +25,7 @@ def results(upload: Upload) -> dict[str, Any]:
     return {name: row[name] for name in row if name not in ("started_at", "finished_at", "job_id")}
 
 
-def test_a_text_is_examined(add_upload: AddUpload) -> None:
+def test_a_text_is_examined(add_upload):
     upload = add_upload(b"one two\nthree\n")
 
     process_upload(upload.pk)
@@ -37,7 +37,7 @@ def test_a_text_is_examined(add_upload: AddUpload) -> None:
     assert upload.created_at <= upload.started_at <= upload.finished_at
 
 
-def test_an_image_is_examined(add_upload: AddUpload, png: bytes) -> None:
+def test_an_image_is_examined(add_upload, png):
     upload = add_upload(png)
 
     process_upload(upload.pk)
@@ -47,7 +47,7 @@ def test_an_image_is_examined(add_upload: AddUpload, png: bytes) -> None:
     assert all(Path(path).exists() for path in upload.thumbnail_paths().values())
 
 
-def test_an_empty_file_is_done(add_upload: AddUpload) -> None:
+def test_an_empty_file_is_done(add_upload):
     upload = add_upload(b"")
 
     process_upload(upload.pk)
@@ -56,7 +56,7 @@ def test_an_empty_file_is_done(add_upload: AddUpload) -> None:
     assert (upload.state, upload.content_type) == ("done", "application/x-empty")
 
 
-def test_a_broken_image_fails_for_good_with_a_reason(add_upload: AddUpload, png: bytes) -> None:
+def test_a_broken_image_fails_for_good_with_a_reason(add_upload, png):
     upload = add_upload(png[:60])
 
     process_upload(upload.pk)  # returns: a retry would not mend the file
@@ -69,9 +69,7 @@ def test_a_broken_image_fails_for_good_with_a_reason(add_upload: AddUpload, png:
 
 
 @pytest.mark.parametrize("content", [b"text\n", b"\x89PNG\r\n\x1a\nbroken", None])
-def test_running_twice_gives_the_same(
-    add_upload: AddUpload, png: bytes, content: bytes | None, media: Path
-) -> None:
+def test_running_twice_gives_the_same(add_upload, png, content, media):
     upload = add_upload(png if content is None else content)
 
     process_upload(upload.pk)
@@ -82,7 +80,7 @@ def test_running_twice_gives_the_same(
     assert first == second
 
 
-def test_an_upload_deleted_meanwhile_is_no_error(add_upload: AddUpload, media: Path) -> None:
+def test_an_upload_deleted_meanwhile_is_no_error(add_upload, media):
     upload = add_upload()
     pk = upload.pk
     upload.delete()
@@ -90,9 +88,7 @@ def test_an_upload_deleted_meanwhile_is_no_error(add_upload: AddUpload, media: P
     process_upload(pk)
 
 
-def test_an_upload_deleted_during_its_job_leaves_no_thumbnails(
-    add_upload: AddUpload, png: bytes, media: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_upload_deleted_during_its_job_leaves_no_thumbnails(add_upload, png, media, monkeypatch):
     upload = add_upload(png)
     examine = processing.examine
 
@@ -107,9 +103,7 @@ def test_an_upload_deleted_during_its_job_leaves_no_thumbnails(
     assert not [path for path in media.rglob("*") if path.is_file()]
 
 
-def test_a_failing_disk_is_left_to_the_queues_retry(
-    add_upload: AddUpload, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_failing_disk_is_left_to_the_queues_retry(add_upload, monkeypatch):
     upload = add_upload()
 
     def fail(*args: Any) -> None:
@@ -126,7 +120,7 @@ def test_a_failing_disk_is_left_to_the_queues_retry(
 
 
 @pytest.mark.parametrize("state", ["waiting", "processing"])
-def test_a_job_that_is_given_up_fails_its_upload(add_upload: AddUpload, state: str) -> None:
+def test_a_job_that_is_given_up_fails_its_upload(add_upload, state):
     upload, other = add_upload(state=state, job_id="j1"), add_upload(state=state, job_id="j2")
 
     job_finished.send(
@@ -145,9 +139,7 @@ def test_a_job_that_is_given_up_fails_its_upload(add_upload: AddUpload, state: s
 
 
 @pytest.mark.parametrize(("dead", "state"), [(True, "failed"), (False, "processing")])
-def test_a_job_whose_workers_died_too_often_fails_its_upload(
-    add_upload: AddUpload, dead: bool, state: str
-) -> None:
+def test_a_job_whose_workers_died_too_often_fails_its_upload(add_upload, dead, state):
     upload = add_upload(state="processing", job_id="j1")
 
     job_reclaimed.send(
@@ -164,7 +156,7 @@ def test_a_job_whose_workers_died_too_often_fails_its_upload(
     assert upload.state == state
 
 
-def test_a_finished_upload_stays_finished(add_upload: AddUpload) -> None:
+def test_a_finished_upload_stays_finished(add_upload):
     upload = add_upload(job_id="j1", state="done")
 
     for status in ("completed", "failed"):
@@ -174,7 +166,7 @@ def test_a_finished_upload_stays_finished(add_upload: AddUpload) -> None:
     assert upload.state == "done"
 
 
-def test_accounts_are_created_once(db: None) -> None:
+def test_accounts_are_created_once(db):
     create_accounts()
     operator = User.objects.get(username="operator")
     operator.set_password("changed")

@@ -5,8 +5,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from django.contrib.auth.models import User
-from django.test import Client
 
 from example_project.uploads import presentation
 from example_project.uploads.models import Upload
@@ -17,21 +15,21 @@ AddUpload = Callable[..., Upload]
 
 
 @pytest.mark.parametrize("path", ["/", "/state/", "/uploads/1/", "/uploads/1/thumbnail-96.png"])
-def test_strangers_are_sent_to_the_login(client: Client, db: None, path: str) -> None:
+def test_strangers_are_sent_to_the_login(client, db, path):
     response = client.get(path)
 
     assert response.status_code == 302
     assert response.url == f"/login/?next={path}"
 
 
-def test_strangers_cannot_upload(client: Client, db: None) -> None:
+def test_strangers_cannot_upload(client, db):
     response = client.post("/", {"files": []})
 
     assert response.status_code == 302
     assert not Upload.objects.exists()
 
 
-def test_signing_in_and_out(client: Client, ann: User) -> None:
+def test_signing_in_and_out(client, ann):
     assert "correct username" in client.post("/login/", {"username": "ann", "password": "x"}).text
 
     signed_in = client.post("/login/", {"username": "ann", "password": "a password for ann"})
@@ -42,9 +40,7 @@ def test_signing_in_and_out(client: Client, ann: User) -> None:
     assert client.get("/").status_code == 302
 
 
-def test_the_state_is_that_of_ones_own_files_only(
-    as_ann: Client, as_bob: Client, bob: User, add_upload: AddUpload
-) -> None:
+def test_the_state_is_that_of_ones_own_files_only(as_ann, as_bob, bob, add_upload):
     mine = add_upload()
     add_upload(owner=bob, original_name="bob's secret")
 
@@ -56,9 +52,7 @@ def test_the_state_is_that_of_ones_own_files_only(
     assert "secret" in as_bob.get("/").text
 
 
-def test_other_peoples_pages_and_pictures_do_not_exist(
-    as_ann: Client, as_bob: Client, add_upload: AddUpload, png: bytes
-) -> None:
+def test_other_peoples_pages_and_pictures_do_not_exist(as_ann, as_bob, add_upload, png):
     upload = add_upload(png)
     process_upload(upload.pk)
 
@@ -69,7 +63,7 @@ def test_other_peoples_pages_and_pictures_do_not_exist(
         assert as_bob.get(path).status_code == 404
 
 
-def test_the_state_follows_the_job(as_ann: Client, add_upload: AddUpload, png: bytes) -> None:
+def test_the_state_follows_the_job(as_ann, add_upload, png):
     upload = add_upload(png)
     (waiting,) = as_ann.get("/state/").json()["uploads"]
     process_upload(upload.pk)
@@ -81,7 +75,7 @@ def test_the_state_follows_the_job(as_ann: Client, add_upload: AddUpload, png: b
     assert done["facts"].startswith("PNG image · 640 × 320 pixels · ")
 
 
-def test_waiting_files_say_how_many_are_before_them(as_ann: Client, add_upload: AddUpload) -> None:
+def test_waiting_files_say_how_many_are_before_them(as_ann, add_upload):
     for state in ("waiting", "done", "waiting", "processing", "waiting"):
         add_upload(state=state)
 
@@ -92,9 +86,7 @@ def test_waiting_files_say_how_many_are_before_them(as_ann: Client, add_upload: 
     assert "1 file of yours before it" in facts[2]
 
 
-def test_the_number_before_it_counts_what_is_on_other_pages(
-    as_ann: Client, add_upload: AddUpload, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_number_before_it_counts_what_is_on_other_pages(as_ann, add_upload, monkeypatch):
     monkeypatch.setattr(presentation, "PAGE_SIZE", 2)
     for _ in range(5):
         add_upload()
@@ -110,17 +102,13 @@ def test_the_number_before_it_counts_what_is_on_other_pages(
 
 
 @pytest.mark.parametrize("page", ["0", "-1", "99", "x", ""])
-def test_a_page_that_does_not_exist_is_mended(
-    as_ann: Client, add_upload: AddUpload, page: str
-) -> None:
+def test_a_page_that_does_not_exist_is_mended(as_ann, add_upload, page):
     add_upload()
 
     assert as_ann.get(f"/state/?page={page}").json()["page"] == 1
 
 
-def test_polling_takes_few_queries(
-    as_ann: Client, add_upload: AddUpload, django_assert_max_num_queries: Callable[[int], object]
-) -> None:
+def test_polling_takes_few_queries(as_ann, add_upload, django_assert_max_num_queries):
     for _ in range(60):
         add_upload()
 
@@ -128,9 +116,7 @@ def test_polling_takes_few_queries(
         as_ann.get("/state/")
 
 
-def test_a_thumbnail_is_served_as_a_picture_and_nothing_else(
-    as_ann: Client, add_upload: AddUpload, png: bytes
-) -> None:
+def test_a_thumbnail_is_served_as_a_picture_and_nothing_else(as_ann, add_upload, png):
     upload = add_upload(png)
     process_upload(upload.pk)
 
@@ -143,9 +129,7 @@ def test_a_thumbnail_is_served_as_a_picture_and_nothing_else(
     assert response["Cache-Control"].startswith("private")
 
 
-def test_thumbnails_that_are_not_there_are_not_found(
-    as_ann: Client, add_upload: AddUpload, png: bytes
-) -> None:
+def test_thumbnails_that_are_not_there_are_not_found(as_ann, add_upload, png):
     text, upload = add_upload(), add_upload(png)
     process_upload(upload.pk)
 
@@ -155,7 +139,7 @@ def test_thumbnails_that_are_not_there_are_not_found(
     assert as_ann.get(f"/uploads/{upload.pk}/thumbnail-96.png").status_code == 404
 
 
-def test_the_page_of_one_file_tells_all_about_it(as_ann: Client, add_upload: AddUpload) -> None:
+def test_the_page_of_one_file_tells_all_about_it(as_ann, add_upload):
     upload = add_upload(b"one two\nthree\n", original_name="<i>notes</i>")
     process_upload(upload.pk)
 
@@ -168,21 +152,21 @@ def test_the_page_of_one_file_tells_all_about_it(as_ann: Client, add_upload: Add
 
 
 @pytest.mark.parametrize("path", ["/", "/login/", "/state/", "/no-such-page/", "/admin/"])
-def test_every_page_has_a_strict_policy(admin_client: Client, path: str) -> None:
+def test_every_page_has_a_strict_policy(admin_client, path):
     policy = admin_client.get(path)["Content-Security-Policy"]
 
     assert "default-src 'none'" in policy
     assert "unsafe" not in policy
 
 
-def test_no_template_has_anything_inline_that_the_policy_forbids() -> None:
+def test_no_template_has_anything_inline_that_the_policy_forbids():
     for template in (ROOT / "templates").rglob("*.html"):
         source = template.read_text("utf-8")
         assert not re.search(r"<style|\sstyle=|\son[a-z]+=|javascript:", source), template
         assert not re.search(r"<script(?![^>]*\ssrc=)", source), template
 
 
-def test_static_files_are_served_with_debug_off(client: Client, db: None) -> None:
+def test_static_files_are_served_with_debug_off(client, db):
     response = client.get("/static/uploads/style.css")
 
     assert response.status_code == 200
@@ -192,9 +176,7 @@ def test_static_files_are_served_with_debug_off(client: Client, db: None) -> Non
     assert client.get("/static/no-such-file.css").status_code == 404
 
 
-def test_the_admin_shows_uploads_and_cannot_change_them(
-    admin_client: Client, add_upload: AddUpload
-) -> None:
+def test_the_admin_shows_uploads_and_cannot_change_them(admin_client, add_upload):
     upload = add_upload(original_name="report.txt")
 
     assert "report.txt" in admin_client.get("/admin/uploads/upload/").text
@@ -205,9 +187,7 @@ def test_the_admin_shows_uploads_and_cannot_change_them(
 
 
 @pytest.mark.django_db(transaction=True)
-def test_operators_see_the_queue_and_everybody_its_health(
-    admin_client: Client, client: Client, ann: User
-) -> None:
+def test_operators_see_the_queue_and_everybody_its_health(admin_client, client, ann):
     process_upload.enqueue("7", partition_key="ann")
 
     assert "ann" in admin_client.get("/admin/vtrr_django/queuestate/uploads/").text
@@ -217,9 +197,7 @@ def test_operators_see_the_queue_and_everybody_its_health(
 
 
 @pytest.mark.django_db(transaction=True)
-def test_deleting_in_the_admin_removes_the_files(
-    admin_client: Client, add_upload: AddUpload, png: bytes, media: Path
-) -> None:
+def test_deleting_in_the_admin_removes_the_files(admin_client, add_upload, png, media):
     upload = add_upload(png)
     process_upload(upload.pk)
     assert len([path for path in media.rglob("*") if path.is_file()]) == 4
@@ -230,7 +208,7 @@ def test_deleting_in_the_admin_removes_the_files(
     assert not [path for path in media.rglob("*") if path.is_file()]
 
 
-def test_the_secret_key_is_made_once(tmp_path: Path) -> None:
+def test_the_secret_key_is_made_once(tmp_path):
     from example_project.secret_key import read_or_create
 
     path = tmp_path / "key"

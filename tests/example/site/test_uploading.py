@@ -5,7 +5,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from django.contrib.auth.models import User
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import transaction
 from django.test import Client
@@ -31,7 +30,7 @@ def errors(response: Any) -> str:
     return " ".join(response.json()["errors"])
 
 
-def test_files_become_rows_files_and_jobs(as_ann: Client, ann: User, media: Path) -> None:
+def test_files_become_rows_files_and_jobs(as_ann, ann, media):
     files = [a_file("a.txt", b"a"), a_file("b.txt", b"bb"), a_file("c.txt", b"")]
 
     response = as_ann.post("/", {"files": files})
@@ -50,7 +49,7 @@ def test_files_become_rows_files_and_jobs(as_ann: Client, ann: User, media: Path
     assert get_queue("uploads").stats()["ready"] == 3
 
 
-def test_a_script_is_answered_in_json(as_ann: Client) -> None:
+def test_a_script_is_answered_in_json(as_ann):
     response = as_ann.post("/", {"files": [a_file(), a_file()]}, headers=JSON)
 
     assert response.status_code == 201
@@ -59,13 +58,13 @@ def test_a_script_is_answered_in_json(as_ann: Client) -> None:
     }
 
 
-def test_a_browser_is_told_how_many_files_came(as_ann: Client) -> None:
+def test_a_browser_is_told_how_many_files_came(as_ann):
     response = as_ann.post("/", {"files": [a_file(), a_file()]}, follow=True)
 
     assert "2 files were received." in response.text
 
 
-def test_a_large_file_weighs_more(as_ann: Client) -> None:
+def test_a_large_file_weighs_more(as_ann):
     as_ann.post("/", {"files": [a_file(content=b"x" * 2_500_000), a_file()]})
 
     assert list(Job.objects.order_by("seq").values_list("weight", flat=True)) == [3, 1]
@@ -74,16 +73,14 @@ def test_a_large_file_weighs_more(as_ann: Client) -> None:
 @pytest.mark.parametrize(
     ("size", "weight"), [(0, 1), (1, 1), (2**20, 1), (2**20 + 1, 2), (10 * 2**20, 10)]
 )
-def test_weights(size: int, weight: int) -> None:
+def test_weights(size, weight):
     assert services.weight_of(size) == weight
 
 
 @pytest.mark.parametrize(
     "name", ["../../etc/passwd", "..\\..\\boot.ini", "/etc/passwd", "a/b/c.txt", "<b>&.txt"]
 )
-def test_a_name_is_kept_as_text_and_never_used_as_a_path(
-    as_ann: Client, ann: User, media: Path, name: str
-) -> None:
+def test_a_name_is_kept_as_text_and_never_used_as_a_path(as_ann, ann, media, name):
     as_ann.post("/", {"files": [a_file(name)]})
 
     upload = Upload.objects.get()
@@ -92,13 +89,13 @@ def test_a_name_is_kept_as_text_and_never_used_as_a_path(
     assert "<b>" not in as_ann.get("/").text
 
 
-def test_control_characters_in_a_name_are_replaced() -> None:
+def test_control_characters_in_a_name_are_replaced():
     assert services._as_text("a\u202egnp.exe\x00") == "a\ufffdgnp.exe\ufffd"
     assert services._as_text("") == "unnamed"
     assert len(services._as_text("x" * 1000)) == 255
 
 
-def test_what_is_stored_is_for_the_servers_user_alone(as_ann: Client, media: Path) -> None:
+def test_what_is_stored_is_for_the_servers_user_alone(as_ann, media):
     as_ann.post("/", {"files": [a_file()]})
 
     (path,) = stored(media)
@@ -106,7 +103,7 @@ def test_what_is_stored_is_for_the_servers_user_alone(as_ann: Client, media: Pat
     assert path.parent.stat().st_mode & 0o077 == 0
 
 
-def test_no_file_is_a_friendly_error(as_ann: Client) -> None:
+def test_no_file_is_a_friendly_error(as_ann):
     response = as_ann.post("/", {})
 
     assert response.status_code == 400
@@ -114,7 +111,7 @@ def test_no_file_is_a_friendly_error(as_ann: Client) -> None:
     assert errors(as_ann.post("/", {}, headers=JSON)) == "Please choose at least one file."
 
 
-def test_too_many_files_are_refused_together(as_ann: Client, settings: Any, media: Path) -> None:
+def test_too_many_files_are_refused_together(as_ann, settings, media):
     settings.UPLOADS_MAX_FILES = 2
 
     response = as_ann.post("/", {"files": [a_file()] * 3}, headers=JSON)
@@ -126,7 +123,7 @@ def test_too_many_files_are_refused_together(as_ann: Client, settings: Any, medi
     assert not stored(media)
 
 
-def test_each_file_that_is_too_large_is_named(as_ann: Client, settings: Any) -> None:
+def test_each_file_that_is_too_large_is_named(as_ann, settings):
     settings.UPLOADS_MAX_FILE_BYTES = 10
     files = [a_file("x.bin", b"x" * 11), a_file("ok.bin", b"x" * 10), a_file("y.bin", b"y" * 12)]
 
@@ -138,7 +135,7 @@ def test_each_file_that_is_too_large_is_named(as_ann: Client, settings: Any) -> 
     assert not Upload.objects.exists()
 
 
-def test_too_much_together_is_refused(as_ann: Client, settings: Any) -> None:
+def test_too_much_together_is_refused(as_ann, settings):
     settings.UPLOADS_MAX_REQUEST_BYTES = 15
     files = [a_file(content=b"x" * 8), a_file(content=b"y" * 8)]
 
@@ -147,7 +144,7 @@ def test_too_much_together_is_refused(as_ann: Client, settings: Any) -> None:
     assert said.startswith("Together these are 16")
 
 
-def test_far_too_many_files_get_a_page_too(as_ann: Client, settings: Any) -> None:
+def test_far_too_many_files_get_a_page_too(as_ann, settings):
     settings.DATA_UPLOAD_MAX_NUMBER_FILES = 2
 
     response = as_ann.post("/", {"files": [a_file()] * 3})
@@ -156,9 +153,7 @@ def test_far_too_many_files_get_a_page_too(as_ann: Client, settings: Any) -> Non
     assert "send fewer at a time" in response.text
 
 
-def test_when_queueing_fails_nothing_is_left(
-    as_ann: Client, media: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_when_queueing_fails_nothing_is_left(as_ann, media, monkeypatch):
     def fail(**kwargs: Any) -> None:
         assert Upload.objects.count() == 2
         raise RuntimeError("no queue today")
@@ -173,9 +168,7 @@ def test_when_queueing_fails_nothing_is_left(
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_rollback_after_queueing_leaves_neither_rows_nor_jobs(
-    as_ann: Client, ann: User, media: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_rollback_after_queueing_leaves_neither_rows_nor_jobs(as_ann, ann, media, monkeypatch):
     queue = services.process_upload.queue
 
     def fail_late(**kwargs: Any) -> None:
@@ -193,9 +186,7 @@ def test_a_rollback_after_queueing_leaves_neither_rows_nor_jobs(
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_store_that_refuses_after_the_commit_leaves_nothing(
-    as_ann: Client, media: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_store_that_refuses_after_the_commit_leaves_nothing(as_ann, media, monkeypatch):
     def refuse() -> None:
         assert Upload.objects.count() == 1
         raise StoreUnavailable("no Redis today")
@@ -211,7 +202,7 @@ def test_a_store_that_refuses_after_the_commit_leaves_nothing(
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_callers_rollback_takes_rows_and_jobs_along(ann: User) -> None:
+def test_a_callers_rollback_takes_rows_and_jobs_along(ann):
     with transaction.atomic():
         services.accept(ann, [a_file()])
         assert Job.objects.count() == 1
@@ -221,9 +212,7 @@ def test_a_callers_rollback_takes_rows_and_jobs_along(ann: User) -> None:
     assert not Job.objects.exists()
 
 
-def test_a_disk_that_fails_half_way_leaves_nothing(
-    as_ann: Client, media: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_disk_that_fails_half_way_leaves_nothing(as_ann, media, monkeypatch):
     save, calls = services.default_storage.save, []
 
     def fail_second(*args: Any) -> str:
@@ -240,7 +229,7 @@ def test_a_disk_that_fails_half_way_leaves_nothing(
     assert not stored(media)
 
 
-def test_a_post_without_a_token_is_refused_kindly(ann: User) -> None:
+def test_a_post_without_a_token_is_refused_kindly(ann):
     client = Client(enforce_csrf_checks=True)
     client.force_login(ann)
 

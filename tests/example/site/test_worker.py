@@ -5,10 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from django.contrib.auth.models import User
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import OperationalError
-from django.test import Client
 
 from example_project.processes import time_limit
 from example_project.uploads import processing
@@ -24,7 +22,7 @@ def work() -> None:
     get_queue("uploads").worker(concurrency=2, poll_interval=0.01).run_burst()
 
 
-def test_what_is_posted_is_processed(as_ann: Client, ann: User, png: bytes) -> None:
+def test_what_is_posted_is_processed(as_ann, ann, png):
     files = [
         SimpleUploadedFile("a.txt", b"one two\n"),
         SimpleUploadedFile("b.png", png),
@@ -46,7 +44,7 @@ def test_what_is_posted_is_processed(as_ann: Client, ann: User, png: bytes) -> N
     )
 
 
-def test_a_broken_file_is_not_tried_again(as_ann: Client, png: bytes) -> None:
+def test_a_broken_file_is_not_tried_again(as_ann, png):
     as_ann.post("/", {"files": [SimpleUploadedFile("c.png", png[:60])]})
 
     work()
@@ -55,9 +53,7 @@ def test_a_broken_file_is_not_tried_again(as_ann: Client, png: bytes) -> None:
     assert not FailedJob.objects.exists()
 
 
-def test_a_job_that_raises_is_tried_again(
-    as_ann: Client, monkeypatch: pytest.MonkeyPatch, settings: Any
-) -> None:
+def test_a_job_that_raises_is_tried_again(as_ann, monkeypatch, settings):
     settings.VTRR = _with_retry(settings, {"max_retries": 3, "base_delay": 0.0, "jitter": False})
     examine, failures = processing.examine, [OperationalError("one"), OSError("two")]
 
@@ -77,9 +73,7 @@ def test_a_job_that_raises_is_tried_again(
     assert CompletedJob.objects.get().delivery_count == 2
 
 
-def test_a_job_that_is_given_up_says_so(
-    as_ann: Client, monkeypatch: pytest.MonkeyPatch, settings: Any
-) -> None:
+def test_a_job_that_is_given_up_says_so(as_ann, monkeypatch, settings):
     settings.VTRR = _with_retry(settings, None)
 
     def fail(*args: Any) -> None:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 from django_celery_beat.models import IntervalSchedule, PeriodicTask
 
-from tests.celery.conftest import StartsSite
 from tests.celery.site import ROOT, Site
 from tests.commands.manage import call
 from tests.races.waiting import PATIENCE, until
@@ -26,14 +25,14 @@ Beats = Callable[..., Path]
 
 
 @pytest.fixture
-def site(open_site: StartsSite) -> Iterator[Site]:
+def site(open_site):
     site = open_site("sqlite-redis", {"plain": {}, "other": {}, "polled": {"CELERY_QUEUE": None}})
     yield site
     PeriodicTask.objects.all().delete()
 
 
 @pytest.fixture
-def beat(site: Site) -> Iterator[Beats]:
+def beat(site):
     """Return what starts beat and returns its log; it ends with the test."""
     started: list[subprocess.Popen[bytes]] = []
 
@@ -98,7 +97,7 @@ def orphan(site: Site, label: str) -> None:
     assert site.triggers("plain") == 0
 
 
-def test_rows_fire_and_a_disabled_one_does_not(site: Site, beat: Beats) -> None:
+def test_rows_fire_and_a_disabled_one_does_not(site, beat):
     call("vtrr_schedule")
     off = reclaim_of(site, "other")
     off.enabled = False
@@ -121,7 +120,7 @@ def test_rows_fire_and_a_disabled_one_does_not(site: Site, beat: Beats) -> None:
     beaten(site, "other")
 
 
-def test_a_running_beat_hears_of_changed_settings(site: Site, beat: Beats, settings: Any) -> None:
+def test_a_running_beat_hears_of_changed_settings(site, beat, settings):
     slow = site.plan.vtrr()
     slow["QUEUES"][site.plan.name_of("plain")]["RECLAIM_INTERVAL"] = 3600
     settings.VTRR = slow
@@ -134,7 +133,7 @@ def test_a_running_beat_hears_of_changed_settings(site: Site, beat: Beats, setti
     beaten(site, "plain")
 
 
-def test_a_beat_that_reads_no_rows(site: Site, beat: Beats) -> None:
+def test_a_beat_that_reads_no_rows(site, beat):
     call("vtrr_schedule")
     PeriodicTask.objects.update(enabled=False)
     orphan(site, "orphan")
@@ -146,7 +145,7 @@ def test_a_beat_that_reads_no_rows(site: Site, beat: Beats) -> None:
     assert "PersistentScheduler, does not read the rows" in log.read_text()
 
 
-def test_a_row_that_enqueues(site: Site, beat: Beats) -> None:
+def test_a_row_that_enqueues(site, beat):
     """Once for each tenant, into a queue that Celery runs; its message goes to any worker."""
     PeriodicTask.objects.create(
         name="an operator's",

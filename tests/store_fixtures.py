@@ -1,0 +1,110 @@
+"""The ``store`` fixture, the ``stores`` marker, and fixtures for queues and child processes.
+
+A test that uses ``store`` runs once on each store. The closest ``stores`` marker narrows that::
+
+    pytestmark = pytest.mark.stores("sqlite")  # This module doesn't depend on the store.
+
+    @pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+    def test_something(store): ...
+"""
+
+import os
+
+import pytest
+
+from tests import services
+from tests.contract.redis_store import FakeRedisEngine
+from tests.contract.stores import STORES
+from tests.own_redis import PROGRAM, OwnRedis
+from tests.races.processes import Crew
+from vtrr_django import get_queue
+
+
+def pytest_generate_tests(metafunc):
+    if "store" not in metafunc.fixturenames or _parametrizes_store(metafunc.definition):
+        return
+    marker = metafunc.definition.get_closest_marker("stores", pytest.mark.stores(*STORES).mark)
+    slow = [pytest.param(name, marks=pytest.mark.slow) for name in marker.kwargs.get("slow", ())]
+    metafunc.parametrize("store", [*marker.args, *slow], indirect=True)
+
+
+def _parametrizes_store(definition):
+    names = [marker.args[0] for marker in definition.iter_markers("parametrize")]
+    return any("store" in ([one] if isinstance(one, str) else one) for one in names)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Declare the databases and servers that each test's store needs."""
+    for item in items:
+        name = item.callspec.params.get("store") if hasattr(item, "callspec") else None
+        if name not in STORES:
+            continue
+        store = STORES[name]()
+        if item.get_closest_marker("django_db") is None:
+            item.add_marker(pytest.mark.django_db(transaction=True, databases=store.databases))
+        for service in store.services:
+            item.add_marker(pytest.mark.service(service))
+
+
+@pytest.fixture
+def store(request, transactional_db):
+    """A store that is emptied after the test."""
+    store = STORES[request.param]()
+    if request.node.get_closest_marker("disrupts_store"):
+        store.use_own_server(request.getfixturevalue("disposable_redis"))
+    yield store
+    store.close()
+
+
+@pytest.fixture(scope="session")
+def disposable_redis():
+    """A function that returns a persistent Redis server, which tests may kill and restart."""
+    servers = []
+
+    def get():
+        services.need_program(PROGRAM)
+        if not servers:
+            servers.append(OwnRedis({"appendonly": "yes"}))
+        return servers[0]
+
+    yield get
+    for server in servers:
+        server.close()
+
+
+@pytest.fixture
+def make_queue(store, settings):
+    """A function that configures a new queue in the store and returns it."""
+
+    def make(**config):
+        name = store.new_name()
+        settings.VTRR = {"QUEUES": {name: store.settings(**config)}}
+        return get_queue(name)
+
+    return make
+
+
+@pytest.fixture
+def make_crew(settings, tmp_path):
+    """A function that returns a group of child processes for a queue. They end with the test."""
+    crews = []
+
+    def make(queue):
+        if isinstance(queue.engine, FakeRedisEngine):
+            services.need("redis")  # Other processes can't reach fakeredis.
+        folder = tmp_path / f"crew{len(crews)}"
+        folder.mkdir()
+        crews.append(Crew(folder, settings.VTRR, queue.name))
+        return crews[-1]
+
+    yield make
+    for crew in crews:
+        crew.close()
+
+
+@pytest.fixture(scope="session")
+def size():
+    """A function that chooses between a normal size and the size for ``VTRR_STRESS=1``."""
+    stress = os.environ.get("VTRR_STRESS", "") not in {"", "0"}
+    return lambda normal, large: large if stress else normal
