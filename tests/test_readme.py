@@ -6,16 +6,17 @@ import ast
 import contextlib
 import os
 import re
+import sqlite3
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
-from django.core.management import get_commands, load_command_class
+from django.core.management import call_command, get_commands, load_command_class
 
 import vtrr_django
+from tests.races.waiting import until
 from vtrr_django import conf
 
 ROOT = Path(__file__).parent.parent
@@ -32,9 +33,10 @@ def section(title: str) -> str:
     return found[1]
 
 
-@pytest.mark.parametrize("code", [code for *_, kind, code in BLOCKS if kind == "python"])
-def test_every_python_block_compiles(code):
-    compile(code, "README.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+def test_every_python_block_compiles():
+    for *_, kind, code in BLOCKS:
+        if kind == "python":
+            compile(code, "README.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
 
 
 def _run(directory: Path, *command: str) -> str:
@@ -58,8 +60,9 @@ def _run(directory: Path, *command: str) -> str:
 
 def _make_project(base: Path, *, on_redis: bool) -> Path:
     """Make a new Django project with the files of the quick start."""
-    _run(base, sys.executable, "-m", "django", "startproject", "mysite", ".", "--settings=")
-    _run(base, sys.executable, "-m", "django", "startapp", "uploads", "--settings=")
+    call_command("startproject", "mysite", str(base))
+    (base / "uploads").mkdir()
+    call_command("startapp", "uploads", str(base / "uploads"))
     for name, appended, needs_redis, _, code in BLOCKS:
         if name is not None and (on_redis or not needs_redis):
             path = base / name
@@ -90,18 +93,18 @@ def _upload(directory: Path) -> str:
 
 def test_the_quick_start_works_as_written(project):
     quick_start = section("Quick start")
-    _run(project, sys.executable, "manage.py", "migrate")
+    output = _run(project, sys.executable, "manage.py", "migrate")
+    assert "vtrr.W" in output, "the default SQLite options cause a warning"
     answer = _upload(project)
     assert len(re.findall(r"[0-9a-f]{8}-[0-9a-f-]{27}", answer)) == 3
     assert "python manage.py vtrr_worker --burst" in quick_start
     ran = _run(project, sys.executable, "manage.py", "vtrr_worker", "--burst")
     for name in ("a.pdf", "b.pdf", "c.pdf"):
         assert f"processing {name}, attempt 1" in ran
-    stats = _run(project, sys.executable, "manage.py", "vtrr_stats")
-    assert "default" in stats
-    assert not re.search(r"\b3 ready\b", stats)
+    assert _completed(project) == 3
 
 
+@pytest.mark.slow
 def test_redis_and_celery_work_as_written(tmp_path, own_redis):
     server = own_redis()
     base = _make_project(tmp_path, on_redis=True)
@@ -130,20 +133,14 @@ def test_redis_and_celery_work_as_written(tmp_path, own_redis):
             started.callback(process.wait)
             started.callback(process.terminate)
         assert len(re.findall(r"[0-9a-f]{8}-[0-9a-f-]{27}", _upload(base))) == 3
-        end = time.monotonic() + 60
-        while not re.search(r"\b3\b", stats := _completed(base)) and time.monotonic() < end:
-            time.sleep(0.2)
-    assert re.search(r"\b3\b", stats), (base / "out").read_text()
+        until(lambda: _completed(base) == 3, (base / "out").read_text)
     for name in ("a.pdf", "b.pdf", "c.pdf"):
         assert f"processing {name}, attempt 1" in (base / "out").read_text()
 
 
-def _completed(directory: Path) -> str:
-    code = (
-        "import django; django.setup(); from vtrr_django import get_queue; "
-        "print(get_queue('default').stats()['completed'])"
-    )
-    return _run(directory, sys.executable, "-c", code)
+def _completed(directory: Path) -> int:
+    with contextlib.closing(sqlite3.connect(directory / "db.sqlite3", timeout=60)) as database:
+        return len(database.execute("SELECT id FROM vtrr_django_completedjob").fetchall())
 
 
 def test_the_test_case_of_the_readme_passes(project):
@@ -152,8 +149,6 @@ def test_the_test_case_of_the_readme_passes(project):
 
 def test_the_sqlite_settings_of_the_readme_satisfy_the_checks(project):
     [sqlite] = [code for *_, code in BLOCKS if "init_command" in code]
-    before = _run(project, sys.executable, "manage.py", "check")
-    assert "vtrr." in before
     (project / "mysite/tuned.py").write_text(f"from mysite.settings import *\n{sqlite}")
     after = _run(project, sys.executable, "manage.py", "check", "--settings=mysite.tuned")
     assert "no issues" in after
@@ -205,7 +200,7 @@ def test_no_part_of_the_readme_is_left_to_be_filled_in():
 
 def test_the_make_targets_exist():
     makefile = (ROOT / "Makefile").read_text()
-    targets: set[Any] = set(re.findall(r"^make (\w+)", README, re.MULTILINE))
+    targets: set[Any] = set(re.findall(r"^make ([\w-]+)", README, re.MULTILINE))
     assert targets >= {"demo", "test", "lint", "bench"}
     for target in targets | {"serve"}:
         assert re.search(rf"^{target}:", makefile, re.MULTILINE), target

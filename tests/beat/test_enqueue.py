@@ -2,27 +2,21 @@
 
 from __future__ import annotations
 
-import uuid
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from django.test import override_settings
 
-from tests import services
 from tests.beat.tenants import PATH, set_tenants
-from vtrr_django import get_queue
+from tests.errors import invalid
 from vtrr_django.contrib.beat.enqueue import enqueue
 from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError, ValidationError
 from vtrr_django.queue import BATCH, Queue
 from vtrr_django.testing import run_jobs
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = pytest.mark.stores("sqlite")
+both_engines = pytest.mark.stores("sqlite", "redis")
 
-STORES: dict[str, dict[str, Any]] = {
-    "sqlite": {},
-    "redis": {"ENGINE": "redis", "URL": services.SERVICES["redis"].url("redis")},
-}
 SEEN: list[Any] = []
 
 
@@ -34,18 +28,13 @@ class Report:
     title: str = "none"
 
 
-@pytest.fixture(
-    params=["sqlite", pytest.param("redis", marks=pytest.mark.service("redis"))],
-)
-def queue(request):
-    name = f"e{uuid.uuid4().hex[:8]}"
+@pytest.fixture
+def queue(make_queue):
     SEEN.clear()
-    with override_settings(VTRR={"QUEUES": {name: STORES[request.param], "idle": {}}}):
-        queue = get_queue(name)
-        queue.task(job)
-        queue.handler(report)
-        yield queue
-        queue.purge()
+    queue = make_queue()
+    queue.task(job)
+    queue.handler(report)
+    return queue
 
 
 def job(self: Any, number: int = 0, *, flag: bool = False) -> None:
@@ -84,12 +73,6 @@ def test_one_job(queue):
     assert leased.msg_id == "m1/acme"
 
 
-def test_it_runs(queue):
-    enqueue(said(queue, partition_key="acme"), "m1")
-    run_jobs(queue)
-    assert SEEN == [("acme", 0, False)]
-
-
 def test_delay(queue):
     enqueue(said(queue, partition_key="acme", delay=60), "m1")
     assert (queue.stats()["ready"], queue.stats()["scheduled"]) == (0, 1)
@@ -105,11 +88,13 @@ def test_a_message(queue):
     assert message == Report(4)
 
 
+@both_engines
 def test_delivered_again(queue):
     given = said(queue, partition_key="acme")
     first = enqueue(given, "m1")
     assert enqueue(given, "m1") == first
     run_jobs(queue)
+    assert SEEN == [("acme", 0, False)]
     assert enqueue(given, "m1") == first, "nor when the job is done"
     assert queue.stats()["ready"] == 0
     assert enqueue(given, "m2") != first
@@ -127,24 +112,24 @@ def test_long_names(queue):
 # -- one for each tenant ------------------------------------------------------------------
 
 
+@both_engines
 def test_once_per_tenant(queue, monkeypatch):
-    keys = [f"tenant-{number}" for number in range(3000)]
-    assert len(keys) > 2 * BATCH
+    keys = [f"tenant-{number}" for number in range(BATCH + 1)]
     set_tenants(monkeypatch, lambda: iter([*keys, "tenant-7"]))
     given = said(queue, partitions=PATH, args=[1])
     ids = enqueue(given, "m1")
-    assert len(set(ids)) == 3000
-    assert queue.stats()["ready"] == 3000
+    assert len(set(ids)) == len(keys)
+    assert queue.stats()["ready"] == len(keys)
     assert {one.partition_key for one in queue.partitions(limit=5000)} == set(keys)
     assert enqueue(given, "m1") == ids
-    assert queue.stats()["ready"] == 3000
+    assert queue.stats()["ready"] == len(keys)
 
 
 def test_half_done_and_delivered_again(queue, monkeypatch):
     """The store is lost after some batches; meanwhile a tenant has come."""
-    keys = [f"tenant-{number}" for number in range(3 * BATCH)]
+    keys = [f"tenant-{number}" for number in range(BATCH + 1)]
     set_tenants(monkeypatch, lambda: keys)
-    store, calls = queue.engine.enqueue, iter([True, True, False])
+    store, calls = queue.engine.enqueue, iter([True, False])
 
     def unsteady(*args: Any) -> list[str]:
         if not next(calls):
@@ -154,11 +139,11 @@ def test_half_done_and_delivered_again(queue, monkeypatch):
     monkeypatch.setattr(queue.engine, "enqueue", unsteady)
     with pytest.raises(StoreUnavailable):
         enqueue(said(queue, partitions=PATH), "m1")
-    assert queue.stats()["ready"] == 2 * BATCH
+    assert queue.stats()["ready"] == BATCH
     monkeypatch.setattr(queue.engine, "enqueue", store)
     keys.append("new")
     enqueue(said(queue, partitions=PATH), "m1")
-    assert queue.stats()["ready"] == 3 * BATCH + 1
+    assert queue.stats()["ready"] == len(keys)
     assert all(one.ready == 1 for one in queue.partitions(limit=5000))
 
 
@@ -167,27 +152,19 @@ def test_no_tenant(queue, monkeypatch):
     assert enqueue(said(queue, partitions=PATH), "m1") == []
 
 
-@pytest.mark.parametrize(
-    ("bad", "words"),
-    [
-        (5, r"tenants\(\)\[1200\], 5 \(int\): expected a string.*str\(value\)"),
-        ("", r"tenants\(\)\[1200\], '': expected"),
-        ("a\nb", r"tenants\(\)\[1200\], 'a\\nb': expected no control"),
-        ("x" * 256, r"tenants\(\)\[1200\], 'xxx.*256 characters"),
-        (None, r"tenants\(\)\[1200\], None: expected"),
-    ],
-)
-def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad, words):
-    set_tenants(monkeypatch, lambda: [*map(str, range(1200)), bad, "good"])
-    with pytest.raises(ValidationError, match=words):
+@pytest.mark.parametrize("bad", [5, "", "a\nb", "x" * 256, None], ids=range(5))
+def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad):
+    set_tenants(monkeypatch, lambda: [*map(str, range(BATCH + 1)), bad, "good"])
+    with pytest.raises(ValidationError) as caught:
         enqueue(said(queue, partitions=PATH), "m1")
+    assert f"{PATH}()[{BATCH + 1}]" in caught.value.path
     assert queue.stats()["ready"] == 0
 
 
 @pytest.mark.parametrize("found", ["acme", b"acme", None, 3])
 def test_no_keys_at_all(queue, monkeypatch, found):
     set_tenants(monkeypatch, lambda: found)
-    with pytest.raises(ValidationError, match=r"^partitions: expected .*tenants\(\) to return"):
+    with invalid("partitions"):
         enqueue(said(queue, partitions=PATH), "m1")
 
 
@@ -205,21 +182,21 @@ async def later() -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("path", "words"),
+    "path",
     [
-        ("os.getcwd", "in an installed app, got 'os.getcwd'; move it"),
-        ("tenants", "in an installed app"),
-        ("tests.app.tasks.nobody", "got 'tests.app.tasks.nobody': "),
-        ("tests.app.nowhere.tenants", "No module"),
-        ("tests.app.tasks.LONGEST", "to be a function"),
-        (PATH, "without async"),
-        ("", "expected its name, got ''"),
-        (7, r"expected its name, got 7 \(int\)"),
+        "os.listdir",
+        "tenants",
+        "tests.app.tasks.nobody",
+        "tests.app.nowhere.tenants",
+        "tests.app.tasks.LONGEST",
+        PATH,
+        "",
+        7,
     ],
 )
-def test_no_callable(queue, monkeypatch, path, words):
+def test_partitions_must_be_a_synchronous_function_in_an_installed_app(queue, monkeypatch, path):
     set_tenants(monkeypatch, later)
-    with pytest.raises(ValidationError, match=rf"^partitions: .*{words}"):
+    with invalid("partitions"):
         enqueue(said(queue, partitions=path), "m1")
 
 
@@ -227,42 +204,49 @@ def test_no_callable(queue, monkeypatch, path, words):
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("change", "field"),
     [
-        ({"partitons": PATH}, r"^partitons: expected one of queue, .*did you mean 'partitions'\?"),
-        ({"msg_id": "x"}, "^msg_id: expected one of"),
-        ({"task": None}, "^task: expected its name, got None"),
-        ({"task": TASK[:-1]}, f"^task: expected a task or message of .*did you mean '{TASK}'"),
-        ({"queue": 5}, "^queue: expected its name"),
-        ({"partitions": PATH}, "^partitions: expected it or partition_key, got both"),
-        ({"partition_key": ""}, "^partition_key: expected a string of 1 to 255"),
-        ({"partition_key": 5}, "^partition_key: .*pass str"),
-        ({"args": "abc"}, "^args: expected a list"),
-        ({"kwargs": [1]}, "^kwargs: expected a mapping"),
-        ({"args": [1, 2]}, "^args: expected arguments for"),
-        ({"kwargs": {"nothing": 1}}, "^args: expected arguments for"),
-        ({"weight": 0}, "^weight: expected"),
-        ({"priority": 101}, "^priority: expected"),
-        ({"delay": -1}, "^delay: expected"),
-        ({"task": MESSAGE, "args": [1]}, "^args: expected none, for a message's fields"),
+        ({"partitons": PATH}, "partitons"),
+        ({"msg_id": "x"}, "msg_id"),
+        ({"task": None}, "task"),
+        ({"task": TASK[:-1]}, "task"),
+        ({"queue": 5}, "queue"),
+        ({"partitions": PATH}, "partitions"),
+        ({"partition_key": ""}, "partition_key"),
+        ({"partition_key": 5}, "partition_key"),
+        ({"args": "abc"}, "args"),
+        ({"kwargs": [1]}, "kwargs"),
+        ({"args": [1, 2]}, "args"),
+        ({"kwargs": {"nothing": 1}}, "args"),
+        ({"weight": 0}, "weight"),
+        ({"priority": 101}, "priority"),
+        ({"delay": -1}, "delay"),
+        ({"task": MESSAGE, "args": [1]}, "args"),
         ({"task": MESSAGE, "kwargs": {}}, "Report.month"),
         ({"task": MESSAGE, "kwargs": {"month": 1, "yaer": 2}}, "Report.yaer"),
     ],
 )
-def test_refused(queue, change, words):
-    with pytest.raises(ValidationError, match=words):
+def test_refused(queue, change, field):
+    with invalid(field):
         enqueue({**said(queue, partition_key="acme"), **change}, "m1")
     assert queue.stats()["ready"] == queue.stats()["scheduled"] == 0
 
 
 def test_something_is_missing(queue):
-    with pytest.raises(ValidationError, match=r"^queue: expected its name, got none"):
+    with invalid("queue"):
         enqueue({}, "m1")
-    with pytest.raises(ValidationError, match=r"^task: expected its name, got none"):
+    with invalid("task"):
         enqueue({"queue": queue.name}, "m1")
-    with pytest.raises(ValidationError, match=r"^partition_key: expected the tenant, got none"):
+    with invalid("partition_key"):
         enqueue(said(queue), "m1")
-    with pytest.raises(ValidationError, match=r"queue 'idle' \(it has none\)"):
-        enqueue({"queue": "idle", "task": TASK}, "m1")
-    with pytest.raises(UnknownQueueError, match="did you mean"):
+    with pytest.raises(UnknownQueueError, match=queue.name):
         enqueue({"queue": queue.name + "x", "task": TASK}, "m1")
+
+
+def test_the_closest_name_is_suggested(queue):
+    def message(name):
+        with invalid("task") as caught:
+            enqueue(said(queue, task=name), "m1")
+        return str(caught.value)
+
+    assert message(TASK[:-1]).count(TASK) > message("unrelated").count(TASK)

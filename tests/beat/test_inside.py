@@ -1,33 +1,15 @@
-"""Runs the tests in ``inside`` with settings that have django-celery-beat."""
+"""Run the tests in ``inside`` with django-celery-beat in ``INSTALLED_APPS``."""
 
-from __future__ import annotations
-
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests import services
-
-HERE = Path(__file__).parent
-FILES = sorted(str(path.relative_to(HERE)) for path in (HERE / "inside").rglob("test_*.py"))
+from tests.beat.nested import run_pytest
 
 
-@pytest.mark.parametrize("name", FILES)
-def test_inside(name):
+@pytest.mark.parametrize("selection", ["fast", pytest.param("slow", marks=pytest.mark.slow)])
+def test_inside(request, selection):
     services.need_package("django_celery_beat")
-    without = {"VTRR_TEST_DATABASES", "VTRR_TEST_CELERY", "PYTEST_XDIST_WORKER"}
-    ended = subprocess.run(
-        [
-            *(sys.executable, "-m", "pytest", "-p", "no:cacheprovider"),
-            *("--ds", "tests.beat.settings", str(HERE / name)),
-        ],
-        cwd=HERE.parents[1],
-        env={key: value for key, value in os.environ.items() if key not in without},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert ended.returncode == 0, ended.stdout + ended.stderr
+    folder = Path(__file__).with_name("inside")
+    run_pytest(request, folder, "tests.beat.settings", VTRR_TEST_MARIADB="off")

@@ -14,16 +14,17 @@ from celery import Celery, _state
 from celery.exceptions import Retry
 from celery.signals import beat_init
 from django.apps import apps
+from django.core.checks import run_checks
 from django.core.management import CommandError, call_command
 from django.test import override_settings
 
 from tests.beat.tenants import PATH, set_tenants
-from vtrr_django import get_queue
-from vtrr_django.checks import check_beat_rows, check_beat_scheduler
+from tests.contract.stores import STORES
+from tests.errors import invalid
+from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.beat import periodic
 from vtrr_django.contrib.celery import station
-from vtrr_django.exceptions import StoreUnavailable, ValidationError, VTRRError
-from vtrr_django.queue import Queue
+from vtrr_django.exceptions import StoreUnavailable, VTRRError
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -44,7 +45,7 @@ def app(monkeypatch):
 def names():
     run = uuid.uuid4().hex[:8]
     names = {kind: f"{kind}-{run}" for kind in ("one", "two", "celery")}
-    queues: dict[str, Any] = {names["one"]: {"LEASE_SECONDS": 1}, names["two"]: {}}
+    queues: dict[str, Any] = {names["one"]: {}, names["two"]: {}}
     queues[names["celery"]] = {"CELERY_QUEUE": f"c-{run}"}
     with override_settings(VTRR={"QUEUES": queues}):
         yield names
@@ -105,16 +106,17 @@ def test_enqueue_for_each_tenant(app, names, monkeypatch, caplog):
     given = {"queue": queue.name, "task": job.name, "partitions": PATH}
     with caplog.at_level(logging.INFO, logger="vtrr_django.beat"):
         assert app.tasks["vtrr_queue.enqueue"].apply(kwargs=given).get() == 3
-    assert f"3 jobs of {job.name} were enqueued to queue {queue.name}" in caplog.text
+    [record] = [one for one in caplog.records if one.name == "vtrr_django.beat"]
+    assert {3, job.name, queue.name} <= set(record.args)
 
 
 def test_wrong_arguments_fail_the_task(app, names):
     task = app.tasks["vtrr_queue.enqueue"]
     done = task.apply(kwargs={"queue": names["one"], "tsak": "x"})
     assert done.failed()
-    with pytest.raises(ValidationError, match="did you mean 'task'"):
+    with invalid("tsak"):
         done.get()
-    with pytest.raises(TypeError, match="no positional arguments"):
+    with pytest.raises(TypeError):
         task.apply(["x"]).get()
 
 
@@ -146,13 +148,17 @@ def test_a_store_that_does_not_answer_is_tried_again(app, names, monkeypatch):
 
 def test_upkeep_does_what_no_worker_does(app, names):
     one, two, other = (get_queue(names[kind]) for kind in ("one", "two", "celery"))
+    declare(one).enqueue(partition_key="a")
+    [expired] = one.lease()
+    STORES["sqlite"]().advance(one.name, 7200)
     app.tasks["vtrr_queue.upkeep"].apply().get()
-    for queue in (one, two):
+    assert not one.ack(expired)
+    for queue, waiting in ((one, 1), (two, 0)):
         totals = queue.figures.totals()
         assert totals.beat_at is not None
         assert totals.reclaimed_at is not None
         ready = [minute.ready for minute in queue.figures.minutes()]
-        assert [one for one in ready if one is not None] == [0]
+        assert [one for one in ready if one is not None] == [waiting]
     assert other.figures.totals().beat_at is None, "it has a reclaim of its own"
 
 
@@ -163,7 +169,7 @@ def test_upkeep_sees_to_all_that_it_can(app, names, monkeypatch, caplog):
         raise StoreUnavailable("gone fishing")
 
     monkeypatch.setattr(one, "reclaim_and_dispatch", broken)
-    with pytest.raises(VTRRError, match=f"failed for queues {one.name};"):
+    with pytest.raises(VTRRError, match=one.name):
         app.tasks["vtrr_queue.upkeep"].apply().get()
     assert "gone fishing" in caplog.text
     assert one.figures.totals().beat_at is None
@@ -175,10 +181,10 @@ def test_upkeep_sees_to_all_that_it_can(app, names, monkeypatch, caplog):
 
 def test_there_are_no_rows_to_make(app):
     assert not apps.is_installed("django_celery_beat")
-    with pytest.raises(CommandError, match=r"'django_celery_beat' in INSTALLED_APPS.*vtrr_reclaim"):
+    with pytest.raises(CommandError, match="django_celery_beat"):
         call_command("vtrr_schedule")
     app.conf.beat_scheduler = "redbeat.RedBeatScheduler"
-    assert check_beat_scheduler() == check_beat_rows(databases=["default"]) == []
+    assert "vtrr.W015" not in {one.id for one in run_checks(databases=["default"])}
 
 
 def test_beat_gets_its_entries_from_the_app(app, names):

@@ -1,10 +1,7 @@
-"""One Celery worker for many tests: for each store with each broker that answers."""
-
-from __future__ import annotations
+"""Fixtures for tests that use a real broker and real Celery workers."""
 
 import uuid
-from collections.abc import Callable
-from typing import Any
+from contextlib import closing, contextmanager
 
 import pytest
 from django.test import override_settings
@@ -12,83 +9,42 @@ from django.test import override_settings
 from tests import services
 from tests.celery.project.plan import Plan
 from tests.celery.site import Site
-
-STORES: dict[str, tuple[str | None, dict[str, Any]]] = {
-    "sqlite": (None, {"ENGINE": "orm"}),
-    "postgres": ("postgres", {"ENGINE": "orm", "DATABASE": "postgres"}),
-    "redis": ("redis", {"ENGINE": "redis", "URL": services.SERVICES["redis"].url("redis")}),
-}
-BROKERS = {"redis": "redis", "rabbitmq": "amqp"}
-PAIRS = ["sqlite-redis", "postgres-rabbitmq", "redis-redis"]
-"""What a project may have, and not everything with everything."""
-
-pairs = [
-    pytest.param(
-        pair,
-        marks=[
-            pytest.mark.service(name)
-            for name in {STORES[pair.partition("-")[0]][0], pair.partition("-")[2]}
-            if name
-        ],
-    )
-    for pair in PAIRS
-]
-
-StartsSite = Callable[..., Site]
+from tests.contract.stores import STORES
 
 
 @pytest.fixture
 def _django_db_helper():
-    """Neither roll back nor flush what pytest-django would: the workers are in there.
-
-    The tests are marked for their databases to be made; queues have names of their own.
-    """
+    """Stop pytest-django from flushing the database while a shared worker is using it."""
 
 
 @pytest.fixture(scope="module")
 def open_site(django_db_setup, django_db_blocker, tmp_path_factory):
-    """Return what opens a site: a plan, its app and, on demand, its workers."""
-    sites: list[Site] = []
-    with django_db_blocker.unblock(), pytest.MonkeyPatch.context() as patch:
+    """A context manager that configures queues on a store and a broker, and yields a Site."""
 
-        def start(
-            pair: str,
-            queues: dict[str, dict[str, Any]],
-            *,
-            settings: str = "tests.celery.project.settings",
-            **celery: Any,
-        ) -> Site:
-            store, _, broker = pair.partition("-")
-            folder = tmp_path_factory.mktemp("celery")
-            run = f"t{uuid.uuid4().hex[:10]}"
-            if broker == "redis":
-                # Prefixes keep the lists that brokers have besides queues apart.
-                celery["broker_transport_options"] = {
-                    "global_keyprefix": f"{run}:",
-                    **celery.get("broker_transport_options", {}),
-                }
-            else:
-                # Else a trigger may still be on its way when another connection counts them.
-                celery["broker_transport_options"] = {
-                    "confirm_publish": True,
-                    **celery.get("broker_transport_options", {}),
-                }
-            plan = Plan(
-                run=run,
-                broker=services.SERVICES[broker].url(BROKERS[broker]),
-                store=STORES[store][1],
-                journal=str(folder / "journal"),
-                queues=queues,
-                celery=celery,
-                settings=settings,
-            )
+    @contextmanager
+    def start(store_name, broker, queues):
+        for name in {store_name, broker} - {"sqlite"}:
+            services.need(name)
+        store, folder = STORES[store_name](), tmp_path_factory.mktemp("celery")
+        run = f"t{uuid.uuid4().hex[:10]}"
+        scheme, options = {
+            "redis": ("redis", {"global_keyprefix": f"{run}:"}),
+            # Without confirmation, a trigger may be in transit when a test counts the triggers.
+            "rabbitmq": ("amqp", {"confirm_publish": True}),
+        }[broker]
+        plan = Plan(
+            run=run,
+            broker=services.SERVICES[broker].url(scheme),
+            store=store.settings(),
+            journal=str(folder / "journal"),
+            queues=queues,
+            celery={"broker_transport_options": options},
+        )
+        with pytest.MonkeyPatch.context() as patch, override_settings(VTRR=plan.vtrr()):
             for name, value in plan.environment().items():
                 patch.setenv(name, value)
-            override = override_settings(VTRR=plan.vtrr())
-            override.enable()
-            sites.append(Site(plan, folder, override.disable))
-            return sites[-1]
+            with closing(store), closing(Site(plan, folder, store)) as site:
+                yield site
 
+    with django_db_blocker.unblock():
         yield start
-        for site in reversed(sites):  # each puts back the settings it found
-            site.close()

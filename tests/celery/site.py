@@ -8,7 +8,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ import redis
 from celery import Celery, _state
 
 from tests.celery.project.plan import Plan
+from tests.contract.stores import Store
 from tests.races.journal import Journal
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue, get_queue
@@ -28,13 +29,12 @@ ROOT = Path(__file__).parents[2]
 class Worker:
     """A ``celery worker`` process."""
 
-    def __init__(self, plan: Plan, folder: Path, arguments: tuple[str, ...]) -> None:
-        self.log = folder / "worker.log"
+    def __init__(self, plan: Plan, log_path: Path, arguments: tuple[str, ...]) -> None:
+        self.log = log_path
         environment = {
             **os.environ,
             **plan.environment(),
-            "DJANGO_SETTINGS_MODULE": plan.settings,
-            # Else a test process that starts coverage would be asked for by every worker.
+            "DJANGO_SETTINGS_MODULE": "tests.celery.project.settings",
             "PYTHONPATH": str(ROOT),
         }
         with self.log.open("ab") as log:
@@ -52,21 +52,12 @@ class Worker:
                 start_new_session=True,
             )
 
-    def told(self, text: str) -> bool:
-        """Return whether the log has a text."""
-        return text in self.log.read_text()
-
     def wait_ready(self) -> None:
-        until(lambda: self._is_up() and self.told(" ready."), "a worker to be ready")
+        until(lambda: self._is_up() and " ready." in self.log.read_text(), "a worker to be ready")
 
     def _is_up(self) -> bool:
         assert self.process.poll() is None, self.log.read_text()[-3000:]
         return True
-
-    def stop(self) -> None:
-        """Have it shut down warmly, and wait for that."""
-        self.process.terminate()
-        self.process.wait(PATIENCE)
 
     def kill(self) -> None:
         """SIGKILL it, with its pool."""
@@ -81,16 +72,14 @@ class Site:
     Attributes:
         tasks: by the short name of their queue.
         app: the Celery app of this process.
-        jobs: ids that a fixture enqueued, by label.
     """
 
-    def __init__(self, plan: Plan, folder: Path, disable: Callable[[], None]) -> None:
+    def __init__(self, plan: Plan, folder: Path, store: Store) -> None:
         self.plan = plan
         self.folder = folder
-        self._disable = disable
+        self._store = store
         self._workers: list[Worker] = []
         self._flags = itertools.count()
-        self.jobs: dict[str, str] = {}
         self._current = _state._tls.current_app
         self.app = Celery("web", broker=plan.broker, set_as_current=True)
         self.app.conf.update(plan.celery)
@@ -108,7 +97,6 @@ class Site:
         self.app.close()
         _state._tls.current_app = self._current
         self.journal.close()
-        self._disable()
 
     def _clear_servers(self) -> None:
         """Leave nothing of this run in servers that outlive it."""
@@ -116,16 +104,14 @@ class Site:
             if connection.transport.driver_type == "amqp":
                 for queue in self.plan.queues:
                     connection.default_channel.queue_delete(self.plan.name_of(queue))
-        for url in {self.plan.broker, self.plan.store.get("URL", "")}:
-            if url.startswith("redis"):
-                with redis.Redis.from_url(url) as client:
-                    for pattern in (f"{self.plan.run}:*", f"vtrr:{self.plan.run}-*"):
-                        for key in client.scan_iter(pattern, count=1000):
-                            client.delete(key)
+        if self.plan.broker.startswith("redis"):  # The Redis store is in the same database.
+            with redis.Redis.from_url(self.plan.broker) as client:
+                for key in client.scan_iter(f"*{self.plan.run}*", count=1000):
+                    client.delete(key)
 
     def worker(self, *arguments: str) -> Worker:
         """Start a worker; it ends with the site."""
-        worker = Worker(self.plan, self.folder, arguments)
+        worker = Worker(self.plan, self.folder / f"worker-{len(self._workers)}.log", arguments)
         self._workers.append(worker)
         worker.wait_ready()
         return worker
@@ -146,7 +132,34 @@ class Site:
         job_id: str = self.tasks[queue].enqueue(label, *steps, **options)
         return job_id
 
-    # -- what became of it ---------------------------------------------------------
+    def send(self, name: str, task_id: str | None = None, **kwargs: Any) -> None:
+        """Send a Celery message to the worker."""
+        self.app.send_task(name, kwargs=kwargs, task_id=task_id, queue=self.plan.name_of("plain"))
+
+    def expire_leases(self, queue: str) -> None:
+        self._store.advance(self.plan.name_of(queue), 7200)
+
+    def purge_triggers(self, queue: str) -> None:
+        with self.app.connection_for_write() as connection:
+            connection.default_channel.queue_purge(self.plan.name_of(queue))
+        assert self.triggers(queue) == 0
+
+    def wait_for_lease(self, queue: str, job_id: str, length: timedelta) -> None:
+        """Wait until a job's lease has been extended beyond the given length."""
+
+        def extended() -> Any:
+            job: Any = self.queue(queue).job(job_id)
+            return job.lease_expires_at and job.lease_expires_at - job.enqueued_at > length
+
+        until(extended, "the lease to be extended")
+
+    def warned(self, job_id: str) -> bool:
+        """Return whether a worker has logged a warning about a job."""
+        return ("WARNING", job_id) in self.journal.said("log")
+
+    def message_ids(self, label: str) -> list[str]:
+        """Return the id of the Celery message that ran each attempt."""
+        return [words[3] for words in self.journal.said("start") if words[0] == label]
 
     def starts(self, label: str) -> list[tuple[int, int]]:
         """Return ``(retries, timeouts)`` of every start of a job."""
@@ -170,7 +183,9 @@ class Site:
             if CompletedJob.objects.using(alias).filter(id=job_id).exists():
                 return "completed"
             failed = FailedJob.objects.using(alias).filter(id=job_id).first()
-            return None if failed is None else (failed.error_class or failed.reason)
+            return (
+                None if failed is None else (failed.error_class.rpartition(".")[2] or failed.reason)
+            )
 
         return until(look, f"job {job_id} to end") or ""
 

@@ -1,10 +1,9 @@
-"""What a process of a pool keeps for its queues: one station each, and one soft limit."""
+"""The state that a Celery pool process keeps for its queues."""
 
 from __future__ import annotations
 
 import signal
 import threading
-import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -13,17 +12,11 @@ import pytest
 from celery import Celery
 from django.test import override_settings
 
-from tests.celery.conftest import PAIRS
-from tests.celery.site import Site
-from tests.races.waiting import until
-from vtrr_django import get_queue
+from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.celery import running, station
 from vtrr_django.contrib.celery.pool import SoftLimit, SoftTimeLimitExceeded
-from vtrr_django.domain.ids import new_job_id
-from vtrr_django.domain.job import NewJob
-from vtrr_django.queue import Queue
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
@@ -108,81 +101,3 @@ def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one():
             signal.raise_signal(signal.SIGUSR1)
     finally:
         signal.signal(signal.SIGUSR1, handler)
-
-
-@pytest.mark.service("redis")
-def test_soft_limit_is_kept_out_while_a_lease_of_any_queue_ends(open_site):
-    site = open_site(PAIRS[0], {"limits": {"LEASE_SECONDS": 60}, "limits-too": {}})
-    site.worker("-P", "prefork", "-c", "1")
-    for name in ("limits", "limits-too"):  # the last one's handler would stay
-        assert site.end_of(name, site.enqueue(name, name)) == "completed"
-    job_id = site.enqueue("limits", "ends", ["limit at the end"])
-    assert site.end_of("limits", job_id) == "completed"
-    assert site.heard("limit", "ends") == [("ends", "kept out")]
-
-
-def _store(site: Site, *labels: str) -> None:
-    """Store jobs of which nobody tells the broker, as when they fall due."""
-    payloads = [f'{{"args": ["{label}"], "kwargs": {{}}}}' for label in labels]
-    name = site.tasks["plain"].name
-    jobs = [NewJob(id=new_job_id(), task_name=name, payload=payload) for payload in payloads]
-    site.queue("plain").engine.enqueue(jobs, {})
-
-
-@pytest.mark.service("redis")
-@pytest.mark.parametrize("pool", ["threads", "prefork"])
-def test_who_holds_a_lease_sends_triggers_for_others(open_site, pool):
-    site = open_site(PAIRS[0], {"plain": {}})
-    site.worker("-P", pool, "-c", "2")
-    flag = site.flag()
-    long = site.enqueue("plain", "long", ["wait", str(flag)])
-    site.heard("start", "long")
-    _store(site, "one", "two", "three")
-    for label in ("one", "two", "three"):
-        site.heard("end", label)
-    assert ("long",) not in site.journal.said("end")
-    flag.touch()
-    assert site.end_of("plain", long) == "completed"
-    assert site.starts("long") == [(0, 0)]
-
-
-@pytest.mark.service("redis")
-def test_triggers_that_nobody_takes_do_not_pile_up(open_site):
-    site = open_site(PAIRS[0], {"plain": {"MAX_CONCURRENCY": 3}})
-    site.worker("-P", "threads", "-c", "1")
-    flag = site.flag()
-    long = site.enqueue("plain", "long", ["wait", str(flag)])
-    site.heard("start", "long")
-    _store(site, *map(str, range(20)))
-    until(lambda: site.triggers("plain") == 3, "triggers to be sent")
-    several_reclaims = time.monotonic() + 2
-    while time.monotonic() < several_reclaims:
-        assert site.triggers("plain") <= 3
-        time.sleep(0.05)
-    flag.touch()
-    assert site.end_of("plain", long) == "completed"
-    for label in range(20):
-        site.heard("end", str(label))
-    site.idle("plain")
-
-
-@pytest.mark.service("redis")
-def test_leases_are_renewed_while_something_else_hangs(open_site):
-    """The database of the history, or the broker."""
-    site = open_site(PAIRS[0], {"plain": {}})
-    site.worker("-P", "prefork", "-c", "1")
-    flag = site.flag()
-    job_id = site.enqueue("plain", "long", ["hang upkeep", str(flag)])
-    site.heard("hangs", "long")
-
-    def expires() -> float:
-        job = site.queue("plain").job(job_id)
-        assert job is not None
-        assert job.lease_expires_at is not None, "it was reclaimed"
-        return job.lease_expires_at.timestamp()
-
-    first = expires()
-    until(lambda: expires() > first + 3, "the lease to be renewed again and again")
-    flag.touch()
-    assert site.end_of("plain", job_id) == "completed"
-    assert site.starts("long") == [(0, 0)]

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import logging
+import socket
 
 import pytest
+from celery import Celery
 from django.db import transaction
-
-from tests.celery.conftest import pairs
-from tests.celery.site import Site
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
-@pytest.fixture(params=pairs)
+@pytest.fixture(params=["sqlite-redis", "postgres-rabbitmq", "redis-redis"])
 def site(request, open_site):
-    return open_site(request.param, {"plain": {"MAX_CONCURRENCY": 4}})
+    with open_site(*request.param.split("-"), {"plain": {"MAX_CONCURRENCY": 4}}) as site:
+        yield site
+
+
+one_site = pytest.mark.parametrize("site", ["sqlite-redis"], indirect=True)
 
 
 def test_at_most_max_concurrency_wait(site):
@@ -33,8 +36,7 @@ def test_sent_after_the_commit(site):
     with transaction.atomic(using=alias):
         for label in ("one", "two", "three"):
             site.enqueue("plain", label)
-        if alias != "default":
-            assert site.triggers("plain") == 0
+        assert site.triggers("plain") == 0
     assert site.triggers("plain") == 3
 
 
@@ -51,32 +53,28 @@ def test_reclaim_and_dispatch_sends_what_waits(site):
     queue = site.queue("plain")
     queue.pause()
     site.tasks["plain"].queue(partition_key="a", tasks=[{"args": ["x"]}] * 2)
-    _purge(site)
+    site.purge_triggers("plain")
     queue.reclaim_and_dispatch()
     assert site.triggers("plain") == 0
     queue.resume()
     assert site.triggers("plain") == 2
-    _purge(site)
+    site.purge_triggers("plain")
     queue.reclaim_and_dispatch()
     assert site.triggers("plain") == 2
 
 
-def test_broker_down_loses_no_job(site, caplog, monkeypatch):
-    queue = site.queue("plain")
-    monkeypatch.setattr(queue.dispatcher, "_app", None)
-    down = type(site.app)("down", broker="redis://127.0.0.1:1/0", set_as_current=False)
-    monkeypatch.setattr(queue.dispatcher, "_app", down)
-    down.finalize()
-    with caplog.at_level(logging.ERROR, logger="vtrr_django.celery"):
-        site.enqueue("plain", "safe")
-    assert queue.stats()["ready"] == 1
-    assert "could not be sent" in caplog.text
-    down.close()
+@one_site
+def test_broker_down_loses_no_job(site, caplog):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))  # It doesn't listen, so connections are refused.
+        with Celery("down", broker=f"redis://127.0.0.1:{closed.getsockname()[1]}/0"):
+            site.enqueue("plain", "safe")
+    assert site.queue("plain").stats()["ready"] == 1
+    assert ("vtrr_django.celery", logging.ERROR) in [one[:2] for one in caplog.record_tuples]
 
 
+@one_site
 def test_piled_up_reclaims_are_no_triggers(site):
-    if site.plan.broker.startswith("amqp"):
-        pytest.skip("a broker that drops expired messages itself")
     name = f"vtrr_queue.reclaim.{site.plan.name_of('plain')}"
     options = site.app.conf.beat_schedule[name]["options"]
     for _ in range(6):
@@ -86,11 +84,7 @@ def test_piled_up_reclaims_are_no_triggers(site):
     assert site.triggers("plain") == 6 + 4
 
 
+@one_site
 def test_messages_carry_no_arguments(site):
     with pytest.raises(TypeError, match="enqueue"):
         site.app.tasks[site.tasks["plain"].name].apply_async(["x"])
-
-
-def _purge(site: Site) -> None:
-    with site.app.connection_for_write() as connection:
-        connection.default_channel.queue_purge(site.plan.name_of("plain"))

@@ -59,7 +59,7 @@ class ServeProcess:
         with time_limit(PATIENCE):
             for line in self.process.stdout:
                 self.printed += line
-                if "Ctrl-C stops it" in line:
+                if "Ctrl-C" in line:
                     break
         found = re.search(r"http://127\.0\.0\.1:\d+/", self.printed)
         assert found, self.printed
@@ -111,3 +111,18 @@ def serve(data_dir: Path, patience: float = 8, **variables: str) -> Iterator[Ser
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         assert not left
+
+
+def run_demo(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    return run_python("-m", "example_project.demo", *arguments, **variables)
+
+
+def run_python(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [sys.executable, *arguments],
+        cwd=ROOT,
+        env=environment(PYTHONIOENCODING="utf-8", **variables),
+        capture_output=True,
+        encoding="utf-8",
+        check=False,
+    )

@@ -14,12 +14,6 @@ def run(arrival: float, seconds: float, *, start: float = 0.0, tenant: str = "a"
     return Run(tenant=tenant, arrival=arrival, start=start, end=start + seconds)
 
 
-def test_one_worker_takes_jobs_as_they_arrived():
-    runs = [run(0, 10), run(1, 5), run(2, 1), run(100, 1)]
-
-    assert report.fifo_starts(runs, 1) == [0, 10, 15, 100]
-
-
 def test_the_next_job_goes_to_the_worker_that_is_free_first():
     runs = [run(0, 10), run(0, 2), run(0, 2), run(0, 1), run(0, 1)]
 

@@ -40,3 +40,10 @@ def schedule(db):
     from tests.commands.manage import call
 
     return lambda *arguments: call("vtrr_schedule", *arguments)
+
+
+@pytest.fixture
+def _no_periodic_tasks(db):
+    """Delete the rows that were created when the test database was migrated."""
+    for name in ("PeriodicTask", "IntervalSchedule", "PeriodicTasks"):
+        apps.get_model("django_celery_beat", name).objects.all().delete()

@@ -10,9 +10,9 @@ from django_celery_beat.models import IntervalSchedule, PeriodicTask
 from django_celery_beat.schedulers import DatabaseScheduler
 
 from tests.beat.inside.conftest import queues
-from vtrr_django.checks import check_beat_rows, check_beat_scheduler
+from vtrr_django.checks import check_beat_rows
 
-pytestmark = pytest.mark.django_db
+pytestmark = pytest.mark.usefixtures("_no_periodic_tasks")
 UPLOADS = {"CELERY_QUEUE": "c-uploads"}
 
 
@@ -27,8 +27,9 @@ def rows(*databases: str) -> list[CheckMessage]:
 def test_missing_rows(schedule):
     with queues(uploads=UPLOADS, mails={}, other={"CELERY_QUEUE": "c"}):
         (message,) = rows("default")
-        assert "calls vtrr_queue.reclaim.uploads, vtrr_queue.reclaim.other:" in message.msg
-        assert "manage.py vtrr_schedule" in str(message.hint)
+        assert "vtrr_queue.reclaim.uploads" in message.msg
+        assert "vtrr_queue.reclaim.other" in message.msg
+        assert "vtrr_schedule" in str(message.hint)
         schedule()
         assert rows("default") == []
         PeriodicTask.objects.filter(name="vtrr_queue.upkeep").delete()
@@ -49,11 +50,10 @@ def test_rows_that_are_disabled_or_anothers_are_not_missing():
 def test_it_asks_only_the_database_of_the_rows(app, monkeypatch):
     with queues(uploads=UPLOADS):
         assert run_checks(tags=["vtrr"]) == []
-        assert check_beat_rows(databases=None) == []
-        assert check_beat_rows(databases=["elsewhere"]) == []
-        assert len(check_beat_rows(databases=["default"])) == 1
+        assert check_beat_rows(databases=None) == check_beat_rows(databases=["elsewhere"]) == []
+        assert len(rows("default")) == 1
         monkeypatch.setattr(connection.introspection, "table_names", list)
-        assert check_beat_rows(databases=["default"]) == [], "migrate will say so"
+        assert rows("default") == [], "migrate will say so"
 
 
 # -- the scheduler ------------------------------------------------------------------------
@@ -92,8 +92,8 @@ def test_scheduler(app, scheduler, wrong, by_settings, settings):
         app.config_from_object("django.conf:settings", namespace="CELERY")
     elif scheduler is not None:
         app.conf.beat_scheduler = scheduler
-    found = check_beat_scheduler()
+    found = run_checks(tags=["vtrr"])
     assert [one.id for one in found] == (["vtrr.W015"] if wrong else [])
     for message in found:
-        assert repr(scheduler) in message.msg
+        assert scheduler in message.msg
         assert "DatabaseScheduler" in str(message.hint)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import uuid
-from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import redis
 from celery import Celery
 from celery.beat import Scheduler
+from celery.signals import beat_init
 from django_celery_beat.admin import TaskSelectWidget
 from django_celery_beat.models import PeriodicTask
 from django_celery_beat.schedulers import DatabaseScheduler
@@ -17,7 +18,6 @@ from django_celery_beat.schedulers import DatabaseScheduler
 from tests import services
 from tests.beat.inside.conftest import queues
 from vtrr_django import get_queue
-from vtrr_django.contrib.beat import periodic
 from vtrr_django.contrib.celery import VTRRQueue
 
 pytestmark = pytest.mark.django_db
@@ -61,18 +61,20 @@ def test_a_queue_of_ones_own_has_its_entry(app):
 
 def test_a_scheduler_without_rows_is_given_entries(app, name, caplog):
     scheduler = Scheduler(app, lazy=True)
-    periodic.schedule_reclaims(SimpleNamespace(scheduler=scheduler))
+    beat_init.send(Mock(scheduler=scheduler))
     entry = scheduler.schedule[f"vtrr_queue.reclaim.{name}"]
     assert entry.schedule.run_every.total_seconds() == 7
     assert entry.options["queue"] == f"c-{name}"
     assert set(scheduler.schedule) == {entry.name}
-    assert "Scheduler, does not read the rows" in caplog.text
+    assert [one.levelname for one in caplog.records if one.name == "vtrr_django.beat"] == [
+        "WARNING"
+    ]
 
 
 def test_a_scheduler_with_rows_is_not(app, name):
     before = PeriodicTask.objects.count()
     scheduler = DatabaseScheduler(app=app, lazy=True)
-    periodic.schedule_reclaims(SimpleNamespace(scheduler=scheduler))
+    beat_init.send(Mock(scheduler=scheduler))
     assert PeriodicTask.objects.count() == before
 
 

@@ -24,7 +24,6 @@ class Plan:
         journal: path of the file in which tasks say what they do.
         queues: further settings, by the short name of the queue.
         celery: settings of Celery, without ``CELERY_``.
-        settings: the settings module of the processes.
     """
 
     run: str
@@ -33,7 +32,6 @@ class Plan:
     journal: str
     queues: dict[str, dict[str, Any]]
     celery: dict[str, Any] = field(default_factory=dict)
-    settings: str
 
     def name_of(self, queue: str) -> str:
         return f"{self.run}-{queue}"
@@ -45,8 +43,7 @@ class Plan:
                 self.name_of(queue): {
                     **self.store,
                     "CELERY_QUEUE": self.name_of(queue),
-                    "LEASE_SECONDS": 2,
-                    "RECLAIM_INTERVAL": 0.5,
+                    "LEASE_SECONDS": 600,
                     **more,
                 }
                 for queue, more in self.queues.items()

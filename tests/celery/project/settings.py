@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from tests.celery.project.plan import current
 from tests.settings import *  # noqa: F403 - a Django settings module
-from tests.settings import INSTALLED_APPS
 
 _plan = current()
-INSTALLED_APPS = [*INSTALLED_APPS, "tests.celery.project"]
+INSTALLED_APPS = ["vtrr_django", "tests.app", "tests.celery.project"]
 SILENCED_SYSTEM_CHECKS = ["vtrr.W002"]  # the leases are short on purpose
 VTRR = _plan.vtrr()
 CELERY_BROKER_URL = _plan.broker

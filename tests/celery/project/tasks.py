@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import signal
+import sys
 import threading
 import time
 from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from asgiref.sync import sync_to_async
 from celery import Task
 from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
-from celery.signals import after_task_publish, before_task_publish
+from celery.signals import (
+    after_task_publish,
+    before_task_publish,
+    task_postrun,
+    worker_shutting_down,
+)
 from django.db import IntegrityError, transaction
 from django.utils import timezone, translation
 
@@ -60,7 +68,7 @@ class Woven(Task):
 def act(self: Any, label: str, *steps: Any) -> None:
     """Do a step: the one of this run, or the last one."""
     request = self.request
-    say("start", label, request.retries, request.vtrr_timeouts, request.vtrr_job.id)
+    say("start", label, request.retries, request.vtrr_timeouts, request.id)
     number = request.retries + request.vtrr_timeouts
     step, *more = steps[min(number, len(steps) - 1)] if steps else ["end"]
     _STEPS[step](self, label, *more)
@@ -110,7 +118,6 @@ def _raise(self: Any, label: str, what: str) -> None:
         "MemoryError": lambda: MemoryError("a huge file"),
         "Ignore": Ignore,
         "Reject": lambda: Reject("no"),
-        "Requeue": lambda: Reject("later", requeue=True),
         "ValidationError": lambda: ours.ValidationError("args[0]", "expected better"),
     }
     error = exceptions[what]()
@@ -190,7 +197,7 @@ def _retry_and_clean_up(self: Any, label: str, flag: str) -> None:
 
 def _retry_and_catch_it(self: Any, label: str) -> None:
     with suppress(Exception):
-        self.retry(countdown=0.1)
+        self.retry(countdown=0)
 
 
 def _retry_without_a_broker(self: Any, label: str, then: str) -> None:
@@ -216,13 +223,7 @@ def _retry_and_spoil(self: Any, label: str, rows: list[Any], options: dict[str, 
     options["nested"].pop()
     self.request.args.append("more")
     if self.request.retries < 2:
-        self.retry(countdown=0.1)
-
-
-def _retry_and_tell(self: Any, label: str, given: Any) -> None:
-    say("given", label, given)
-    if self.request.retries < 1:
-        self.retry(countdown=0.1)
+        self.retry(countdown=0)
 
 
 def _wait_and_retry(self: Any, label: str, flag: str) -> None:
@@ -275,8 +276,8 @@ def _hang_upkeep(self: Any, label: str, flag: str) -> None:
         _wait_for(self, label, flag)
         return 0
 
-    self.vtrr_queue.engine.archive = hang
-    _wait_for(self, label, flag)
+    with mock.patch.object(self.vtrr_queue.engine, "archive", hang):
+        _wait_for(self, label, flag)
 
 
 def _snooze_once(self: Any, label: str, flag: str) -> None:
@@ -285,14 +286,18 @@ def _snooze_once(self: Any, label: str, flag: str) -> None:
         raise Snooze(0.1)
 
 
-def _set_context(label: str) -> None:
+def _context(self: Any, label: str) -> None:
+    """Report the context that the job starts with, and change it."""
+    say(
+        "context",
+        label,
+        translation.get_language(),
+        timezone.get_current_timezone_name(),
+        tenant.get(),
+    )
     translation.activate("de")
     timezone.activate("Asia/Tokyo")
     tenant.set(label)
-
-
-def _context() -> tuple[str, str, str]:
-    return translation.get_language(), timezone.get_current_timezone_name(), tenant.get()
 
 
 def _leave_on_the_request(self: Any, label: str) -> None:
@@ -326,15 +331,12 @@ _STEPS = {
     "retry and catch it": _retry_and_catch_it,
     "retry without a broker": _retry_without_a_broker,
     "retry and spoil": _retry_and_spoil,
-    "retry and tell": _retry_and_tell,
-    "set context": lambda self, label: _set_context(label),
-    "context": lambda self, label: say("context", label, *_context()),
+    "context": _context,
     "leave on the request": _leave_on_the_request,
     "snooze once": _snooze_once,
     "hang upkeep": _hang_upkeep,
     "limit at the end": _limit_at_the_end,
     "kill": lambda self, label: os.kill(os.getpid(), signal.SIGKILL),
-    "pid": lambda self, label: say("pid", os.getpid(), os.getppid()),
 }
 
 
@@ -342,7 +344,7 @@ async def act_async(self: Any, label: str, *steps: Any) -> None:
     """Do a step as :func:`act` does, in a coroutine."""
     await asyncio.sleep(0)
     request = self.request
-    say("start", label, request.retries, request.vtrr_timeouts, request.vtrr_job.id)
+    say("start", label, request.retries, request.vtrr_timeouts, request.id)
     number = request.retries + request.vtrr_timeouts
     step, *more = steps[min(number, len(steps) - 1)] if steps else ["end"]
     if step in _ASYNC_STEPS:
@@ -411,7 +413,6 @@ _ASYNC_STEPS: dict[str, Any] = {
 }
 
 OPTIONS: dict[str, dict[str, Any]] = {
-    "plain": {},
     "auto": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 2, "countdown": 0}},
     "autonever": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 0}},
     "always": {
@@ -419,10 +420,11 @@ OPTIONS: dict[str, dict[str, Any]] = {
         "retry_kwargs": {"max_retries": 5, "countdown": 0},
     },
     "never": {"max_retries": 0},
-    "limits": {"soft_time_limit": 1, "time_limit": 3},
-    "async": {},
+    "soft": {"soft_time_limit": 2, "time_limit": 60},
+    "hard": {"soft_time_limit": 2, "time_limit": 3},
+    "asyncsoft": {"soft_time_limit": 2, "time_limit": 60},
+    "asynchard": {"soft_time_limit": 2, "time_limit": 3},
     "asyncauto": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 2, "countdown": 0}},
-    "asynclimits": {"soft_time_limit": 1, "time_limit": 3},
     "woven": {"base": Woven},
     "late": {"acks_late": True, "reject_on_worker_lost": True},
 }
@@ -444,3 +446,16 @@ def _declare(queue: str) -> Any:
 
 
 TASKS = {queue: _declare(queue) for queue in plan.queues}
+
+
+class JournalHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        say("log", record.levelname, getattr(record, "job_id", None))
+
+
+if sys.argv[1:4] == ["-A", "tests.celery.project", "worker"]:
+    logging.getLogger("vtrr_django").addHandler(JournalHandler(logging.WARNING))
+    task_postrun.connect(lambda task_id, state, **_: say("state", task_id, state), weak=False)
+    worker_shutting_down.connect(lambda **_: say("shutting down"), weak=False)
+    # No setting controls how often a worker saves its statistics.
+    mock.patch("vtrr_django.contrib.celery.caretaker.MEASURE_INTERVAL", 3).start()

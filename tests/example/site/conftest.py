@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -12,8 +11,6 @@ from django.test import Client
 from PIL import Image
 
 from example_project.uploads.models import Upload, original_path
-
-AddUpload = Callable[..., Upload]
 
 
 @pytest.fixture(autouse=True)

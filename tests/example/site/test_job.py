@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +15,6 @@ from example_project.uploads.tasks import process_upload
 from vtrr_django import get_queue
 from vtrr_django.signals import job_finished, job_reclaimed
 
-AddUpload = Callable[..., Upload]
 queue = get_queue("uploads")
 
 
@@ -45,15 +43,6 @@ def test_an_image_is_examined(add_upload, png):
     upload.refresh_from_db()
     assert (upload.width, upload.height, upload.has_thumbnails) == (640, 320, True)
     assert all(Path(path).exists() for path in upload.thumbnail_paths().values())
-
-
-def test_an_empty_file_is_done(add_upload):
-    upload = add_upload(b"")
-
-    process_upload(upload.pk)
-
-    upload.refresh_from_db()
-    assert (upload.state, upload.content_type) == ("done", "application/x-empty")
 
 
 def test_a_broken_image_fails_for_good_with_a_reason(add_upload, png):

@@ -39,18 +39,10 @@ def test_what_is_posted_is_processed(as_ann, ann, png):
         ("a.txt", "done"),
     ]
     jobs = CompletedJob.objects.filter(queue="uploads", partition_key=str(ann.pk))
+    assert {job.delivery_count for job in jobs} == {0}, "a damaged file is not retried"
     assert set(jobs.values_list("id", flat=True)) == set(
         Upload.objects.values_list("job_id", flat=True)
     )
-
-
-def test_a_broken_file_is_not_tried_again(as_ann, png):
-    as_ann.post("/", {"files": [SimpleUploadedFile("c.png", png[:60])]})
-
-    work()
-
-    assert CompletedJob.objects.get().delivery_count == 0
-    assert not FailedJob.objects.exists()
 
 
 def test_a_job_that_raises_is_tried_again(as_ann, monkeypatch, settings):

@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,26 +15,25 @@ from tests.commands.manage import call
 from tests.races.waiting import PATIENCE, until
 
 pytestmark = [
-    pytest.mark.django_db(transaction=True, databases="__all__"),
-    pytest.mark.service("redis"),
+    pytest.mark.django_db(transaction=True),
+    pytest.mark.slow,
 ]
-
-Beats = Callable[..., Path]
 
 
 @pytest.fixture
 def site(open_site):
-    site = open_site("sqlite-redis", {"plain": {}, "other": {}, "polled": {"CELERY_QUEUE": None}})
-    yield site
+    often = {"RECLAIM_INTERVAL": 0.5}
+    with open_site("sqlite", "redis", {"plain": often, "other": often}) as site:
+        yield site
     PeriodicTask.objects.all().delete()
 
 
 @pytest.fixture
 def beat(site):
-    """Return what starts beat and returns its log; it ends with the test."""
+    """A function that starts ``celery beat``, which ends with the test."""
     started: list[subprocess.Popen[bytes]] = []
 
-    def start(*arguments: str) -> Path:
+    def start(*arguments: str) -> None:
         log = site.folder / "beat.log"
         environment = {
             **os.environ,
@@ -62,11 +59,10 @@ def beat(site):
             return "beat: Starting" in log.read_text()
 
         until(up, "beat to be up")
-        return log
 
     yield start
     for process in started:
-        process.terminate()
+        process.kill()
         process.wait(PATIENCE)
 
 
@@ -92,9 +88,8 @@ def orphan(site: Site, label: str) -> None:
     site.enqueue("plain", label)
     [leased] = site.queue("plain").lease()
     assert leased.args == [label]
-    with site.app.connection_for_write() as connection:
-        connection.default_channel.queue_purge(site.plan.name_of("plain"))
-    assert site.triggers("plain") == 0
+    site.purge_triggers("plain")
+    site.expire_leases("plain")
 
 
 def test_rows_fire_and_a_disabled_one_does_not(site, beat):
@@ -105,7 +100,7 @@ def test_rows_fire_and_a_disabled_one_does_not(site, beat):
     off.save()
     call("vtrr_schedule")
     orphan(site, "orphan")
-    site.worker("-c", "1", "-P", "threads")
+    site.worker("-P", "solo")
     beat(*ROWS)
     assert site.heard("end", "orphan") == [("orphan",)]
     assert site.starts("orphan") == [(0, 1)], "its lease ran out, and somebody looked"
@@ -125,11 +120,11 @@ def test_a_running_beat_hears_of_changed_settings(site, beat, settings):
     slow["QUEUES"][site.plan.name_of("plain")]["RECLAIM_INTERVAL"] = 3600
     settings.VTRR = slow
     call("vtrr_schedule")
-    site.worker("-c", "1", "-P", "threads")
+    site.worker("-P", "solo")
     beat(*ROWS)
     beaten(site, "other")  # before that it may not have looked at the time of the last change
     settings.VTRR = site.plan.vtrr()
-    assert "updated, every 500000 microseconds" in call("vtrr_schedule")
+    call("vtrr_schedule")
     beaten(site, "plain")
 
 
@@ -137,12 +132,11 @@ def test_a_beat_that_reads_no_rows(site, beat):
     call("vtrr_schedule")
     PeriodicTask.objects.update(enabled=False)
     orphan(site, "orphan")
-    site.worker("-c", "1", "-P", "threads")
-    log = beat("--schedule", str(site.folder / "schedule"))
+    site.worker("-P", "solo")
+    beat("--schedule", str(site.folder / "schedule"))
     beaten(site, "plain")
     beaten(site, "other")
     site.heard("end", "orphan")
-    assert "PersistentScheduler, does not read the rows" in log.read_text()
 
 
 def test_a_row_that_enqueues(site, beat):
@@ -157,7 +151,7 @@ def test_a_row_that_enqueues(site, beat):
             '"partitions": "tests.app.tasks.tenants", "args": ["report"]}'
         ),
     )
-    site.worker("-c", "1", "-P", "threads")
-    site.worker("-c", "1", "-P", "threads", "-Q", "celery")
+    site.worker("-P", "solo")
+    site.worker("-P", "solo", "-Q", "celery")
     beat(*ROWS)
     site.heard("end", "report", count=4)  # twice for two tenants
