@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from tests.figures.jobs import LEASE_SECONDS, end, lease
 from tests.races.child import Part
-from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django.engines.sql.store import Cursor, Store
 from vtrr_django.exceptions import StoreUnavailable
@@ -56,16 +55,3 @@ def stand_still_while_writing(part: Part) -> None:
         part.wait_for("go on")
 
     keeper.store.transact(work)
-
-
-def serve(part: Part) -> None:
-    """Work until SIGTERM."""
-
-    @part.queue.handler
-    def run(note: Note) -> None:
-        part.say("ran")
-
-    worker = part.queue.worker(worker_id="server", poll_interval=0.01)
-    worker.install_signal_handlers()
-    part.say("serves")
-    worker.run()

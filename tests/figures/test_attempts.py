@@ -6,17 +6,20 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from django.db import connection
 from django.db.models import F
 from django.utils import timezone
 
 from tests.contract.stores import Store
 from tests.races.roles import Note
-from vtrr_django import Queue
-from vtrr_django.engines.sql.models import FailedAttempt, QueueTotals
+from vtrr_django import Queue, RetryPolicy
 from vtrr_django.figures import trimming
 from vtrr_django.figures.reading import MOST_ATTEMPTS as SHOWN
 from vtrr_django.figures.recorder import MOST_ATTEMPTS as TOLD
-from vtrr_django.options import RetryPolicy
+from vtrr_django.models import FailedAttempt, QueueTotals
+
+pytestmark = pytest.mark.stores("sqlite")
+every_database = pytest.mark.stores("sqlite", "postgres", "mariadb")
 
 AGAIN = RetryPolicy(max_retries=2, backoff="constant", base_delay=0.0, jitter=False)
 
@@ -43,7 +46,7 @@ def test_of_a_worker(queue):
 
     began = timezone.now()
     first, second = (queue.publish(Note(number), partition_key="a") for number in (1, 2))
-    queue.worker(worker_id="one").run_burst()
+    queue.worker(worker_id="one", poll_interval=0.01).run_burst()
     for number, job_id in ((1, first), (2, second)):
         # The third time it became a dead letter, which says so itself.
         assert (
@@ -54,6 +57,7 @@ def test_of_a_worker(queue):
         assert began - timedelta(seconds=1) <= one.at <= ended + timedelta(seconds=1)
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_of_who_ends_leases_by_hand(queue, store):
     job_id = queue.publish(Note(), partition_key="a")
     for reason in ("first", RuntimeError("second"), ""):
@@ -73,15 +77,19 @@ def test_of_who_ends_leases_by_hand(queue, store):
     assert rows(queue, store).count() == 3
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_of_a_lease_that_ran_out(queue, store):
     job_id = queue.publish(Note(), partition_key="a")
     queue.lease()
     store.advance(queue.name, 3600)
     assert queue.reclaim() == 1
     queue.measure()
-    assert told(queue, job_id) == [("", "vtrr_django.LeaseTimeout", "its lease ran out")]
+    [(worker_id, error_class, reason)] = told(queue, job_id)
+    assert (worker_id, error_class) == ("", "vtrr_django.LeaseTimeout")
+    assert reason
 
 
+@every_database
 def test_each_job_has_its_own_and_the_newest_are_told(queue):
     ids = [queue.publish(Note(), partition_key="a") for _ in range(2)]
     for number in range(SHOWN + 3):
@@ -106,7 +114,7 @@ def test_a_process_tells_about_a_bounded_number(queue, store):
     assert queue.figures.totals().counts["retried"] == TOLD + 5
 
 
-def test_what_the_database_did_not_take_is_told_the_next_time(queue, monkeypatch):
+def test_what_the_database_did_not_take_is_told_the_next_time(queue):
     job_id = queue.publish(Note(), partition_key="a")
     [job] = queue.lease(worker_id="me")
     queue.retry(job, reason="first")
@@ -114,10 +122,8 @@ def test_what_the_database_did_not_take_is_told_the_next_time(queue, monkeypatch
     def fail(*args: Any) -> None:
         raise ZeroDivisionError
 
-    with monkeypatch.context() as patch:
-        patch.setattr("vtrr_django.figures.keeping.Keeper.add", fail)
-        with pytest.raises(ZeroDivisionError):
-            queue.measure()
+    with connection.execute_wrapper(fail), pytest.raises(ZeroDivisionError):
+        queue.measure()
     assert queue.figures.attempts(job_id) == []
     [job] = queue.lease(worker_id="me")
     queue.retry(job, reason="second")
@@ -125,6 +131,7 @@ def test_what_the_database_did_not_take_is_told_the_next_time(queue, monkeypatch
     assert [reason for _, _, reason in told(queue, job_id)] == ["second", "first"]
 
 
+@every_database
 def test_the_table_is_bounded_in_time_and_in_number(queue, store, monkeypatch):
     job_id = queue.publish(Note(), partition_key="a")
 
@@ -156,6 +163,7 @@ def measure_first(queue: Queue) -> None:
     queue.measure()
 
 
+@every_database
 def test_hostile_texts_are_kept_as_they_are(queue):
     job_id = queue.publish(Note(), partition_key="a")
     [job] = queue.lease(worker_id="w")

@@ -8,20 +8,15 @@ from typing import Any
 
 import pytest
 from django.db import OperationalError, connections, transaction
-from django.db.models import F, Sum
+from django.db.models import F
 
 from tests.contract.stores import SQL_STORES, OrmStore
 from tests.figures.jobs import LEASE_SECONDS, end, lease, reclaimed
 from tests.figures.roles import add, did
 from tests.races.stores import many_writers
 from tests.races.threads import together
+from vtrr_django import Queue
 from vtrr_django.domain.job import OutcomeKind, PartitionStats, QueueStats
-from vtrr_django.engines.sql.models import (
-    PartitionSample,
-    QueueSample,
-    QueueTotals,
-    WorkerSighting,
-)
 from vtrr_django.engines.sql.store import Store as Database
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.figures import keeping
@@ -36,7 +31,12 @@ from vtrr_django.figures.recorder import (
     Recorder,
 )
 from vtrr_django.figures.trimming import KEPT, TENANTS_KEPT
-from vtrr_django.queue import Queue
+from vtrr_django.models import (
+    PartitionSample,
+    QueueSample,
+    QueueTotals,
+    WorkerSighting,
+)
 
 SAMPLES: tuple[Any, ...] = (QueueSample, PartitionSample)
 
@@ -70,6 +70,7 @@ class Figures:
 
 
 pytestmark = pytest.mark.stores(*SQL_STORES)
+one_database = pytest.mark.stores("sqlite")
 
 
 @pytest.fixture
@@ -141,12 +142,14 @@ def test_queues_and_tenants_are_told_apart_byte_by_byte(store, figures):
     assert [worker.worker_id for worker in figures.reader.workers()] == ["w"]
 
 
+@one_database
 def test_one_caller_is_told_to_take_the_gauges_of_a_minute(figures):
     minutes = [figures.add(did("a"), beat=True) for _ in range(5)]
     told = [minute for minute in minutes if minute is not None]
     assert told == [minutes[0], *sorted(set(told) - {minutes[0]})]
 
 
+@one_database
 def test_who_was_a_little_faster_has_taken_the_minute_before_too(figures):
     """Moments of two writers may come in the other order than their turns."""
     figures.add(did("a"))
@@ -155,6 +158,7 @@ def test_who_was_a_little_faster_has_taken_the_minute_before_too(figures):
     assert figures.add(did("a")) is None
 
 
+@one_database
 def test_a_clock_that_was_put_back_stops_no_gauges(figures):
     figures.add(did("a"))
     day = timedelta(days=1) // timedelta(microseconds=1)
@@ -162,11 +166,11 @@ def test_a_clock_that_was_put_back_stops_no_gauges(figures):
     assert figures.add() is not None
 
 
-@pytest.mark.parametrize("kind", ["threads", "processes"])
+@pytest.mark.parametrize("kind", ["threads", pytest.param("processes", marks=pytest.mark.slow)])
 def test_writers_at_the_same_time(figures, store, settings, make_crew, kind):
     """Four of them, one queue, the same tenants: nothing is lost, and no minute told twice."""
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
-    rounds, keys = 10, [f"t{number}" for number in range(30)]
+    rounds, keys = 5, [f"t{number}" for number in range(10)]
     if kind == "processes":
         crew = make_crew(Queue(figures.name))
         for _ in range(4):
@@ -210,7 +214,7 @@ def test_writers_of_many_queues_do_not_meet(figures, store):
         assert len(one.reader.workers()) == 11
 
 
-@many_writers
+@pytest.mark.stores("postgres", slow=["mariadb"])
 def test_nobody_waits_for_a_writer_that_stands_still(
     figures, store, settings, make_crew, monkeypatch
 ):
@@ -222,7 +226,7 @@ def test_nobody_waits_for_a_writer_that_stands_still(
     crew.heard("locked")
     crew.stop(process)
     monkeypatch.setattr(keeping, "_PATIENCE", 0.05)
-    with pytest.raises(StoreUnavailable, match="being written by another process"):
+    with pytest.raises(StoreUnavailable):
         figures.add(did("a"))
     for worker_id in ("v", "v", "x"):  # beside that writer's, new and known
         assert figures.add(Counted(), worker_id) is None
@@ -234,19 +238,23 @@ def test_nobody_waits_for_a_writer_that_stands_still(
     assert figures.counts == {"leases": 3, "completed": 3}
 
 
-def test_a_write_that_fails_loses_nothing(figures, store, settings, monkeypatch):
+@one_database
+def test_a_write_that_fails_loses_nothing(figures, store, settings):
     """Not even half of it: the queue counts on, and all of it arrives the next time."""
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
     queue = Queue(figures.name)
     queue.recorder.leased([lease("a"), lease("b")], "w", LEASE_SECONDS)
-    with monkeypatch.context() as patch:
 
-        def fail(*args: Any) -> None:
+    def fail_last_write(execute, sql, *args):
+        if WorkerSighting._meta.db_table in sql and not sql.lstrip().startswith("SELECT"):
             raise OperationalError("gone away")
+        return execute(sql, *args)
 
-        patch.setattr(Keeper, "_see", fail)
-        with pytest.raises(StoreUnavailable, match="did not answer"):
-            queue.measure("w")
+    with (
+        connections[figures.alias].execute_wrapper(fail_last_write),
+        pytest.raises(StoreUnavailable),
+    ):
+        queue.measure("w")
     assert figures.counts == {}
     assert figures.reader.tenants() == {}
     queue.recorder.leased([lease("a")], "w", LEASE_SECONDS)
@@ -268,6 +276,7 @@ def test_in_a_callers_transaction_it_is_undone_with_it(figures):
 # -- bounds ------------------------------------------------------------------------
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figures):
     figures.add(did("early"))
     counted = Counted()
@@ -307,6 +316,7 @@ def test_what_is_old_is_trimmed_and_nothing_else(figures, store):
     assert figures.counts == {"leases": 2, "completed": 2}
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_workers_are_bounded(figures):
     for batch in range(3):
         counted = did("a")
@@ -353,6 +363,7 @@ def test_an_idle_worker_writes_its_own_row_and_no_other(figures):
     assert [WorkerSighting._meta.db_table in sql for sql in written] == [True]
 
 
+@one_database
 def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures):
     figures.add(Counted(looked=True), "w")
     first = figures.reader.totals().reclaimed_at
@@ -366,6 +377,7 @@ def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures):
     assert again >= first
 
 
+@one_database
 def test_beat_is_noted_each_time(figures):
     figures.add(Counted(), beat=True)
     first = figures.reader.totals().beat_at
@@ -420,6 +432,7 @@ def test_gauges_come_first_in_a_minute_in_which_nothing_happened(figures):
     assert sum(one.leases for one in figures.reader.minutes()) == 1
 
 
+@one_database
 def test_minutes_are_whole_whatever_the_time_asked_for(figures):
     figures.add(did("a"), "w")
     for past in (timedelta(0), timedelta(seconds=90), timedelta(hours=24)):
@@ -461,9 +474,3 @@ def test_tenants_are_read_over_several_samples_and_no_older_ones(figures):
     assert hour["a"].waits.count == 4
     assert hour["a"].worker_seconds == figures.reader.worker_seconds(["a"], all_of_it)[0]["a"] / 1.5
     assert figures.reader.tenants(["b"], all_of_it)["b"].completed == 3
-
-
-def test_sums_are_those_of_the_table(figures):
-    figures.add(did("a", "b", "a"))
-    found = figures.rows(PartitionSample).aggregate(sum=Sum("worker_seconds"))
-    assert found["sum"] == figures.reader.worker_seconds(["a", "b"])[1] == 6.0

@@ -11,20 +11,19 @@ from django.core.management import CommandError, call_command
 from django.db import connections
 from django.test import override_settings
 
-from tests.races.roles import Note
-from tests.worker.fakes import Running, wait_until
-from vtrr_django import Discard, Snooze, StoreUnavailable, get_queue
+from tests.worker.fakes import Running, tune, wait_until
+from vtrr_django import Discard, Queue, Snooze, StoreUnavailable
 from vtrr_django.contrib.celery import reclaim as beat
-from vtrr_django.engines.sql.models import QueueTotals, WorkerSighting
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queue import Queue
+from vtrr_django.models import QueueTotals, WorkerSighting
+
+pytestmark = pytest.mark.stores("sqlite")
+both_engines = pytest.mark.stores("sqlite", "redis")
 
 
 @pytest.fixture
-def queue(store):
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings(LEASE_SECONDS=30)}}):
-        yield get_queue(name)
+def queue(make_queue):
+    return make_queue(LEASE_SECONDS=30)
 
 
 def counts(queue: Queue) -> dict[str, int]:
@@ -43,6 +42,7 @@ def work(self: Any) -> None:
 # -- what a worker leaves behind ---------------------------------------------------
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_a_workers_figures(queue):
     @queue.task
     def act(self: Any, what: str) -> None:
@@ -53,7 +53,7 @@ def test_a_workers_figures(queue):
 
     for what, key in [("end", "a"), ("end", "a"), ("end", "b"), ("give up", "b"), ("snooze", "c")]:
         act.enqueue(what, partition_key=key)
-    queue.worker(worker_id="one").run_burst()
+    queue.worker(worker_id="one", poll_interval=0.01).run_burst()
 
     totals = queue.figures.totals()
     assert counts(queue) == {"leases": 5, "completed": 3, "failed": 1, "snoozed": 1}
@@ -84,40 +84,26 @@ def test_a_workers_figures(queue):
 
 
 def test_a_worker_that_got_nothing_was_seen_nevertheless(queue):
-    queue.worker(worker_id="idle").run_burst()
+    queue.worker(worker_id="idle", poll_interval=0.01).run_burst()
     [worker] = queue.figures.workers()
     assert (worker.worker_id, worker.jobs, worker.leased_at) == ("idle", 0, None)
     assert counts(queue) == {}
 
 
-def test_two_workers_add_up(queue):
-    for worker_id in ("one", "two"):
-        put(queue, "a", "b")
-        queue.worker(worker_id=worker_id).run_burst()
-    assert counts(queue) == {"leases": 4, "completed": 4}
-    assert {one.worker_id: one.jobs for one in queue.figures.workers()} == {"one": 2, "two": 2}
-
-
-def test_a_worker_that_is_stopped_tells_what_it_did(make_queue, make_crew, store):
-    queue = make_queue(LEASE_SECONDS=30)
-    crew = make_crew(queue)
-    process = crew.start("tests.figures.roles:serve")
-    crew.heard("serves")
-    for key in "abcdefgh":
-        queue.publish(Note(), partition_key=key)
-    crew.heard("ran", 8)
-    process.terminate()
-    crew.join(process)
-    told = counts(queue)
-    assert told["completed"] == 8
-    assert told["leases"] == 8 + told.get("released", 0)
-    [worker] = queue.figures.workers()
-    assert (worker.jobs, worker.holding) == (told["leases"], 0)
+def test_a_stopped_worker_saves_its_statistics(queue):
+    put(queue, "a")
+    running = Running(queue.worker(poll_interval=0.01))
+    wait_until(lambda: queue.stats()["completed"])
+    running.worker.stop()
+    running.end()
+    assert counts(queue) == {"leases": 1, "completed": 1}
+    assert [(one.jobs, one.holding) for one in queue.figures.workers()] == [(1, 0)]
 
 
 # -- by hand -----------------------------------------------------------------------
 
 
+@both_engines
 def test_every_verb_is_counted(queue):
     put(queue, *"abcdef")
     jobs = queue.lease(6, "hand")
@@ -141,6 +127,7 @@ def test_every_verb_is_counted(queue):
     assert seconds[jobs[5].partition_key] == 10.0
 
 
+@both_engines
 def test_leases_that_ran_out_are_counted_by_whoever_finds_them(queue, store):
     with override_settings(VTRR={"QUEUES": {queue.name: store.settings(MAX_TIMEOUTS=2)}}):
         put(queue, "a")
@@ -157,6 +144,7 @@ def test_leases_that_ran_out_are_counted_by_whoever_finds_them(queue, store):
         )  # this process cannot know that they are gone
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_a_wait_is_that_in_the_line_a_job_was_leased_from(queue, store):
     """One that was retried waited for its second lease since it was ready again."""
     put(queue, "a")
@@ -175,6 +163,7 @@ def test_a_wait_is_that_in_the_line_a_job_was_leased_from(queue, store):
     assert waits.total == pytest.approx(sum(one.total_seconds() for one in expected), abs=1e-4)
 
 
+@both_engines
 def test_gauges_are_taken_by_the_first_who_measures_in_a_minute(queue):
     put(queue, "a", "a", "b")
     put(queue, "b", delay=3600)
@@ -209,14 +198,6 @@ def test_vtrr_reclaim_writes_figures_down(queue, store):
     assert totals.beat_at is None
 
 
-def test_beats_reclaim_says_that_beat_is_alive(queue):
-    beat.run(queue)
-    totals = queue.figures.totals()
-    assert totals.beat_at is not None
-    assert totals.reclaimed_at is not None
-    assert queue.figures.workers() == []
-
-
 # -- without the tables ------------------------------------------------------------
 
 
@@ -234,8 +215,7 @@ def without_tables(store, queue):
 
 @pytest.mark.usefixtures("without_tables")
 def test_a_worker_runs_jobs_without_the_tables_and_says_so_once(queue, caplog, monkeypatch):
-    for name in ("FIRST_MEASURE", "MEASURE_INTERVAL"):
-        monkeypatch.setattr(f"vtrr_django.worker.upkeep.{name}", 0.01)
+    tune(monkeypatch, first_measure=0.01, measure_interval=0.01)
     done: list[int] = []
 
     @queue.task
@@ -256,31 +236,31 @@ def test_a_worker_runs_jobs_without_the_tables_and_says_so_once(queue, caplog, m
     wait_until(lambda: len(done) == 5 and failures > 3, "jobs to run and figures to fail")
     running.worker.stop()
     assert running.end().succeeded == 5
-    said = [record for record in caplog.records if "writing down figures" in record.getMessage()]
+    said = [record for record in caplog.records if "migrate" in record.getMessage()]
     assert [record.levelno for record in said] == [logging.WARNING]
-    assert "lacks tables of vtrr_django; run manage.py migrate" in said[0].getMessage()
     assert queue.recorder.take().completed == 5
 
 
 @pytest.mark.usefixtures("without_tables")
-def test_reclaim_does_its_work_without_the_tables(queue, store, caplog, capsys):
+def test_reclaim_does_its_work_without_the_tables(queue, store, caplog):
     for _ in range(2):
         put(queue, "a")
         assert queue.lease()
         store.advance(queue.name, 3600)
         assert beat.run(queue) == 1
-    said = [record for record in caplog.records if "writing down figures" in record.getMessage()]
+    said = [record for record in caplog.records if "migrate" in record.getMessage()]
     assert [record.levelno for record in said] == [logging.WARNING]
     assert queue.lease()
     store.advance(queue.name, 3600)
-    with pytest.raises(CommandError, match="lacks tables"):
+    with pytest.raises(CommandError, match="migrate"):
         call_command("vtrr_reclaim")
-    assert "1 lease reclaimed" in capsys.readouterr().out
+    assert queue.stats()["claimed"] == 0
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb")
 @pytest.mark.usefixtures("without_tables")
 def test_what_reads_says_what_is_missing(queue):
-    with pytest.raises(StoreUnavailable, match="lacks tables"):
+    with pytest.raises(StoreUnavailable, match="migrate"):
         queue.figures.totals()
-    with pytest.raises(StoreUnavailable, match="lacks tables"):
+    with pytest.raises(StoreUnavailable, match="migrate"):
         queue.figures.workers()

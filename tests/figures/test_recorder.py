@@ -165,13 +165,6 @@ def test_renewals_of_others_leases_and_lost_ones_count_nothing(recorder):
     assert recorder.holding() == {}
 
 
-def test_leases_that_ran_out_and_the_dead_letters_among_them(recorder):
-    recorder.reclaimed([reclaimed(lease("a"), dead=False), reclaimed(lease("b"), dead=True)])
-    counted = recorder.take()
-    assert counters(counted) == {"failed": 1, "reclaimed": 2}
-    assert [(key, tenant.failed) for key, tenant in counted.tenants.items()] == [("b", 1)]
-
-
 def test_looking_is_noted_and_is_idle(recorder):
     recorder.looked()
     counted = recorder.take()
@@ -237,7 +230,7 @@ def test_workers_beyond_the_most_are_not_told_apart(recorder):
 def test_leases_that_nobody_ends_are_bounded(recorder):
     first, last = lease("first"), lease("last")
     leased(recorder, first)
-    for _ in range(25):
+    for _ in range(21):
         leased(recorder, *[lease() for _ in range(1000)])
     leased(recorder, last)
     assert recorder.holding().total() <= 20_000

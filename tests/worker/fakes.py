@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import logging
 import threading
 import time
 from collections import deque
@@ -24,6 +25,51 @@ def wait_until(condition: Callable[[], object], what: str = "") -> None:
     while not condition():
         assert time.monotonic() < deadline, f"still waiting for {what or condition}"
         pause.wait(0.002)
+
+
+# The worker's constants and clocks that no setting controls.
+INTERNALS = {
+    "abort_seconds": "crew.ABORT_SECONDS",
+    "join_seconds": "crew.JOIN_SECONDS",
+    "progress_interval": "crew.PROGRESS_INTERVAL",
+    "shutdown_pause": "handing.FIRST_PAUSE",
+    "suspect_pause": "lanes.SUSPECT_PAUSE",
+    "limit_clock": "limits.time",
+    "first_pause": "logs.FIRST_PAUSE",
+    "longest_pause": "logs.LONGEST_PAUSE",
+    "turn_seconds": "rota.TURN_SECONDS",
+    "poll_clock": "rota.time",
+    "batch_seconds": "slot.BATCH_SECONDS",
+    "batch_clock": "slot.time",
+    "archive_interval": "upkeep.ARCHIVE_INTERVAL",
+    "first_measure": "upkeep.FIRST_MEASURE",
+    "measure_interval": "upkeep.MEASURE_INTERVAL",
+    "first_prune": "upkeep.FIRST_PRUNE",
+    "prune_interval": "upkeep.PRUNE_INTERVAL",
+}
+
+
+def tune(monkeypatch: Any, **values: Any) -> None:
+    for name, value in values.items():
+        monkeypatch.setattr(f"vtrr_django.worker.{INTERNALS[name]}", value)
+
+
+def logged(caplog: Any, level: str, **extra: str) -> list[logging.LogRecord]:
+    """Return the worker's log records that have this level and these ``extra`` values."""
+    wanted = {"name": "vtrr_django.worker", "levelname": level, **extra}
+    return [record for record in caplog.records if wanted.items() <= vars(record).items()]
+
+
+class BlockedJob:
+    """A job that blocks until the test sets ``go``. A soft time limit can't interrupt it."""
+
+    def __init__(self) -> None:
+        self.began = threading.Event()
+        self.go = threading.Event()
+
+    def __call__(self, context: TaskContext) -> None:
+        self.began.set()
+        self.go.wait(PATIENCE)
 
 
 class Call(NamedTuple):
@@ -130,6 +176,10 @@ class MemorySource:
         with self._lock:
             self.leased = {t: job for t, job in self.leased.items() if job.id != job_id}
 
+    @property
+    def completed(self) -> int:
+        return sum(outcome.kind is OutcomeKind.ACK for outcome in self.outcomes)
+
     def kinds_of(self, job_id: str) -> list[OutcomeKind]:
         return [outcome.kind for outcome in self.outcomes if outcome.job_id == job_id]
 
@@ -235,6 +285,12 @@ class Running:
     @property
     def ended(self) -> bool:
         return not self._thread.is_alive()
+
+    @property
+    def internals(self) -> Any:
+        """The private state of the run, for conditions that can't be observed from outside."""
+        wait_until(lambda: self.worker._crew)
+        return self.worker._crew
 
     def end(self) -> WorkerSummary:
         self._thread.join(PATIENCE)

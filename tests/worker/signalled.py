@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import logging
 import os
 import signal
 import sys
@@ -18,7 +17,7 @@ from collections.abc import Sequence
 
 from tests.worker.fakes import MemorySource
 from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.worker import TaskContext, Worker, coroutines, replace_process
+from vtrr_django.worker import NoHooks, TaskContext, Worker, coroutines, replace_process
 
 go = threading.Event()
 
@@ -59,16 +58,17 @@ async def adeaf(context: TaskContext) -> None:
             say("ignored")
 
 
-class SayThatItStops(logging.Handler):
-    def emit(self, record: logging.LogRecord) -> None:
-        if " stops:" in record.getMessage():
+class ReportStopping(NoHooks):
+    """The idle job thread exits as soon as the worker begins to stop."""
+
+    first = threading.Lock()
+
+    def thread_exit(self) -> None:
+        if self.first.acquire(blocking=False):
             say("stops")
 
 
 def main() -> None:
-    logger = logging.getLogger("vtrr_django.worker")
-    logger.setLevel(logging.INFO)
-    logger.addHandler(SayThatItStops())
     source = Talking()
     source.task(lambda context: say("ran", context.job.id), name="quick")
     source.task(long, name="long")
@@ -87,7 +87,9 @@ def main() -> None:
             source.put(task=name, id=name)
     say("pid", os.getpid())
     replace = None if "unreplaced" in options else replace_process
-    worker = Worker([source], concurrency=2, poll_interval=0.01, replace=replace)
+    worker = Worker(
+        [source], concurrency=2, poll_interval=0.01, replace=replace, hooks=ReportStopping()
+    )
     if "unhandled" in options:
         # A process that a shell started in the background inherits SIGINT ignored.
         signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
+from tests.errors import invalid
 from tests.worker.fakes import FakeTask, MemorySource, burst
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.exceptions import Retry, ValidationError
+from vtrr_django.exceptions import Retry
 from vtrr_django.worker import MaxRetriesExceeded, TaskContext
 
 
@@ -72,7 +73,7 @@ def test_retry_accepts_the_jobs_own_arguments():
 
 @pytest.mark.parametrize("change", [{"args": [2]}, {"kwargs": {"a": 3}}, {"args": []}])
 def test_retry_refuses_other_arguments(change):
-    with pytest.raises(ValidationError, match="enqueue a new job instead"):
+    with invalid(f"retry.{next(iter(change))}"):
         context_of(1, kwargs={"a": 2}).retry(**change)
 
 
@@ -84,7 +85,7 @@ def test_the_last_retry_raises_the_reason():
 
 
 def test_the_last_retry_without_a_reason():
-    with pytest.raises(MaxRetriesExceeded, match="max_retries is 3"):
+    with pytest.raises(MaxRetriesExceeded, match="max_retries"):
         context_of(delivery_count=3).retry()
 
 
@@ -135,4 +136,4 @@ def test_no_retry_left_is_a_dead_letter_whatever_the_policy(exc):
 def test_other_arguments_are_a_dead_letter():
     outcome = run(lambda self: self.retry(args=["other"]))
     assert outcome.kind is OutcomeKind.FAIL
-    assert outcome.reason.startswith("ValidationError: retry.args:")
+    assert outcome.error_class.endswith(".ValidationError")

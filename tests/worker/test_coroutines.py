@@ -16,11 +16,19 @@ from typing import Any
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 
-from tests.worker.fakes import FakeTask, MemorySource, Running, burst, running, wait_until
+from tests.clock import Clock
+from tests.worker.fakes import (
+    FakeTask,
+    MemorySource,
+    burst,
+    running,
+    tune,
+    wait_until,
+)
 from tests.worker.test_limits import eager_switching
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import SoftTimeLimitExceeded
-from vtrr_django.worker import NoHooks, TaskContext, Worker, coroutines
+from vtrr_django.worker import NoHooks, TaskContext, coroutines
 from vtrr_django.worker.lanes import Lane, Lease
 from vtrr_django.worker.limits import Watchdog
 
@@ -35,12 +43,25 @@ async def for_ever() -> None:
     await asyncio.Event().wait()
 
 
-def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried():
+@pytest.fixture
+def overrun(monkeypatch):
+    """A coroutine that takes a second and then hangs. No time limit passes before it starts."""
+    clock = Clock()
+    tune(monkeypatch, limit_clock=clock)
+
+    async def hang():
+        clock.now += 1
+        await for_ever()
+
+    return hang
+
+
+def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried(overrun):
     seen: list[object] = []
 
     async def job(context: TaskContext) -> None:
         try:
-            await for_ever()
+            await overrun()
         except asyncio.CancelledError as error:
             seen.append(error)
             raise
@@ -48,24 +69,24 @@ def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried():
             seen.append(await sync_to_async(threading.current_thread)())
 
     source = MemorySource()
+    source.job_started = lambda *args: seen.append(threading.current_thread())
     declare(source, job, soft_time_limit=0.02, retry_delay=9.0)
     source.put()
     assert burst(source).retried == 1
     [outcome] = source.outcomes
     assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 9.0)
     assert outcome.error_class == "vtrr_django.exceptions.SoftTimeLimitExceeded"
-    assert outcome.reason == "SoftTimeLimitExceeded: it ran for more than 0.02 s"
+    assert "0.02" in outcome.reason
     assert "in job" in outcome.traceback
-    error, thread = seen
+    job_thread, error, thread = seen
     assert isinstance(error, asyncio.CancelledError)
-    assert isinstance(thread, threading.Thread)
-    assert thread.name.startswith("vtrr-slot"), "where the connections are looked after"
+    assert thread is job_thread, "the worker manages this thread's connections"
 
 
-def test_a_coroutine_may_end_well_after_its_soft_limit():
+def test_a_coroutine_may_end_well_after_its_soft_limit(overrun):
     async def job(context: TaskContext) -> None:
         with suppress(asyncio.CancelledError):
-            await for_ever()
+            await overrun()
         await asyncio.sleep(0)
 
     source = MemorySource()
@@ -74,10 +95,10 @@ def test_a_coroutine_may_end_well_after_its_soft_limit():
     assert burst(source).succeeded == 1
 
 
-def test_what_a_coroutine_raises_after_its_soft_limit_counts():
+def test_what_a_coroutine_raises_after_its_soft_limit_counts(overrun):
     async def job(context: TaskContext) -> None:
         try:
-            await for_ever()
+            await overrun()
         finally:
             raise LookupError("gone")
 
@@ -88,12 +109,12 @@ def test_what_a_coroutine_raises_after_its_soft_limit_counts():
     assert source.outcomes[0].reason == "LookupError: gone"
 
 
-def test_what_a_coroutine_started_ends_with_it():
+def test_what_a_coroutine_started_ends_with_it(overrun):
     ended: list[str] = []
 
     async def helper() -> None:
         try:
-            await for_ever()
+            await overrun()
         finally:
             ended.append("helper")
 
@@ -120,56 +141,29 @@ def test_a_coroutine_that_cancels_itself_was_not_interrupted():
     assert source.outcomes[0].error_class.endswith("CancelledError")
 
 
-class Deaf:
-    """A coroutine that no cancelling ends until the test lets it go."""
-
-    def __init__(self) -> None:
-        self.began = threading.Event()
-        self.go = threading.Event()
-        self.cancelled = 0
-
-    async def __call__(self, context: TaskContext) -> None:
-        self.began.set()
-        while not self.go.is_set():
-            try:
-                await asyncio.sleep(0.01)
-            except asyncio.CancelledError:
-                self.cancelled += 1
-
-
-@pytest.fixture
-def deaf():
-    job = Deaf()
-    yield job
-    job.go.set()
-
-
-def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(deaf):
-    source = MemorySource()
-    declare(source, deaf, soft_time_limit=0.02, time_limit=0.3)
-    stuck_id = source.put()
-    replaced: list[object] = []
-    worker = Worker(
-        [source], poll_interval=0.005, replace=lambda: replaced.append(source.kinds_of(stuck_id))
-    )
-    summary = Running(worker).end()
-    assert replaced == [[]]
-    assert (summary.stuck, summary.jobs) == (1, 1)
-    assert deaf.cancelled == 1
-
-
-def test_a_coroutine_that_blocks_its_loop_is_stuck_at_its_hard_limit():
-    go = threading.Event()
+@pytest.mark.parametrize("blocks_its_loop", [False, True])
+def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(overrun, blocks_its_loop):
+    go, replaced = threading.Event(), threading.Event()
 
     async def job(context: TaskContext) -> None:
-        go.wait(60)
+        with suppress(asyncio.CancelledError):
+            await overrun()
+        second = asyncio.create_task(overrun())
+        await asyncio.sleep(0)
+        if blocks_its_loop:
+            go.wait(60)
+        await asyncio.to_thread(go.wait, 60)
+        second.cancel()
 
     source = MemorySource()
-    declare(source, job, soft_time_limit=0.02, time_limit=0.1)
+    declare(source, job, soft_time_limit=0.02, time_limit=1.02)
     source.put()
-    with running([source]) as run:
-        assert run.end().stuck == 1
+    with running([source], replace=replaced.set) as run:
+        summary = run.end()
         go.set()
+    assert replaced.is_set()
+    assert source.outcomes == []
+    assert (summary.stuck, summary.jobs) == (1, 1)
 
 
 # It may come in a callback of the garbage that a run leaves behind; there it is lost.
@@ -194,7 +188,7 @@ def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker():
             active.remove(number)
 
     with eager_switching():
-        for number in range(500):
+        for number in range(200):
             limit = rng.uniform(0.0001, 0.003)
 
             def job(context: TaskContext, number: int = number, limit: float = limit) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.worker.fakes import MemorySource, running, wait_until
+from tests.worker.fakes import MemorySource, logged, running, wait_until
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.worker import TaskContext
@@ -26,7 +26,7 @@ def test_leases_are_renewed_while_their_jobs_run():
     source.task(waiting_for(go))
     ids = {source.put() for _ in range(3)}
     with running([source], concurrency=3):
-        wait_until(lambda: Counter(r.job_id for r in source.renewals).total() >= 9)
+        wait_until(lambda: Counter(r.job_id for r in source.renewals) >= Counter([*ids] * 3))
         go.set()
         wait_until(lambda: len(source.outcomes) == 3)
     assert {renewal.job_id for renewal in source.renewals} == ids
@@ -38,7 +38,7 @@ def test_a_renewal_tells_how_long_the_job_ran():
     source.task(waiting_for(go))
     source.put()
     with running([source]):
-        wait_until(lambda: len(source.renewals) >= 4)
+        wait_until(lambda: sum(bool(one.runtime) for one in source.renewals) >= 3)
         go.set()
     told = [renewal.runtime or 0.0 for renewal in source.renewals]
     assert told == sorted(told)
@@ -68,7 +68,7 @@ def test_a_lost_lease_is_said_and_its_outcome_refused(caplog):
     with caplog.at_level(logging.WARNING), running([source]) as run:
         wait_until(lambda: source.renewals)
         source.steal(job_id)
-        wait_until(lambda: "is not ours any more" in caplog.text)
+        wait_until(lambda: logged(caplog, "WARNING", job_id=job_id))
         asked = len(source.renewals)
         go.set()
         wait_until(lambda: source.refused)
@@ -77,39 +77,26 @@ def test_a_lost_lease_is_said_and_its_outcome_refused(caplog):
     assert [outcome.kind for outcome in source.refused] == [OutcomeKind.ACK]
     assert len(source.renewals) == asked, "a lost lease is renewed no more"
     assert (summary.lost, summary.succeeded) == (1, 0)
-    assert caplog.text.count("not ours any more") == 1
+    assert len(logged(caplog, "WARNING", job_id=job_id)) == 1
 
 
-def test_a_store_that_fails_to_renew_is_asked_again(caplog):
+@pytest.mark.parametrize("error", [StoreUnavailable("down"), OSError(), SystemExit(1)], ids=repr)
+def test_a_store_that_fails_to_renew_is_asked_again(caplog, error):
     go = threading.Event()
     source = MemorySource(lease_seconds=0.03)
     source.task(waiting_for(go))
     source.put()
     with caplog.at_level(logging.INFO), running([source]):
         wait_until(lambda: source.renewals)
-        source.renewals_down = StoreUnavailable("renew")
+        source.renewals_down = error
         wait_until(lambda: source.failed_calls >= 4)
         renewed = len(source.renewals)
         source.renewals_down = None
         wait_until(lambda: len(source.renewals) > renewed)
         go.set()
         wait_until(lambda: source.outcomes)
-    assert caplog.text.count("renewing the leases of queue memory does not work") == 1
-    assert caplog.text.count("renewing the leases of queue memory works again") == 1
-
-
-@pytest.mark.parametrize("error", [OSError("bug"), SystemExit(1)], ids=repr)
-def test_nothing_ends_the_thread_that_renews(error):
-    go = threading.Event()
-    source = MemorySource(lease_seconds=0.03)
-    source.task(waiting_for(go))
-    source.put()
-    source.renewals_down = error
-    with running([source]):
-        wait_until(lambda: source.failed_calls >= 2)
-        source.renewals_down = None
-        wait_until(lambda: source.renewals)
-        go.set()
+    assert len(logged(caplog, "WARNING", queue="memory")) == 1
+    assert len(logged(caplog, "INFO", queue="memory")) == 1
 
 
 def test_a_job_that_died_is_renewed_no_more():
@@ -123,8 +110,8 @@ def test_a_job_that_died_is_renewed_no_more():
     source.task(die, name="die")
     source.put(task="die", id="dead")
     alive = source.put()
-    with running([source]) as run:
-        wait_until(lambda: run.worker._crew and run.worker._crew.tally.died, "its death")
+    with running([source]):
+        wait_until(lambda: alive in source.started)
         before = len(source.renewals)
         wait_until(lambda: len(source.renewals) >= before + 5)
         go.set()

@@ -21,7 +21,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.signals import job_started
 from vtrr_django.tasks import synchronous
-from vtrr_django.worker.source import NoHooks
+from vtrr_django.worker import NoHooks
 
 tenant = ContextVar("tenant", default="nobody")
 CLEAN = (settings.LANGUAGE_CODE, settings.TIME_ZONE, "nobody")

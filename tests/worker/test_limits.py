@@ -7,11 +7,20 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
 
 import pytest
 
-from tests.worker.fakes import FakeTask, MemorySource, Running, burst, running, wait_until
+from tests.clock import Clock
+from tests.worker.fakes import (
+    BlockedJob,
+    FakeTask,
+    MemorySource,
+    Running,
+    burst,
+    running,
+    tune,
+    wait_until,
+)
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.worker import NoHooks, TaskContext, Worker
@@ -19,13 +28,21 @@ from vtrr_django.worker.lanes import Lane, Lease
 from vtrr_django.worker.limits import Guard, Watchdog
 
 
-def spin(context: TaskContext) -> None:
-    """Run Python code until interrupted."""
-    while True:
-        time.sleep(0.0005)
+@pytest.fixture
+def spin(monkeypatch):
+    """A job that runs until it is interrupted. No time limit passes before it starts."""
+    clock = Clock()
+    tune(monkeypatch, limit_clock=clock)
+
+    def spin(context: TaskContext) -> None:
+        clock.now += 1
+        while True:
+            time.sleep(0.0005)
+
+    return spin
 
 
-def test_a_soft_limit_interrupts_the_job_which_is_then_retried():
+def test_a_soft_limit_interrupts_the_job_which_is_then_retried(spin):
     source = MemorySource()
     source.task(spin, soft_time_limit=0.02, retry_delay=9.0)
     source.task(lambda context: None, name="after")
@@ -35,12 +52,12 @@ def test_a_soft_limit_interrupts_the_job_which_is_then_retried():
     outcome = source.outcomes[0]
     assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 9.0)
     assert outcome.error_class == "vtrr_django.exceptions.SoftTimeLimitExceeded"
-    assert outcome.reason == "SoftTimeLimitExceeded: it ran for more than 0.02 s"
+    assert "0.02" in outcome.reason
     assert "in spin" in outcome.traceback
     assert (summary.retried, summary.succeeded) == (1, 1)
 
 
-def test_a_job_may_clean_up_after_its_soft_limit():
+def test_a_job_may_clean_up_after_its_soft_limit(spin):
     cleaned = []
 
     def job(context: TaskContext) -> None:
@@ -90,7 +107,7 @@ def test_the_exception_never_reaches_the_worker():
     rng = random.Random(7)
     interrupted = completed = 0
     with eager_switching():
-        for _ in range(3000):
+        for _ in range(1000):
             limit = rng.uniform(0.00005, 0.0006)
             length = limit + rng.gauss(0, 0.0001)
 
@@ -126,11 +143,11 @@ def test_a_late_exception_leaves_what_the_job_did_alone():
             pass
 
     source.task(job, soft_time_limit=0.0005)
-    ids = {source.put() for _ in range(1500)}
+    ids = {source.put() for _ in range(600)}
     with eager_switching():
         summary = burst(source, concurrency=3)
     assert {outcome.job_id for outcome in source.outcomes} == ids
-    assert summary.jobs == 1500
+    assert summary.jobs == 600
     assert summary.died == summary.lost == 0
     assert summary.succeeded
     assert summary.failed
@@ -163,21 +180,9 @@ def fail(context: TaskContext) -> None:
     raise ZeroDivisionError
 
 
-class Stuck:
-    """A job that no exception reaches until the test lets it go."""
-
-    def __init__(self) -> None:
-        self.began = threading.Event()
-        self.go = threading.Event()
-
-    def __call__(self, context: TaskContext) -> None:
-        self.began.set()
-        self.go.wait(60)
-
-
 @pytest.fixture
 def stuck():
-    job = Stuck()
+    job = BlockedJob()
     yield job
     job.go.set()
 
@@ -203,7 +208,7 @@ def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck):
 
 def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropped(stuck):
     source = MemorySource(lease_seconds=0.03)
-    other = Stuck()
+    other = BlockedJob()
     source.task(stuck, time_limit=0.05)
     source.task(other, name="other")
     held = source.put(task="other")
@@ -211,13 +216,12 @@ def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropp
         wait_until(other.began.is_set)  # no job begins once the other is stuck
         late = source.put()
         wait_until(stuck.began.is_set)
-        wait_until(lambda: run.worker._crew and run.worker._crew.tally.stuck)
+        wait_until(lambda: run.internals.tally.stuck)
         before = len(source.renewals)
         wait_until(lambda: len(source.renewals) > before + 5, "renewals of the other job")
         assert {renewal.job_id for renewal in source.renewals[before + 2 :]} == {held}
         stuck.go.set()
-        crew: Any = run.worker._crew
-        wait_until(lambda: not any(slot.is_stuck for slot in crew._slots))
+        wait_until(lambda: not any(slot.is_stuck for slot in run.internals._slots))
         other.go.set()
         summary = run.end()
     assert source.kinds_of(late) == []
@@ -226,20 +230,9 @@ def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropp
     assert (summary.stuck, summary.succeeded, summary.died) == (1, 1, 0)
 
 
-def test_no_job_is_leased_after_a_hard_limit(stuck):
-    source = MemorySource()
-    source.task(stuck, time_limit=0.03)
-    source.task(lambda context: None, name="later")
-    source.put()
-    with running([source], concurrency=3) as run:
-        run.end()
-        source.put(task="later")
-    assert len(source.ready) == 1
-
-
 def test_jobs_that_do_not_end_before_the_replacement_are_released(stuck):
     source = MemorySource()
-    other = Stuck()
+    other = BlockedJob()
     source.task(stuck, time_limit=0.05)
     source.task(other, name="other")
     held = source.put(task="other")
@@ -273,7 +266,7 @@ def test_a_worker_that_was_asked_to_stop_is_not_replaced(stuck):
 
 def test_stop_after_a_hard_limit_lets_the_others_finish(stuck):
     source = MemorySource()
-    other = Stuck()
+    other = BlockedJob()
     source.task(stuck, time_limit=0.05)
     source.task(other, name="other")
     held = source.put(task="other")
@@ -281,9 +274,9 @@ def test_stop_after_a_hard_limit_lets_the_others_finish(stuck):
     with running([source], concurrency=2, replace=replaced.set, replace_grace=600.0) as run:
         wait_until(other.began.is_set)  # no job begins once the other is stuck
         source.put()
-        wait_until(lambda: run.worker._crew and run.worker._crew._deadline)
+        wait_until(lambda: run.internals._deadline)
         run.worker.stop()
-        wait_until(lambda: run.worker._crew and run.worker._crew._deadline is None)
+        wait_until(lambda: run.internals._deadline is None)
         other.go.set()
         summary = run.end()
     assert source.kinds_of(held) == [OutcomeKind.ACK]

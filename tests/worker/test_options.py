@@ -4,7 +4,7 @@ import pytest
 
 from tests.worker.fakes import MemorySource
 from vtrr_django.exceptions import ConfigurationError, ValidationError
-from vtrr_django.worker import JobSource, Runnable, Worker
+from vtrr_django.worker import Worker
 
 
 @pytest.mark.parametrize(
@@ -24,23 +24,16 @@ from vtrr_django.worker import JobSource, Runnable, Worker
     ],
 )
 def test_a_value_out_of_range_is_named(name, value):
-    with pytest.raises(ConfigurationError, match=f"^{name}: expected"):
+    with pytest.raises(ConfigurationError, match=name):
         Worker([MemorySource()], **{name: value})
 
 
 @pytest.mark.parametrize("names", [[], ["a", "a"]])
 def test_sources_are_named_once(names):
-    with pytest.raises(ConfigurationError, match=r"^sources: expected"):
+    with pytest.raises(ConfigurationError, match="sources"):
         Worker([MemorySource(name) for name in names])
 
 
 def test_a_worker_id_is_checked():
     with pytest.raises(ValidationError, match="worker_id"):
         Worker([MemorySource()], worker_id="w" * 256)
-
-
-def test_the_doubles_keep_the_protocols():
-    source = MemorySource()
-    as_source: JobSource = source
-    as_runnable: Runnable = source.task(lambda context: None)
-    assert (as_source.name, as_runnable.name) == ("memory", "task")

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.clock import Clock
+from tests.worker.fakes import logged
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.worker import logs
 
@@ -35,10 +36,11 @@ def test_pauses_grow(clock):
 def test_threads_that_fail_at_once_make_no_longer_pause(clock, caplog):
     outage = logs.Outage("it", {})
     assert {outage.failed(DOWN) for _ in range(8)} == {0.5}
-    assert caplog.text.count("it does not work") == 1
+    assert len(logged(caplog, "ERROR")) == 1
     clock.now += 0.5
     assert [outage.failed(DOWN) for _ in range(3)] == [1, 1, 1]
     caplog.set_level("INFO")
     outage.recovered()
     outage.recovered()
-    assert caplog.text.count("it works again after 0.5 s and 11 failures") == 1
+    [recovery] = logged(caplog, "INFO")
+    assert {0.5, 11} <= set(recovery.args)

@@ -6,15 +6,25 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.worker.fakes import PATIENCE, MemorySource, burst, running, wait_until
+from tests.worker.fakes import (
+    PATIENCE,
+    BlockedJob,
+    MemorySource,
+    burst,
+    logged,
+    running,
+    tune,
+    wait_until,
+)
+from vtrr_django import Queue
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.queue import Queue
 from vtrr_django.worker import TaskContext, Worker, WorkerError, WorkerSummary
 from vtrr_django.worker.slot import Slot
 from vtrr_django.worker.worker import default_worker_id
@@ -22,21 +32,9 @@ from vtrr_django.worker.worker import default_worker_id
 ROOT = Path(__file__).parents[2]
 
 
-class Held:
-    """A job that goes on until the test lets it go."""
-
-    def __init__(self) -> None:
-        self.began = threading.Event()
-        self.go = threading.Event()
-
-    def __call__(self, context: TaskContext) -> None:
-        self.began.set()
-        self.go.wait(60)
-
-
 @pytest.fixture
 def held():
-    job = Held()
+    job = BlockedJob()
     yield job
     job.go.set()
 
@@ -59,7 +57,7 @@ def test_stop_finishes_the_running_job_with_its_lease_renewed(held):
 
 
 def test_stop_gives_back_what_has_not_started_at_once(held, monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 1000.0)
+    tune(monkeypatch, batch_seconds=1000.0)
     source = MemorySource(prefetch=8)
     source.task(lambda context: None, name="short")
     source.task(held)
@@ -100,7 +98,7 @@ def test_stop_before_the_run_and_after_it():
 
 
 def test_a_job_may_stop_its_worker(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 1000.0)
+    tune(monkeypatch, batch_seconds=1000.0)
     source = MemorySource(prefetch=100)
     worker = Worker([source])
 
@@ -145,7 +143,8 @@ def test_stop_during_an_outage_ends_when_the_leases_have_run_out(caplog):
         wait_until(lambda: source.failed_calls)
         run.worker.stop()
         run.end()
-    assert "did not take 1 outcomes" in caplog.text
+    assert source.outcomes == []
+    assert (1,) in [record.args for record in logged(caplog, "ERROR")], "one outcome was lost"
 
 
 def test_abort_releases_running_jobs_and_returns(held):
@@ -153,7 +152,7 @@ def test_abort_releases_running_jobs_and_returns(held):
     source.task(held)
     jobs = [source.put() for _ in range(3)]
     with running([source], concurrency=2) as run:
-        wait_until(lambda: len(source.leased) == 2)
+        wait_until(lambda: len(source.started) == 2)
         run.worker.stop()
         run.worker.abort()
         summary = run.end()
@@ -181,9 +180,10 @@ def test_abort_ends_the_wait_for_a_store_that_is_down():
 
 
 def test_a_worker_runs_once_at_a_time():
-    with running([MemorySource()]) as run:
-        wait_until(lambda: run.worker._crew is not None)
-        with pytest.raises(WorkerError, match="does not run yet"):
+    source = MemorySource()
+    with running([source]) as run:
+        wait_until(lambda: source.calls)
+        with pytest.raises(WorkerError):
             run.worker.run()
 
 
@@ -196,19 +196,9 @@ def test_no_thread_is_left_behind():
     wait_until(lambda: set(threading.enumerate()) <= before)
 
 
-def test_signal_handlers_want_the_main_thread():
-    errors: list[BaseException] = []
-
-    def install() -> None:
-        try:
-            Worker([MemorySource()]).install_signal_handlers()
-        except WorkerError as exc:
-            errors.append(exc)
-
-    thread = threading.Thread(target=install)
-    thread.start()
-    thread.join()
-    assert "main thread" in str(errors[0])
+def test_signal_handlers_require_the_main_thread():
+    with ThreadPoolExecutor(1) as pool, pytest.raises(WorkerError):
+        pool.submit(Worker([MemorySource()]).install_signal_handlers).result()
 
 
 def test_signal_handlers_can_be_restored():
@@ -310,9 +300,8 @@ def test_the_first_signal_lets_the_running_job_finish(number):
 
 
 @pytest.mark.parametrize(
-    ("number", "status"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)], ids=["TERM", "INT"]
+    ("number", "status", "job"), [(signal.SIGTERM, 143, "deaf"), (signal.SIGINT, 130, "adeaf")]
 )
-@pytest.mark.parametrize("job", ["deaf", "adeaf"])
 def test_the_second_signal_releases_and_ends_the_process(number, status, job):
     with process(job) as worker:
         worker.wait_for(f"began {job}")
@@ -352,10 +341,10 @@ def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(monkeypatch):
 
 
 def test_a_stuck_process_replaces_itself():
-    with process("stuck", "quick") as worker:
+    with process("stuck") as worker:
         worker.wait_for("began stuck")
         wait_until(lambda: any(line.startswith("replaced") for line in worker.lines))
-        wait_until(lambda: worker.lines.count("ack quick") == 2)
+        worker.wait_for("ack quick")
         pids = {line.split()[1] for line in worker.lines if line.startswith(("pid", "replaced"))}
         assert len(pids) == 1, "exec keeps the pid"
         assert not any(line.endswith("stuck") for line in worker.lines if "began" not in line)

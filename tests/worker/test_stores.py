@@ -8,10 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.worker.fakes import Hanging, MemorySource, running, wait_until
+from tests.worker.fakes import Hanging, MemorySource, running, tune, wait_until
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.worker import upkeep
 
 
 @pytest.fixture
@@ -24,12 +23,16 @@ def go():
 
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch):
-    for name in ("ARCHIVE_INTERVAL", "FIRST_PRUNE", "PRUNE_INTERVAL"):
-        monkeypatch.setattr(upkeep, name, 0.01)
-    for name in ("FIRST_MEASURE", "MEASURE_INTERVAL"):
-        monkeypatch.setattr(upkeep, name, 0.01)
-    monkeypatch.setattr("vtrr_django.worker.crew.JOIN_SECONDS", 0.2)
-    monkeypatch.setattr("vtrr_django.worker.handing.FIRST_PAUSE", 0.005)
+    tune(
+        monkeypatch,
+        archive_interval=0.01,
+        first_prune=0.01,
+        prune_interval=0.01,
+        first_measure=0.01,
+        measure_interval=0.01,
+        join_seconds=0.2,
+        shutdown_pause=0.005,
+    )
 
 
 @pytest.fixture
@@ -37,7 +40,9 @@ def away(request, go):
     """A store of which some verbs hang; the test's parameters say which, or all."""
     all_of_them = ("finish_and_lease", "renew_many", "reclaim", "archive", "prune", "measure")
     verbs = getattr(request, "param", all_of_them)
-    source = Hanging(*verbs, name="away", database="away", lease_seconds=0.05, reclaim_interval=0.1)
+    source = Hanging(
+        *verbs, name="away", database="away", lease_seconds=0.05, reclaim_interval=0.01
+    )
     source.task(lambda context: go.wait(60))
     yield source
     source.go.set()
@@ -46,7 +51,7 @@ def away(request, go):
 @pytest.fixture
 def near(go):
     """A store that answers."""
-    source = MemorySource("near", database="near", lease_seconds=0.05, reclaim_interval=0.1)
+    source = MemorySource("near", database="near", lease_seconds=0.05, reclaim_interval=0.01)
     source.task(lambda context: go.wait(60))
     return source
 
@@ -82,7 +87,7 @@ def test_a_store_that_hangs_keeps_no_other_from_its_upkeep(away, near):
 
 @pytest.mark.parametrize("away", [("renew_many",)], indirect=True)
 def test_a_store_that_hangs_keeps_no_other_s_jobs_behind_a_long_one(away, near, go, monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 0.5)
+    tune(monkeypatch, batch_seconds=0.5)
     away.put()
     away.hang.set()
     with running([away, near], concurrency=2):
@@ -114,7 +119,7 @@ def test_a_store_that_hangs_keeps_no_worker_from_its_end(away, near, go):
 
 @pytest.mark.parametrize("away", [("finish_and_lease",)], indirect=True)
 def test_abort_releases_what_the_other_stores_take(away, near, monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.crew.ABORT_SECONDS", 0.5)
+    tune(monkeypatch, abort_seconds=0.5)
     away.put()
     job_id = near.put()
     with running([away, near], concurrency=2) as run:
@@ -155,9 +160,5 @@ def test_there_is_one_thread_of_each_kind_for_each_store():
     ]
     with running(sources) as run:
         wait_until(lambda: sources[0].calls)
-        crew: Any = run.worker._crew
-        assert {thread.name for thread in crew._watched()} == {
-            *("vtrr-keeper-first", "vtrr-keeper-second", "vtrr-keeper-fourth"),
-            *("vtrr-upkeep-first", "vtrr-upkeep-second", "vtrr-upkeep-fourth"),
-            *("vtrr-limits", "vtrr-slot-0"),
-        }
+        # Renewal and maintenance for each of three stores, one job thread, and the time limits.
+        assert len({thread.name for thread in run.internals._watched()}) == 2 * 3 + 2

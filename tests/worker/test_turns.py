@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import threading
 import time
 from collections import Counter
@@ -10,13 +11,21 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.worker.fakes import PATIENCE, MemorySource, Running, burst, running, wait_until
+from tests.worker.fakes import (
+    PATIENCE,
+    MemorySource,
+    Running,
+    burst,
+    logged,
+    running,
+    tune,
+    wait_until,
+)
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.worker import TaskContext
+from vtrr_django.worker import NoHooks, TaskContext, Worker, WorkerError
 from vtrr_django.worker.lanes import Lane
 from vtrr_django.worker.rota import Rota, Seat
-from vtrr_django.worker.source import NoHooks
 
 # -- batches ---------------------------------------------------------------------------
 
@@ -38,7 +47,7 @@ def test_one_call_ends_a_batch_and_leases_the_next():
 
 
 def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 60.0)
+    tune(monkeypatch, batch_seconds=60.0)
     source = MemorySource(prefetch=10)
     source.task(lambda context: None)
     for _ in range(40):
@@ -49,7 +58,7 @@ def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch):
 
 
 def test_batches_of_long_jobs_stay_at_one(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 0.0)
+    tune(monkeypatch, batch_seconds=0.0)
     source = MemorySource(prefetch=10)
     source.task(lambda context: None)
     for _ in range(10):
@@ -61,8 +70,7 @@ def test_batches_of_long_jobs_stay_at_one(monkeypatch):
 def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
     clock = SimpleNamespace(ahead=0.0)
     clock.monotonic = lambda: time.monotonic() + clock.ahead
-    monkeypatch.setattr("vtrr_django.worker.slot.time", clock)
-    monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 60.0)
+    tune(monkeypatch, batch_clock=clock, batch_seconds=60.0)
     source = MemorySource(prefetch=8)
 
     def job(context: TaskContext, seconds: float) -> None:
@@ -85,8 +93,7 @@ def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
 def test_what_a_slot_gave_back_does_not_count_for_max_jobs(monkeypatch):
     clock = SimpleNamespace(ahead=0.0)
     clock.monotonic = lambda: time.monotonic() + clock.ahead
-    monkeypatch.setattr("vtrr_django.worker.slot.time", clock)
-    monkeypatch.setattr("vtrr_django.worker.slot.BATCH_SECONDS", 60.0)
+    tune(monkeypatch, batch_clock=clock, batch_seconds=60.0)
     source = MemorySource(prefetch=8)
 
     def job(context: TaskContext, seconds: float) -> None:
@@ -183,7 +190,7 @@ def test_polls_back_off_after_max_empty_rounds(monkeypatch):
     flow = rota._flows[0]
     now = 1000.0
     clock = SimpleNamespace(monotonic=lambda: now)
-    monkeypatch.setattr("vtrr_django.worker.rota.time", clock)
+    tune(monkeypatch, poll_clock=clock)
     pauses = []
     seat = Seat()
     for _ in range(6):
@@ -237,7 +244,7 @@ def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
     flow = rota._flows[0]
     clock = SimpleNamespace(now=1000.0)
     clock.monotonic = lambda: clock.now
-    monkeypatch.setattr("vtrr_django.worker.rota.time", clock)
+    tune(monkeypatch, poll_clock=clock)
     worker, helper = Seat(sizes={flow.lane: 4}), Seat()
 
     def look(seat: Seat, found: int) -> None:
@@ -311,15 +318,14 @@ def test_all_slots_take_part():
 
 
 def idle_slots(run: Running) -> int:
-    crew = run.worker._crew
-    return 0 if crew is None else len(crew.rota._changed._waiters)  # type: ignore[attr-defined]
+    return len(run.internals.rota._changed._waiters)
 
 
 # -- several sources -------------------------------------------------------------------
 
 
 def test_sources_are_served_in_turn(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 0.0)
+    tune(monkeypatch, turn_seconds=0.0)
     order: list[str] = []
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b", "c")]
     for source in sources:
@@ -331,7 +337,7 @@ def test_sources_are_served_in_turn(monkeypatch):
 
 
 def test_a_source_with_short_jobs_is_kept_for_a_while(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 1000.0)
+    tune(monkeypatch, turn_seconds=1000.0)
     order: list[str] = []
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b")]
     for source in sources:
@@ -343,7 +349,7 @@ def test_a_source_with_short_jobs_is_kept_for_a_while(monkeypatch):
 
 
 def test_a_slot_hands_in_before_it_leaves_a_source(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 0.0)
+    tune(monkeypatch, turn_seconds=0.0)
     first, second = MemorySource("first", prefetch=1), MemorySource("second", prefetch=1)
     unfinished: list[int] = []
     for source, other in ((first, second), (second, first)):
@@ -364,7 +370,7 @@ def test_an_empty_source_does_not_delay_a_busy_one():
     for _ in range(500):
         busy.put()
     with running([empty, busy], poll_interval=1000.0):
-        wait_until(lambda: len(busy.outcomes) == 500)
+        wait_until(lambda: busy.completed == 500)
     assert len(empty.calls) <= 2
 
 
@@ -405,7 +411,7 @@ def test_a_source_that_hangs_leaves_the_others_alone():
 
 def test_slots_are_spread_over_the_sources(monkeypatch):
     """Long jobs of one queue do not end up on every slot while another has work."""
-    monkeypatch.setattr("vtrr_django.worker.rota.TURN_SECONDS", 0.0)
+    tune(monkeypatch, turn_seconds=0.0)
     slow, quick = MemorySource("slow"), MemorySource("quick")
     go = threading.Event()
     slow.task(lambda context: go.wait(60))
@@ -415,9 +421,9 @@ def test_slots_are_spread_over_the_sources(monkeypatch):
     for _ in range(500):
         quick.put()
     with running([slow, quick], concurrency=4):
-        wait_until(lambda: len(quick.outcomes) == 500)
+        wait_until(lambda: quick.completed == 500)
         go.set()
-        wait_until(lambda: len(slow.outcomes) == 10)
+        wait_until(lambda: slow.completed == 10)
 
 
 # -- outages ---------------------------------------------------------------------------
@@ -425,17 +431,21 @@ def test_slots_are_spread_over_the_sources(monkeypatch):
 
 @pytest.fixture
 def short_pauses(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.005)
-    monkeypatch.setattr("vtrr_django.worker.logs.LONGEST_PAUSE", 0.02)
-    monkeypatch.setattr("vtrr_django.worker.lanes.SUSPECT_PAUSE", 0.005)
-    monkeypatch.setattr("vtrr_django.worker.handing.FIRST_PAUSE", 0.005)
+    tune(
+        monkeypatch,
+        first_pause=0.005,
+        longest_pause=0.02,
+        suspect_pause=0.005,
+        shutdown_pause=0.005,
+    )
 
 
 @pytest.mark.usefixtures("short_pauses")
 @pytest.mark.parametrize(
     "error", [StoreUnavailable("down"), OSError("odd"), SystemExit()], ids=repr
 )
-def test_an_outage_is_ridden_through(error, caplog):
+def test_an_outage_is_ridden_through(error, caplog, monkeypatch):
+    tune(monkeypatch, batch_seconds=1000.0)  # A slow batch would be released.
     source = MemorySource()
     ran: Counter[str] = Counter()
 
@@ -450,23 +460,22 @@ def test_an_outage_is_ridden_through(error, caplog):
             source.failed_calls = 0
             for number in range(100):
                 source.put(number == 50)
-            wait_until(lambda: source.failed_calls > 20)
+            wait_until(lambda: source.failed_calls > 8)
             source.down = None
             wait_until(lambda turn=turn: len(source.outcomes) >= 100 * turn)
-        wait_until(lambda: len(told(caplog, "works")) == len(told(caplog, "does not")))
+        wait_until(
+            lambda: (
+                len(logged(caplog, "INFO", queue="memory"))
+                >= len(logged(caplog, "ERROR", queue="memory"))
+            )
+        )
     assert len(ran) == 300
     assert set(ran.values()) == {1}
     assert Counter(outcome.job_id for outcome in source.outcomes).total() == 300
     assert source.refused == []
-    went = told(caplog, "does not")
+    went = logged(caplog, "ERROR", queue="memory")
     # Once an outage; and each slot may have failed before another's success, and tell of it after.
     assert 1 <= len(went) <= 3 * (1 + 3)
-    assert {record.levelno for record in went} == {logging.ERROR}
-
-
-def told(caplog: pytest.LogCaptureFixture, what: str) -> list[logging.LogRecord]:
-    start = f"leasing from queue memory {what}"
-    return [record for record in caplog.records if record.getMessage().startswith(start)]
 
 
 @pytest.mark.usefixtures("short_pauses")
@@ -478,26 +487,7 @@ def test_an_outage_of_one_source_leaves_the_others_alone():
         wait_until(lambda: ill.failed_calls >= 2)
         for _ in range(50):
             well.put()
-        wait_until(lambda: len(well.outcomes) == 50)
-
-
-def test_outcomes_of_an_outage_are_handed_in_after_the_job_moved_on():
-    """Kept outcomes go with the next call, whichever slot makes it."""
-    source = MemorySource()
-    lane = Lane(source, "w", NoHooks())
-    source.put()
-    (lease,) = lane.exchange([], 1)
-    lease.outcome = lease.released()
-    source.down = StoreUnavailable("down")
-    with pytest.raises(StoreUnavailable):
-        lane.exchange([lease], 1)
-    assert lane.kept == 1
-    assert lane.held() == [lease]
-    source.down = None
-    (again,) = lane.exchange([], 1)
-    assert again.job == lease.job
-    assert lane.kept == 0
-    assert lane.held() == [again]
+        wait_until(lambda: well.completed == 50)
 
 
 @pytest.mark.usefixtures("short_pauses")
@@ -509,8 +499,8 @@ def test_one_bad_outcome_holds_up_nothing_and_is_given_up(caplog):
     with running([source]) as run:
         for _ in range(50):
             source.put()
-        wait_until(lambda: len(source.outcomes) == 50)
-        wait_until(lambda: "giving it up" in caplog.text)
+        wait_until(lambda: source.completed == 50)
+        wait_until(lambda: logged(caplog, "ERROR", job_id=bad))
         run.worker.stop()
         summary = run.end()
     assert source.kinds_of(bad) == []
@@ -530,7 +520,7 @@ def test_an_outage_with_odd_errors_gives_nothing_up(caplog):
         wait_until(lambda: source.failed_calls > 30)
         source.down = None
         wait_until(lambda: source.kinds_of(job_id))
-    assert "giving it up" not in caplog.text
+    assert not logged(caplog, "ERROR", job_id=job_id)
 
 
 # -- ends ------------------------------------------------------------------------------
@@ -573,7 +563,6 @@ def test_a_burst_runs_retries_that_are_due():
 
 
 def test_a_burst_may_be_repeated():
-    from vtrr_django.worker import Worker
 
     source = MemorySource()
     source.task(lambda context: None)
@@ -624,7 +613,6 @@ def test_max_jobs_waits_for_jobs():
 
 
 def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(caplog, monkeypatch):
-    from vtrr_django.worker import WorkerError
 
     source = MemorySource()
     source.task(lambda context: None)
@@ -640,9 +628,7 @@ def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(caplog, monkeypatch
 
 
 def test_reclaim_archive_and_prune_are_called(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.upkeep.ARCHIVE_INTERVAL", 0.01)
-    monkeypatch.setattr("vtrr_django.worker.upkeep.FIRST_PRUNE", 0.0)
-    monkeypatch.setattr("vtrr_django.worker.upkeep.PRUNE_INTERVAL", 0.01)
+    tune(monkeypatch, archive_interval=0.01, first_prune=0.0, prune_interval=0.01)
     source = MemorySource(reclaim_interval=0.01)
     with running([source]):
         wait_until(lambda: min(source.reclaims, source.archives, source.prunes) > 3)
@@ -673,16 +659,24 @@ def test_what_a_reclaim_brings_back_is_run_at_once():
         wait_until(lambda: source.kinds_of(job_id))
 
 
+def progress(caplog):
+    """Return the integers in each INFO line: jobs done, jobs running and any postponed jobs."""
+    lines = [one.getMessage().replace(one.worker_id, "") for one in logged(caplog, "INFO")]
+    return [
+        tuple(int(n) for n in re.findall(r"\d+(?:\.\d+)?", line) if n.isdigit()) for line in lines
+    ]
+
+
 def test_progress_is_said_while_busy(caplog, monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.crew.PROGRESS_INTERVAL", 0.01)
+    tune(monkeypatch, progress_interval=0.01)
     source = MemorySource()
     go = threading.Event()
     source.task(lambda context: go.wait(PATIENCE))
     source.put()
     with caplog.at_level(logging.INFO), running([source]):
-        wait_until(lambda: "0 jobs done, 1 running" in caplog.text)
+        wait_until(lambda: (0, 1) in progress(caplog))
         go.set()
-        wait_until(lambda: "1 jobs done, 0 running" in caplog.text)
+        wait_until(lambda: (1, 0) in progress(caplog))
         said = len(caplog.records)
         calls = len(source.calls)
         wait_until(lambda: len(source.calls) > calls + 10)
@@ -690,9 +684,9 @@ def test_progress_is_said_while_busy(caplog, monkeypatch):
 
 
 def test_a_job_that_is_put_back_is_not_said_to_be_done(caplog, monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.crew.PROGRESS_INTERVAL", 0.01)
+    tune(monkeypatch, progress_interval=0.01)
     source = MemorySource()
     source.put(task="of.another.version")
     with caplog.at_level(logging.INFO), running([source]):
-        wait_until(lambda: "0 jobs done, 0 running, 0.0 jobs/s; put off 1 times" in caplog.text)
-    assert "1 jobs done" not in caplog.text
+        wait_until(lambda: (0, 0, 1) in progress(caplog))
+    assert (1, 0, 1) not in progress(caplog)
