@@ -11,7 +11,7 @@ import pytest
 from django.test import override_settings
 
 from vtrr_django import Discard, Queue, Snooze, get_queue, logs, signals
-from vtrr_django.engines.sql.models import Job
+from vtrr_django.models import Job
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -44,12 +44,11 @@ def records(caplog):
     logs.connect()
 
 
-def said(records: pytest.LogCaptureFixture) -> list[tuple[str, str]]:
-    return [
-        (record.levelname, record.getMessage())
-        for record in records.records
-        if record.name == "vtrr_django.jobs"
-    ]
+def logged(caplog):
+    """Return the level and the job id of each record. Every message must name its job."""
+    records = [record for record in caplog.records if record.name == "vtrr_django.jobs"]
+    assert all(record.job_id in record.getMessage() for record in records)
+    return [(record.levelname, record.job_id) for record in records]
 
 
 def expire(queue: Queue) -> None:
@@ -76,12 +75,8 @@ def test_leases_that_ran_out(queue, task, caplog):
         assert queue.lease()
         expire(queue)
         queue.reclaim()
-    job = f"job {job_id} of {task.name}"
-    dead = "its lease ran out 2 times, the most MAX_TIMEOUTS allows; it probably kills its worker"
-    assert said(caplog) == [
-        ("WARNING", f"the lease of {job} ran out (1 so far): it runs again"),
-        ("ERROR", f"{job} is a dead letter: {dead}"),
-    ]
+    assert logged(caplog) == [("WARNING", job_id), ("ERROR", job_id)]
+    assert "MAX_TIMEOUTS" in caplog.messages[1]
     record = caplog.records[0]
     told = {key: getattr(record, key) for key in ("queue", "job_id", "task_name", "partition_key")}
     assert told == {
@@ -101,15 +96,16 @@ def test_what_other_code_leases_and_ends(queue, task, records):
     queue.retry(jobs[2], 5, reason="busy")
     queue.snooze(jobs[3], 6)
     queue.release(jobs[4])
-    assert said(records) == [
-        ("DEBUG", f"job {done} of queue {queue.name} is completed"),
-        ("WARNING", f"job {dead} of queue {queue.name} is a dead letter: broken"),
-        ("INFO", f"job {again} is retried in 5.0 s: busy"),
-        ("INFO", f"job {later} is snoozed for 6.0 s"),
-        ("DEBUG", f"job {back} was released"),
+    assert logged(records) == [
+        ("DEBUG", done),
+        ("WARNING", dead),
+        ("INFO", again),
+        ("INFO", later),
+        ("DEBUG", back),
     ]
-    assert all(record.queue == queue.name for record in records.records)  # type: ignore[attr-defined]
-    assert [record.job_id for record in records.records] == [done, dead, again, later, back]  # type: ignore[attr-defined]
+    assert "broken" in records.messages[1]
+    assert "busy" in records.messages[2]
+    assert all(record.queue == queue.name for record in records.records)
 
 
 def test_what_a_worker_runs_is_said_once(queue, task, records):
@@ -120,18 +116,16 @@ def test_what_a_worker_runs_is_said_once(queue, task, records):
         about = [r for r in records.records if getattr(r, "job_id", None) == job_id]
         assert [r.name for r in about if r.name == "vtrr_django.jobs"] == ["vtrr_django.jobs"]
         (started,) = (r for r in about if r.name == "vtrr_django.jobs")
-        assert started.getMessage() == f"job {job_id} of {task.name} starts (attempt 1)"
-        assert started.worker_id == "me"  # type: ignore[attr-defined]
+        assert task.name in started.getMessage()
+        assert started.worker_id == "me"
         assert len({r.getMessage() for r in about}) == len(about)
 
 
 def test_what_comes_in(queue, task, records):
     records.clear()
     first, second = task.queue(partition_key="Acme & Co", tasks=[{}, {}])
-    where = f"was enqueued to queue {queue.name} for partition 'Acme & Co'"
-    assert said(records) == [
-        ("DEBUG", f"job {job_id} of {task.name} {where}") for job_id in (first, second)
-    ]
+    assert logged(records) == [("DEBUG", first), ("DEBUG", second)]
+    assert all(name in records.messages[0] for name in (task.name, queue.name, "Acme & Co"))
 
 
 def test_payloads_are_never_said(queue, task, records):

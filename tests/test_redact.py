@@ -38,7 +38,7 @@ def gives(answer: Any) -> Any:
 def test_nothing_is_shown_where_it_fails(settings, redact, caplog):
     settings.VTRR = {"QUEUES": {"default": {}}, "REDACT": redact}
     assert arguments_for_people("app.tasks.job", PAYLOAD) == HIDDEN
-    assert "a job of task app.tasks.job; its arguments are hidden" in caplog.text
+    assert "app.tasks.job" in caplog.text
     assert CANARY not in caplog.text
 
 

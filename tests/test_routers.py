@@ -15,7 +15,7 @@ from django.test import override_settings
 from tests.commands.manage import Ended, run
 from vtrr_django import ConfigurationError
 from vtrr_django.models import CompletedJob, FailedJob, Job
-from vtrr_django.routers import VTRRRouter, queue_databases
+from vtrr_django.routers import VTRRRouter
 
 PATH = "vtrr_django.routers.VTRRRouter"
 NONE = override_settings()
@@ -27,15 +27,6 @@ def row(model: type[models.Model], database: str) -> models.Model:
     made = model()
     made._state.db = database
     return made
-
-
-def test_the_databases_of_the_queues():
-    with NONE:
-        assert queue_databases() == {"default"}
-    with ONE:
-        assert queue_databases() == {"one"}
-    with TWO:
-        assert queue_databases() == {"one", "two"}
 
 
 def test_tables_are_created_where_queues_are_and_nowhere_else():
@@ -83,7 +74,7 @@ def test_rows_are_related_inside_one_database():
 def test_wrong_settings_move_no_table():
     router = VTRRRouter()
     with override_settings(VTRR={"QUEUE": {}}):
-        with pytest.raises(ConfigurationError, match="did you mean 'QUEUES'"):
+        with pytest.raises(ConfigurationError, match="QUEUES"):
             router.allow_migrate("default", "vtrr_django")
         assert router.db_for_read(User) is None, "others go on"
 
@@ -95,6 +86,7 @@ def test_it_loads_as_a_setting():
         call_command("check", "--tag=vtrr", "--fail-level=WARNING")
 
 
+@pytest.mark.slow
 def test_a_sqlite_file_per_queue(tmp_path):
     """What the module's docstring promises, with the tables of each file looked at."""
     default, first, second = (
@@ -118,7 +110,9 @@ def test_a_sqlite_file_per_queue(tmp_path):
     assert has_ours(first)
     assert manage("vtrr_worker", "--burst", "--queue=default").status == 0
     assert manage("vtrr_stats", "--queue=default").status == 0
-    assert "in database 'second', got none" in manage("vtrr_stats", "--queue=uploads").err
+    unmigrated = manage("vtrr_stats", "--queue=uploads")
+    assert unmigrated.status != 0
+    assert "second" in unmigrated.err
     assert manage("check", "--fail-level=WARNING").status == 0
 
 

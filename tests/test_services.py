@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests import services
-from tests.api.everywhere import on_each_store
+from tests.contract.redis_store import FakeRedisEngine, RedisStore
 
 MISSING = "no_such_package"
 
@@ -45,12 +45,10 @@ def test_a_package_that_may_be_missing_in_ci_too(monkeypatch):
         package()
 
 
-def test_tests_of_all_stores_leave_none_out_in_ci(settings, monkeypatch):
-    found = [name for name, _ in on_each_store(settings)]
-    assert found == ["sqlite", "redis"]
+def test_fakeredis_replaces_a_missing_redis_except_in_ci(monkeypatch):
+    assert isinstance(RedisStore().engine(), FakeRedisEngine)
     monkeypatch.setenv("CI", "true")
-    with pytest.raises(pytest.fail.Exception, match="no postgres"):
-        list(on_each_store(settings))
+    assert RedisStore().services == ("redis",)
 
 
 def test_no_test_has_a_way_of_its_own_to_be_skipped(request):

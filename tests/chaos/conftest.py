@@ -1,24 +1,22 @@
-"""The fixtures of the race tests, and a seed."""
+"""The seed and the length of a chaos run."""
 
 from __future__ import annotations
 
 import os
 import random
-import sys
 
 import pytest
 
 
 @pytest.fixture
-def seed(capsys):
+def seed():
     """What decides everything that is left to chance, but not which process is faster.
 
     Environment:
         VTRR_CHAOS_SEED: the seed of another run.
     """
     chosen = os.environ.get("VTRR_CHAOS_SEED") or f"{random.SystemRandom().getrandbits(32):08x}"
-    with capsys.disabled():
-        sys.stdout.write(f"\nVTRR_CHAOS_SEED={chosen} ")
+    print(f"VTRR_CHAOS_SEED={chosen}")  # pytest shows this if the test fails.
     return chosen
 
 

@@ -13,8 +13,8 @@ from typing import Any
 from django.db import transaction
 from django.db.utils import OperationalError
 
+from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.queue import Queue
 
 
 @dataclass

@@ -18,8 +18,8 @@ from tests.contract.stores import Store
 from tests.races.processes import Crew
 from tests.races.threads import Background
 from tests.races.waiting import until
+from vtrr_django import Queue
 from vtrr_django.domain.job import OutcomeKind, PartitionStats
-from vtrr_django.queue import Queue
 
 OPEN = ["", "a", "b", "one", "two"]
 LIMITS = {"one": 1, "two": 2}
@@ -146,7 +146,7 @@ def _drain(store: Store, queue: Queue, telling: Telling) -> None:
                 telling.end(OutcomeKind.ACK, job)
 
 
-@pytest.mark.disrupts_store
+@pytest.mark.slow
 def test_everything_adds_up(store, make_queue, make_crew, seed, seconds):
     rng = random.Random(seed)
     config, kills = rng.choice(CONFIGS), rng.random() < 0.7

@@ -11,7 +11,7 @@ from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import JobInfo, LeasedJob, NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.models import FailedJob
+from vtrr_django.models import FailedJob
 
 LEASE_SECONDS = 55.0
 

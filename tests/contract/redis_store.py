@@ -17,7 +17,7 @@ from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import key_names
 from vtrr_django.engines.redis.wire import text
-from vtrr_django.engines.sql.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedJob
 
 # Leases, due times and what was written down about leases, all so much earlier.
 _SET_BACK = """
@@ -111,7 +111,7 @@ class RedisStore(Store):
     def _set_back(self, queue: str, seconds: float, worker_id: str) -> int:
         client, keys = self._client(queue)
         names = [keys["inflight"], keys["scheduled"], keys["lease_info"]]
-        return int(client.eval(_SET_BACK, 3, *names, seconds, worker_id))  # type: ignore[arg-type]
+        return int(client.eval(_SET_BACK, 3, *names, seconds, worker_id))
 
     def advance(self, queue: str, seconds: float) -> None:
         self._set_back(queue, seconds, "")

@@ -20,13 +20,13 @@ from tests.races.faults import Server, database_server
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.orm.engine import OrmEngine
-from vtrr_django.engines.sql.models import (
+from vtrr_django.engines.sql.store import Store as Database
+from vtrr_django.models import (
     CompletedJob,
     FailedJob,
     Job,
     Partition,
 )
-from vtrr_django.engines.sql.store import Store as Database
 
 _numbers = itertools.count(1)
 

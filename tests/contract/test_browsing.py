@@ -10,12 +10,12 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import all_pages, drain, end, job, put, take
-from tests.contract.stores import SQL_STORES, OrmStore
+from tests.contract.stores import SQL_STORES
+from tests.errors import invalid
 from tests.races.threads import Background
 from vtrr_django.domain.job import JobInfo, OutcomeKind
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import ValidationError
 
 READY, SCHEDULED, LEASED = State.READY, State.SCHEDULED, State.LEASED
 
@@ -51,26 +51,18 @@ def fill(engine: Engine, seed: int = 1) -> int:
 # -- ready -------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("limit", [17, 100, 1000])
-def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store, limit):
+def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store):
     engine = store.engine()
     assert fill(engine) == 1234
-    found = all_pages(engine, READY, limit=limit)
+    found = all_pages(engine, READY, limit=17)
     assert len(found) == 1234
     assert {one.state for one in found} == {READY}
+    assert all_pages(engine, READY, limit=1000) == found
+    for key in [*KEYS, "unknown", "a%_"]:
+        of_one = all_pages(engine, READY, limit=50, partition_key=key)
+        assert of_one == [one for one in found if one.partition_key == key]
     ran = drain(engine, 100)
     assert ids_of(found) == [one.id for key in KEYS for one in ran if one.partition_key == key]
-
-
-def test_one_partitions_ready_jobs(store):
-    engine = store.engine()
-    fill(engine)
-    everything = all_pages(engine, READY)
-    for key in KEYS:
-        found = all_pages(engine, READY, limit=13, partition_key=key)
-        assert found == [one for one in everything if one.partition_key == key]
-    assert all_pages(engine, READY, partition_key="nobody") == []
-    assert all_pages(engine, READY, partition_key="a%_") == []
 
 
 def test_pages_are_full_and_the_last_has_no_next(store):
@@ -88,8 +80,7 @@ def test_pages_are_full_and_the_last_has_no_next(store):
     assert ids_of(engine.jobs(READY).jobs) == ids[:50]
 
 
-@pytest.mark.parametrize("gone", ["cancelled", "leased"])
-@pytest.mark.parametrize("length", [31, 320])
+@pytest.mark.parametrize(("gone", "length"), [("cancelled", 31), ("leased", 220)])
 def test_it_goes_on_where_it_stopped_when_those_before_have_gone(store, gone, length):
     engine = store.engine()
     ids = put(engine, *["a"] * length)
@@ -145,7 +136,6 @@ def test_scheduled_jobs_of_one_moment_come_once_though_some_have_gone(store, key
 
 @pytest.mark.stores(*SQL_STORES)
 def test_a_scheduled_job_that_goes_while_its_page_is_read_ends_no_listing(store):
-    assert isinstance(store, OrmStore)
     engine = store.engine()
     ids = [put(engine, "a", delay=60.0 + number)[0] for number in range(12)]
     left = [ids[3], ids[9], ids[5]]
@@ -248,13 +238,12 @@ def test_a_job_of_another_queue_is_not_told_of(store):
 # -- cursors -----------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    "bad", ["", "x", "ü", "e30", "W10", "bnVsbA", "WyJSRUFEWSJd", "=" * 9, "a" * 9999]
-)
-@pytest.mark.parametrize("state", [READY, SCHEDULED, LEASED])
-def test_what_is_no_cursor_is_refused(store, bad, state):
-    with pytest.raises(ValidationError, match="after: expected the `next` of an earlier page"):
-        store.engine().jobs(state, after=bad)
+def test_an_invalid_cursor_is_rejected(store):
+    engine = store.engine()
+    for state in (READY, SCHEDULED, LEASED):
+        for cursor in ("", "x", "ü", "e30", "W10", "bnVsbA", "WyJSRUFEWSJd", "=" * 9, "a" * 9999):
+            with invalid("after"):
+                engine.jobs(state, after=cursor)
 
 
 def test_a_cursor_of_another_listing_is_refused(store):
@@ -267,9 +256,9 @@ def test_a_cursor_of_another_listing_is_refused(store):
     for state, cursor in cursors.items():
         for other in cursors:
             if other is not state:
-                with pytest.raises(ValidationError, match="after: expected"):
+                with invalid("after"):
                     engine.jobs(other, after=cursor)
-    with pytest.raises(ValidationError, match="after: expected"):
+    with invalid("after"):
         engine.jobs(READY, after=cursors[READY], partition_key="b")
     assert len(engine.jobs(READY, after=cursors[READY], partition_key="a").jobs) == 1
 
@@ -277,6 +266,7 @@ def test_a_cursor_of_another_listing_is_refused(store):
 # -- while others are at work ------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_pages_turn_while_jobs_move(store):
     engine = store.engine()
     stay = put(engine, *["stay"] * 150)

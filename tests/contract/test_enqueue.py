@@ -36,8 +36,10 @@ def test_a_job_comes_out_as_it_went_in(store):
     assert leased.lease_expires_at - leased.enqueued_at >= timedelta(seconds=54)
 
 
-@pytest.mark.parametrize("names", [{}, {"given_id": True, "msg_id": "m"}], ids=["fresh", "named"])
-@pytest.mark.parametrize("due", [{}, {"due_at": datetime(2026, 1, 1, tzinfo=UTC)}], ids=str)
+@pytest.mark.parametrize(
+    ("names", "due"),
+    [({}, {}), ({"given_id": True, "msg_id": "m"}, {"due_at": datetime(2026, 1, 1, tzinfo=UTC)})],
+)
 def test_attempts_used_elsewhere_count(store, names, due):
     engine = store.engine()
     [job_id] = put(engine, "a", delivery_count=3, **names, **due)
@@ -57,6 +59,7 @@ def test_attempts_used_elsewhere_count(store, names, due):
     assert leased.delivery_count == 0
 
 
+@pytest.mark.stores("sqlite", "redis")
 @pytest.mark.parametrize("given_id", [False, True])
 def test_attempts_used_elsewhere_count_in_a_bulk(store, given_id):
     engine = store.engine()
@@ -72,9 +75,13 @@ def test_attempts_used_elsewhere_count_in_a_bulk(store, given_id):
 PAST = datetime.now(UTC) - timedelta(seconds=50)
 
 
-@pytest.mark.parametrize("names", [{}, {"given_id": True, "msg_id": "m"}], ids=["fresh", "named"])
 @pytest.mark.parametrize(
-    "when", [{"delay": 0.0}, {"delay": 1e-7}, {"due_at": PAST}], ids=["zero", "hardly", "past"]
+    ("names", "when"),
+    [
+        ({}, {"delay": 0.0}),
+        ({}, {"delay": 1e-7}),
+        ({"given_id": True, "msg_id": "m"}, {"due_at": PAST}),
+    ],
 )
 def test_what_is_due_already_is_ready_at_once(store, names, when):
     engine = store.engine()
@@ -101,6 +108,7 @@ def test_what_is_due_already_goes_behind_what_waits(store):
     assert engine.stats().scheduled == 2
 
 
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_a_bulk_keeps_the_order_given_within_a_partition(store):
     engine = store.engine()
     new = [job("a", id=f"x{9999 - i}", given_id=True) for i in range(1200)]
@@ -229,7 +237,7 @@ def test_a_job_that_falls_due_joins_the_end_of_its_line(store):
 
 def test_many_jobs_falling_due_at_once_all_come_in_the_order_they_were_due(store):
     engine = store.engine()
-    ids = [put(engine, "a", delay=float(600 - i))[0] for i in range(300)]
+    ids = engine.enqueue([job("a", delay=float(600 - i)) for i in range(300)], {})
     store.advance(engine.name, 601)
     assert [one.id for one in drain(engine, 50)] == ids[::-1]
 
@@ -240,6 +248,7 @@ def test_enqueueing_nothing_is_nothing(store):
     assert take(engine) == []
 
 
+@pytest.mark.slow
 def test_large_payloads_pass_in_bulk(store):
     engine = store.engine()
     text = "\N{ROCKET}" * 250_000

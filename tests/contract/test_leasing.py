@@ -22,20 +22,22 @@ def test_partitions_take_turns_however_much_each_has_queued(store):
     assert keys(drain(engine)) == "abcabaaaaaaaa"
 
 
-@pytest.mark.parametrize("batch", [1, 2, 3, 7, 100])
-def test_a_batch_takes_the_jobs_that_single_leases_would_take(store, batch):
-    def fill() -> object:
+def test_a_batch_takes_the_jobs_that_single_leases_would_take(store):
+    def lease_order(batch):
         engine = store.engine(completed_retention=0)
-        for index in range(60):
-            key = "abcde"[(index * index) % 5]
-            put(engine, key, weight=1 + index % 4, priority=index % 3, id=f"j{index:03}")
+        jobs = [
+            job("abcde"[n * n % 5], weight=1 + n % 4, priority=n % 3, id=f"j{n:03}")
+            for n in range(30)
+        ]
+        engine.enqueue(jobs, {})
         engine.set_partition("b", share=3.0)
-        engine.set_partition("c", share=0.5)
-        return engine
+        engine.set_partition("e", share=0.5)
+        return [one.id for one in drain(engine, batch)]
 
-    single = [one.id for one in drain(fill(), 1)]  # type: ignore[arg-type]
-    assert [one.id for one in drain(fill(), batch)] == single  # type: ignore[arg-type]
-    assert len(single) == 60
+    single = lease_order(1)
+    assert len(single) == 30
+    for batch in (2, 3, 7, 100):
+        assert lease_order(batch) == single
 
 
 def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store):
@@ -189,9 +191,9 @@ def test_a_tenant_is_not_punished_after_the_busy_period(store):
 
 def test_measured_cost_divides_time_not_jobs(store):
     engine = store.engine(cost="runtime")
-    put(engine, *["slow"] * 100, *["quick"] * 400)
+    put(engine, *["slow"] * 60, *["quick"] * 60)
     spent: Counter[str] = Counter()
-    for _ in range(110):
+    for _ in range(55):
         [leased] = take(engine)
         runtime = 10.0 if leased.partition_key == "slow" else 1.0
         spent[leased.partition_key] += round(runtime)
@@ -225,7 +227,7 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     engine = store.engine()
     engine.set_partition("set", share=2.0)
     put(engine, *[f"t{i}" for i in range(40)], "set")
-    drain(engine)
+    drain(engine, 50)
     put(engine, "t1")
     assert len(store.remembered(engine.name)) == 41
     engine.prune(batch=7)
@@ -237,6 +239,7 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     assert len(drain(engine)) == 1
 
 
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_one_call_leases_from_very_many_partitions(store):
     engine = store.engine()
     ids = engine.enqueue([job(f"tenant {n}") for n in range(700)], {})

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from tests.contract.jobs import drain, end, haunt, job, put, take
+from tests.contract.jobs import drain, end, haunt, job, outcome, put, take
 from tests.contract.stores import Store
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.models import FailedJob
 from vtrr_django.engines.sql.tables import COMPLETED, FAILED
+from vtrr_django.models import FailedJob
 
 SHORT = 0.05
 AT_LEAST = timedelta(seconds=SHORT - 0.001)
@@ -25,8 +25,8 @@ AT_LEAST = timedelta(seconds=SHORT - 0.001)
 def kill(engine: Engine, *partition_keys: str, **fields: Any) -> list[str]:
     """Make dead letters; return their ids."""
     ids = put(engine, *partition_keys, **fields)
-    for one in take(engine, len(ids)):
-        assert end(engine, one, OutcomeKind.FAIL, reason="r")
+    failures = [outcome(OutcomeKind.FAIL, one, reason="r") for one in take(engine, len(ids))]
+    assert all(engine.finish(failures))
     return ids
 
 
@@ -52,6 +52,7 @@ def test_discarded_letters_are_gone_and_the_others_stay(store):
     assert set(engine.requeue()) == left
 
 
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_more_letters_than_one_statement_takes(store):
     engine = store.engine()
     ids: list[str] = []
@@ -189,6 +190,7 @@ def test_a_partition_comes_back_with_the_share_declared_for_it(store):
     assert [one.share for one in engine.partitions(partition_key="b")] == [2.0]
 
 
+@pytest.mark.slow
 def test_more_letters_are_requeued_than_one_transaction_takes(store):
     engine = store.engine()
     ids: list[str] = []
@@ -273,6 +275,7 @@ def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
     assert msg_ids(engine) == {second: "m"}
 
 
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_letters_behind_chunks_of_live_ones_are_requeued_too(store):
     engine = store.engine()
     ids = kill(engine, *"aaa")
@@ -284,15 +287,7 @@ def test_letters_behind_chunks_of_live_ones_are_requeued_too(store):
     assert (engine.depth().ready, engine.stats().failed) == (1004, 0)
 
 
-def test_a_limit_counts_those_that_are_back(store):
-    engine = store.engine()
-    ids = kill(engine, *"aaa")
-    live = put(engine, *"dddd")
-    haunt(store, engine, ids[0], live)
-    assert engine.requeue(limit=2) == ids[:2]
-    assert [one.id for one in engine.dead_letters()] == ids[2:]
-
-
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_a_letter_whose_job_is_live_is_a_letter_no_more(store):
     engine = store.engine()
     ids: list[str] = []

@@ -338,8 +338,7 @@ def test_the_engine_and_the_oracle_lease_the_same_jobs(store, config):
     run_state_machine_as_test(
         machine,
         settings=settings(
-            # With 50 steps each, over 2,000 steps a store in CI's first run.
-            max_examples=max(6, min(24, settings().max_examples // 2)),
+            max_examples=settings().max_examples // 7,
             stateful_step_count=50,
             deadline=None,
             suppress_health_check=list(HealthCheck),

@@ -80,7 +80,6 @@ pytestmark = pytest.mark.stores(*SQL_STORES)
 @pytest.fixture
 def filled(store):
     """A queue of 6,000 jobs of 300 tenants, some scheduled, some leased."""
-    assert isinstance(store, OrmStore)
     engine = store.engine()
     engine.enqueue(
         [job(f"tenant-{i % 300}", delay=3600.0 if i % 7 == 0 else None) for i in range(6000)], {}
@@ -95,9 +94,21 @@ def filled(store):
     return engine
 
 
-@pytest.mark.parametrize("batch", [1, 10])
-def test_no_statement_of_a_jobs_life_reads_a_whole_table(store, filled, batch):
-    assert isinstance(store, OrmStore)
+def test_queries_use_indexes(store, filled):
+    """The checks share one test because filling the table takes most of the time."""
+    for key in (None, "tenant-1", "nobody"):
+        check_job_listing(store, filled, State.READY, "vtrr_job_line", key)
+        check_job_listing(store, filled, State.SCHEDULED, "vtrr_job_due", key)
+        check_job_listing(store, filled, State.LEASED, "vtrr_job_lease", key)
+    check_sweep(store, filled)
+    check_lease_order(store, filled, "ORDER BY virtual_time", "vtrr_partition_next")
+    check_lease_order(store, filled, "ORDER BY precedence", "vtrr_job_line")
+    check_job_lifecycle(store, filled, batch=1)
+    check_job_lifecycle(store, filled, batch=10)
+    check_queue_overview(store, filled)
+
+
+def check_job_lifecycle(store, filled, batch):
     with plans_of(store) as plans:
         leased = take(filled, batch)
         filled.renew(
@@ -121,8 +132,7 @@ def test_no_statement_of_a_jobs_life_reads_a_whole_table(store, filled, batch):
     assert not bad, "\n\n".join(bad)
 
 
-def test_the_sweep_goes_from_partition_to_partition(store, filled):
-    assert isinstance(store, OrmStore)
+def check_sweep(store, filled):
     with plans_of(store) as plans:
         filled.reclaim()
     [plan] = [plan for sql, plan in plans if sql.lstrip().startswith("WITH")]
@@ -132,12 +142,7 @@ def test_the_sweep_goes_from_partition_to_partition(store, filled):
     assert told.get(connections[store.alias].vendor, "(queue,state,partition_key)>") in plan
 
 
-@pytest.mark.parametrize(
-    ("clause", "index"),
-    [("ORDER BY virtual_time", "vtrr_partition_next"), ("ORDER BY precedence", "vtrr_job_line")],
-)
-def test_the_next_partition_and_its_head_come_in_index_order(store, filled, clause, index):
-    assert isinstance(store, OrmStore)
+def check_lease_order(store, filled, clause, index):
     with plans_of(store) as plans:
         take(filled)
     chosen = [plan for sql, plan in plans if clause in sql]
@@ -146,17 +151,7 @@ def test_the_next_partition_and_its_head_come_in_index_order(store, filled, clau
     assert not [plan for plan in chosen for sort in SORTS if sort in plan]
 
 
-@pytest.mark.parametrize("key", [None, "tenant-1", "nobody"])
-@pytest.mark.parametrize(
-    ("state", "index"),
-    [
-        (State.READY, "vtrr_job_line"),
-        (State.SCHEDULED, "vtrr_job_due"),
-        (State.LEASED, "vtrr_job_lease"),
-    ],
-)
-def test_pages_of_jobs_come_in_index_order(store, filled, state, index, key):
-    assert isinstance(store, OrmStore)
+def check_job_listing(store, filled, state, index, key):
     if key is not None:
         index = "vtrr_job_l" if state is State.LEASED else "vtrr_job_line"  # either does
     with plans_of(store) as plans:
@@ -175,8 +170,7 @@ def test_pages_of_jobs_come_in_index_order(store, filled, state, index, key):
             assert not [sort for sort in SORTS if sort in plan], f"{sql}\n{plan}"
 
 
-def test_what_is_asked_for_the_page_of_all_queues_reads_no_whole_table(store, filled):
-    assert isinstance(store, OrmStore)
+def check_queue_overview(store, filled):
     for partition in ("tenant-1", "tenant-2"):
         filled.pause(partition)
     filled.set_partition("tenant-3", limit=1)
@@ -202,7 +196,6 @@ def test_what_is_asked_for_the_page_of_all_queues_reads_no_whole_table(store, fi
 
 
 def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store):
-    assert isinstance(store, OrmStore)
     engine = store.engine()
     relax = dialect_of(connections[store.alias]).relax_commit or "nothing of the kind"
     said: list[str] = []

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.contract.jobs import end, job, put, take
-from tests.contract.stores import SQL_STORES, OrmStore, Store
+from tests.contract.stores import SQL_STORES, Store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.models import Partition
+from vtrr_django.models import Partition
 
 
 def put_later(engine: Engine, key: str, share: float) -> None:
@@ -72,12 +72,11 @@ def test_a_partition_whose_only_job_comes_back_later(store, kind):
 @pytest.mark.parametrize("delay", [None, 60.0])
 def test_a_partition_that_a_crash_left_without_a_row(store, delay):
     # Between the commit of the job and what follows it. In Redis, both are one script.
-    assert isinstance(store, OrmStore)
     engine = store.engine()
     asked: list[str] = []
 
     def shares_of(keys: object) -> dict[str, float]:
-        asked.extend(keys)  # type: ignore[call-overload]
+        asked.extend(keys)
         return {"a": 5.0}
 
     engine.shares_of = shares_of

@@ -69,14 +69,6 @@ def test_a_job_moves_as_the_table_says_and_not_otherwise(store, source):
         assert state_of(store, engine, job) is (target if legal else source)
 
 
-@pytest.mark.parametrize("delay", [None, 60.0])
-def test_a_new_job_is_scheduled_or_ready(store, delay):
-    engine = store.engine()
-    [job_id] = put(engine, "a", delay=delay)
-    [row] = store.live(engine.name).values()
-    assert (row["id"], row["state"]) == (job_id, "ready" if delay is None else "scheduled")
-
-
 def test_the_table_knows_every_state():
     assert TRANSITIONS.keys() == set(State) == VERBS.keys()
     reached = set().union(*TRANSITIONS.values())

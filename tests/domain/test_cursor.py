@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.errors import invalid
 from vtrr_django.domain.cursor import read_cursor, write_cursor
 from vtrr_django.exceptions import ValidationError
 
@@ -49,15 +50,28 @@ def test_a_cursor_tells_what_was_written(text, whole, number):
 )
 def test_values_that_no_store_takes_are_refused(values, kinds):
     cursor = base64.urlsafe_b64encode(json.dumps(["LISTING", *values]).encode()).decode()
-    with pytest.raises(ValidationError, match="after: expected the `next` of an earlier page"):
+    with invalid("after"):
         read_cursor(cursor, "LISTING", *kinds)
 
 
 @pytest.mark.parametrize(
-    "cursor", ["", "x", "ü", "====", "e30", "bnVsbA", "W" * 4000, b"W10", 7, None, "[" * 100_000]
+    "cursor",
+    [
+        "",
+        "x",
+        "ü",
+        "====",
+        "e30",
+        "bnVsbA",
+        "W" * 4000,
+        b"W10",
+        7,
+        None,
+        pytest.param("[" * 100_000, id="long"),
+    ],
 )
 def test_what_is_no_cursor_at_all_is_refused(cursor):
-    with pytest.raises(ValidationError, match="leave it out to begin with the first page"):
+    with invalid("after"):
         read_cursor(cursor, "LISTING")
     deep = base64.urlsafe_b64encode(b"[" * 100_000).decode()
     with pytest.raises(ValidationError):

@@ -85,7 +85,7 @@ partitions = st.lists(
 
 
 @given(partitions, st.integers(1, 6), st.randoms(use_true_random=False))
-@settings(max_examples=300)
+@settings(max_examples=3 * settings().max_examples)
 def test_the_fairness_inequality_holds_over_every_interval(tenants, workers, random):
     queue = FairQueue()
     weights: dict[str, int] = {}
@@ -107,7 +107,7 @@ def test_the_fairness_inequality_holds_over_every_interval(tenants, workers, ran
                 waiting_until[key] = len(leases)
         if not running:
             break
-        index = random.randrange(len(running))  # type: ignore[attr-defined]
+        index = random.randrange(len(running))
         queue.finish(running[index])
         del running[index]
     for f, g in itertools.combinations(range(len(tenants)), 2):

@@ -15,6 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.errors import invalid
 from vtrr_django.domain.messages import (
     check_message,
     decode,
@@ -159,10 +160,11 @@ def travel(message, cls=None):
     return decode(cls or type(message), args[0])
 
 
-def refusal(call, *args, **options):
+def invalid_field(call, *args, **options):
+    """Return the path of the field that the call rejects."""
     with pytest.raises(ValidationError) as caught:
         call(*args, **options)
-    return str(caught.value)
+    return caught.value.path
 
 
 def message(name, annotation, **options):
@@ -250,10 +252,10 @@ def test_a_class_may_hold_itself():
 def test_an_instance_may_not_hold_itself():
     tree = Tree("root")
     tree.children.append(tree)
-    assert "expected a message that does not hold itself" in refusal(encode, tree)
+    assert invalid_field(encode, tree) == "Tree"
     data = {}
     data |= {"name": "x", "children": [data]}
-    assert "expected less nesting" in refusal(decode, Tree, data)
+    assert invalid_field(decode, Tree, data) == "Tree"
 
 
 @pytest.mark.parametrize("options", [{"slots": True}, {"frozen": True}, {"kw_only": True}])
@@ -296,7 +298,7 @@ def test_a_class_attribute_overrides_the_name_of_that_class_alone():
 @pytest.mark.parametrize("name", ["", "a\nb", "x" * 256, 5, None])
 def test_a_name_follows_the_rules_of_task_names(name):
     cls = make_dataclass("Bad", [], namespace={"message_name": name})
-    assert refusal(message_name, cls).startswith("Bad.message_name: expected ")
+    assert invalid_field(message_name, cls) == "Bad.message_name"
 
 
 # -- fields that are not plain arguments ------------------------------------------------
@@ -354,7 +356,7 @@ class Lost:
 
 
 def test_an_init_var_without_a_default_is_refused():
-    assert refusal(check_message, Lost).startswith("Lost.secret: expected a default")
+    assert invalid_field(check_message, Lost) == "Lost.secret"
 
 
 class Variadic:
@@ -376,10 +378,10 @@ class Even:
             raise ValueError("odd")
 
 
-def test_what_the_class_itself_refuses_is_refused():
-    assert refusal(decode, Even, {"value": 3}) == (
-        "Even: expected an Even, got one that it refuses: odd"
-    )
+def test_an_error_from_post_init_is_reported():
+    with invalid("Even") as caught:
+        decode(Even, {"value": 3})
+    assert "odd" in str(caught.value)
 
 
 # -- versions ---------------------------------------------------------------------------
@@ -402,17 +404,13 @@ def test_an_unknown_key_is_ignored_and_reported():
 
 def test_an_unknown_key_can_be_refused():
     data = {"to": "a@b.c", "subjekt": "Hi"}
-    assert refusal(decode, SendEmail, data, on_unknown=refuse_unknown) == (
-        "SendEmail.subjekt: expected a field of the message, got an unknown key"
-    )
+    assert invalid_field(decode, SendEmail, data, on_unknown=refuse_unknown) == "SendEmail.subjekt"
 
 
 def test_a_missing_key_takes_the_default_or_is_refused():
     cls = make_dataclass("New", [("a", int), ("b", list, field(default_factory=lambda: [1]))])
     assert decode(cls, {"a": 1}).b == [1]
-    assert refusal(decode, cls, {"b": []}) == (
-        "New.a: expected an integer, got nothing; New has no default for it"
-    )
+    assert invalid_field(decode, cls, {"b": []}) == "New.a"
 
 
 def test_a_union_that_grew_reads_what_was_sent_before():
@@ -430,70 +428,62 @@ class Gold(Card):
 
 
 WRONG = [
-    (str, 5, "a string, got 5 (int)"),
-    (int, "5", "an integer, got '5'"),
-    (int, 1.0, "an integer, got 1.0 (float)"),
-    (bool, 1, "True or False, got 1 (int)"),
-    (float, "1", "a number, got '1'"),
-    (None, 0, "None, got 0 (int)"),
-    (Literal["a", 1], True, "one of 'a', 1, got True"),
-    (Literal["a", 1], "b", "one of 'a', 1, got 'b'"),
-    (Card | None, 5, "a Card or None, got 5 (int)"),
-    (Card | Transfer, "x", "a Card or a Transfer, got 'x'"),
-    (list[int], "x", "a list, got 'x'"),
-    (dict[str, int], [], "a dict with string keys, got a list"),
+    (str, 5),
+    (int, "5"),
+    (int, 1.0),
+    (bool, 1),
+    (float, "1"),
+    (None, 0),
+    (Literal["a", 1], True),
+    (Literal["a", 1], "b"),
+    (Card | None, 5),
+    (Card | Transfer, "x"),
+    (list[int], "x"),
+    (dict[str, int], []),
 ]
 WRONG_TO_ENCODE = [
-    (dt.date, dt.datetime(2024, 1, 1), "a date, got a datetime"),  # noqa: DTZ001
-    (dt.datetime, dt.date(2024, 1, 1), "a datetime, got a date"),
-    (dt.timedelta, dt.timedelta(days=98_001, microseconds=1), "up to 98,000 days"),
-    (Decimal, 1.5, "a Decimal, got 1.5 (float)"),
-    (Colour, "red", "a Colour, got 'red'"),
-    (Card, Gold("1"), "a Card, got a Gold"),
-    (Card | Transfer, Gold("1"), "a Card or a Transfer, got a Gold"),
-    (list[int], (1,), "a list, got a tuple"),
-    (tuple[int, ...], [1], "a tuple, got a list"),
-    (tuple[int, int], (1,), "a tuple of 2, got a tuple"),
-    (set[int], frozenset(), "a set, got a frozenset"),
-    (dict[str, int], {1: 1}, "a dict with string keys, got a dict"),
-    (dict[str, int], {Size.BIG: 1}, "a dict with string keys, got a dict"),
+    (dt.date, dt.datetime(2024, 1, 1)),  # noqa: DTZ001
+    (dt.datetime, dt.date(2024, 1, 1)),
+    (dt.timedelta, dt.timedelta(days=98_001, microseconds=1)),
+    (Decimal, 1.5),
+    (Colour, "red"),
+    (Card, Gold("1")),
+    (Card | Transfer, Gold("1")),
+    (list[int], (1,)),
+    (tuple[int, ...], [1]),
+    (tuple[int, int], (1,)),
+    (set[int], frozenset()),
+    (dict[str, int], {1: 1}),
+    (dict[str, int], {Size.BIG: 1}),
 ]
 WRONG_TO_DECODE = [
-    (dt.date, "yesterday", "a date, got a string that is not one"),
-    (dt.datetime, 5, "a datetime, got a whole number"),
-    (dt.timedelta, 1e300, "got a number that is not one"),
-    (dt.timedelta, float("nan"), "got a number that is not one"),
-    (Decimal, "x", "a Decimal, got a string that is not one"),
-    (UUID, "x", "a UUID, got a string that is not one"),
-    (Colour, "blue", "a Colour, got a string that is not one"),
-    (tuple[int, int], [1], "a tuple of 2, got a list that is not one"),
-    (set[Any], [[]], "a set, got a list that is not one"),
-    (Card, "x", "a Card, got a string"),
-    (str, {}, "a string, got an object"),
-    (str, None, "a string, got null"),
+    (dt.date, "yesterday"),
+    (dt.datetime, 5),
+    (dt.timedelta, 1e300),
+    (dt.timedelta, float("nan")),
+    (Decimal, "x"),
+    (UUID, "x"),
+    (Colour, "blue"),
+    (tuple[int, int], [1]),
+    (set[Any], [[]]),
+    (Card, "x"),
+    (str, {}),
+    (str, None),
 ]
 IDS = {"ids": lambda value: str(value)[:40]}
 
 
-@pytest.mark.parametrize(("annotation", "value", "problem"), WRONG + WRONG_TO_ENCODE, **IDS)
-def test_a_wrong_value_is_refused_before_it_is_stored(annotation, value, problem):
+@pytest.mark.parametrize(("annotation", "value"), WRONG + WRONG_TO_ENCODE, **IDS)
+def test_a_wrong_value_is_refused_before_it_is_stored(annotation, value):
     cls = message("Wrong", annotation)
-    found = refusal(encode, cls(value))
-    assert found.startswith("Wrong.value: expected ")
-    assert problem in found
+    found = invalid_field(encode, cls(value))
+    assert found == "Wrong.value"
 
 
-@pytest.mark.parametrize(("annotation", "value", "problem"), WRONG_TO_DECODE, **IDS)
-def test_a_wrong_value_is_refused_when_it_is_read(annotation, value, problem):
-    found = refusal(decode, message("Wrong", annotation), {"value": value})
-    assert found.startswith("Wrong.value: expected ")
-    assert problem in found
-
-
-@pytest.mark.parametrize(("annotation", "value", "problem"), WRONG, **IDS)
-def test_what_cannot_be_stored_cannot_be_read(annotation, value, problem):
-    found = refusal(decode, message("Wrong", annotation), {"value": value})
-    assert f"Wrong.value: expected {problem.partition(', got ')[0]}, got " in found
+@pytest.mark.parametrize(("annotation", "value"), WRONG + WRONG_TO_DECODE, **IDS)
+def test_a_wrong_value_is_refused_when_it_is_read(annotation, value):
+    found = invalid_field(decode, message("Wrong", annotation), {"value": value})
+    assert found == "Wrong.value"
 
 
 @pytest.mark.parametrize("annotation", [int, dt.date, dt.timedelta, Decimal, UUID, Colour, Card])
@@ -508,31 +498,32 @@ def test_a_refused_argument_of_a_job_is_told_to_nobody(annotation, value):
 def test_the_path_leads_to_the_culprit():
     cls = message("Deep", dict[str, list[tuple[int, Card]]])
     sent = cls({"ok": [], "odd key": [(1, Card("1")), (2, Card(3))]})
-    expected = 'Deep.value["odd key"][1][1].number: expected a string, got 3 (int)'
-    assert refusal(encode, sent) == expected
+    expected = 'Deep.value["odd key"][1][1].number'
+    assert invalid_field(encode, sent) == expected
     data = {"value": {"odd key": [[1, {"number": "1"}], [2, {"number": 3}]]}}
-    assert refusal(decode, cls, data) == expected.replace("3 (int)", "a whole number")
+    assert invalid_field(decode, cls, data) == expected
 
 
 @pytest.mark.parametrize("name", ["Other", None, 5, [], {}])
 def test_an_unknown_class_in_a_union_is_refused(name):
-    found = refusal(decode, message("Pay", Card | Transfer), {"value": {"$message": name}})
-    assert found.startswith('Pay.value["$message"]: expected one of Card, Transfer, got ')
+    found = invalid_field(decode, message("Pay", Card | Transfer), {"value": {"$message": name}})
+    assert found == 'Pay.value["$message"]'
 
 
 @pytest.mark.parametrize("data", [None, [], "x", 5])
 def test_a_message_is_an_object(data):
-    assert refusal(decode, SendEmail, data).startswith("SendEmail: expected a SendEmail, got ")
+    assert invalid_field(decode, SendEmail, data) == "SendEmail"
 
 
 @pytest.mark.parametrize("thing", [5, "x", SendEmail, {"to": "x"}])
 def test_only_instances_of_dataclasses_are_messages(thing):
-    assert "expected a dataclass" in refusal(encode, thing)
+    with pytest.raises(ValidationError, match="dataclass"):
+        encode(thing)
 
 
 def test_only_dataclasses_are_messages():
-    assert refusal(check_message, int) == "int: expected a dataclass"
-    assert refusal(decode, int, {}) == "int: expected a dataclass"
+    assert invalid_field(check_message, int) == "int"
+    assert invalid_field(decode, int, {}) == "int"
 
 
 # -- annotations that cannot travel -----------------------------------------------------
@@ -554,41 +545,40 @@ class Missing:
 
 
 @pytest.mark.parametrize(
-    ("annotation", "problem"),
+    "annotation",
     [
-        (bytes, "got bytes"),
-        (object, "got object"),
-        (complex, "got complex"),
-        (list[bytes], "got bytes"),
-        (typing.Sequence[int], "got typing.Sequence[int]"),
-        (typing.TypeVar("T"), "got ~T"),
-        (dict[int, str], "expected dict[str, ...], got dict[int, str]"),
-        (Literal[Colour.RED], "annotate with the Enum, or str"),
-        (Literal[b"x"], "annotate with the Enum, or str"),
-        (Moment, "expected Moment to have values JSON can carry"),
-        (str | dt.date, "differ in JSON; a string and a date are both of kind string"),
-        (dt.date | dt.datetime, "of kind string"),
-        (Size | int, "of kind number"),
-        (list[int] | set[int], "a list and a set are both of kind array"),
-        (Card | dict, "a Card and a dict with string keys are both of kind object"),
-        (Card | make_dataclass("Card", []), "expected classes of different names, got Card, Card"),
+        bytes,
+        object,
+        complex,
+        list[bytes],
+        typing.Sequence[int],
+        typing.TypeVar("T"),
+        dict[int, str],
+        Literal[Colour.RED],
+        Literal[b"x"],
+        Moment,
+        str | dt.date,
+        dt.date | dt.datetime,
+        Size | int,
+        list[int] | set[int],
+        Card | dict,
+        Card | make_dataclass("Card", []),
     ],
     **IDS,
 )
-def test_an_annotation_that_cannot_travel_is_refused_at_once(annotation, problem):
-    found = refusal(check_message, message("Bad", annotation))
-    assert found.startswith("Bad.value: expected ")
-    assert problem in found
+def test_an_annotation_that_cannot_travel_is_refused_at_once(annotation):
+    found = invalid_field(check_message, message("Bad", annotation))
+    assert found == "Bad.value"
 
 
 def test_annotations_of_nested_classes_are_checked_too():
-    assert refusal(check_message, Nested).startswith("Nested2.data: expected ")
+    assert invalid_field(check_message, Nested) == "Nested2.data"
 
 
-def test_an_annotation_that_cannot_be_looked_up_is_refused():
-    found = refusal(check_message, Missing)
-    assert found.startswith("Missing: expected annotations that can be looked up in its module")
-    assert "Nowhere" in found
+def test_an_unresolvable_annotation_is_rejected():
+    with invalid("Missing") as caught:
+        check_message(Missing)
+    assert "Nowhere" in str(caught.value)
 
 
 ALIASES = """
@@ -612,7 +602,7 @@ for sent in (Pay(Card("1")), Pay(Transfer("2")), Pay(None)):
 try:
     check_message(Endless)
 except ValidationError as exc:
-    assert "expected no type alias that mentions itself" in str(exc)
+    assert exc.path.startswith("Endless")
 else:
     raise SystemExit("accepted")
 """

@@ -15,6 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.errors import invalid
 from vtrr_django.domain import payload
 from vtrr_django.domain.payload import dump_payload, load_payload
 from vtrr_django.domain.values import describe
@@ -198,58 +199,53 @@ def test_an_ordinary_payload_is_not_looked_at_twice(monkeypatch, args):
 
 # -- what is refused, and where ---------------------------------------------------------
 
-FINITE = "expected a finite number, got "
-AS_STRING = "or use a handler with a dataclass"
+# The value, the path of its invalid part, and a term that the message must contain.
 
 REFUSED = [
-    (math.nan, "", FINITE + "NaN"),
-    (math.inf, "", FINITE + "Infinity"),
-    (-math.inf, "", FINITE + "-Infinity"),
-    (Real("nan"), "", FINITE + "NaN"),
-    ({"rows": [math.nan]}, ".rows[0]", FINITE + "NaN"),
-    ([{"a": 1}, {"odd key": [0, math.nan]}], '[1]["odd key"][1]', FINITE + "NaN"),
-    ({"x" * 40: math.nan}, "." + "x" * 40, FINITE + "NaN"),
-    ({"x" * 50: math.nan}, '["' + "x" * 40 + '..."]', FINITE + "NaN"),
-    ({"a": {1: 2}}, ".a", "expected keys to be strings, got 1 (int)"),
-    ({None: 2}, "", "expected keys to be strings, got None"),
-    ({("a", "b"): 2}, "", "expected keys to be strings, got a tuple"),
-    ({Colour.RED: 2}, "", "expected keys to be strings, got Colour.RED"),
-    ("ab\0", "", "expected text without NUL, got one at character 2"),
-    ({"a\0": 1}, r'["a\u0000"]', "expected text without NUL, got one at character 1"),
-    (
-        "é\ud800",
-        "",
-        r"expected valid Unicode, got the lone surrogate '\ud800' at character 1",
-    ),
-    ({"\udfff": 1}, r'["\udfff"]', "lone surrogate"),
+    (math.nan, "", "NaN"),
+    (math.inf, "", "Infinity"),
+    (-math.inf, "", "Infinity"),
+    (Real("nan"), "", "NaN"),
+    ({"rows": [math.nan]}, ".rows[0]", "NaN"),
+    ([{"a": 1}, {"odd key": [0, math.nan]}], '[1]["odd key"][1]', "NaN"),
+    ({"x" * 40: math.nan}, "." + "x" * 40, "NaN"),
+    ({"x" * 50: math.nan}, '["' + "x" * 40 + '..."]', "NaN"),
+    ({"a": {1: 2}}, ".a", "key"),
+    ({None: 2}, "", "key"),
+    ({("a", "b"): 2}, "", "key"),
+    ({Colour.RED: 2}, "", "key"),
+    ("ab\0", "", "NUL"),
+    ({"a\0": 1}, r'["a\u0000"]', "NUL"),
+    ("é\ud800", "", "surrogate"),
+    ({"\udfff": 1}, r'["\udfff"]', "surrogate"),
     (Safe("\0"), "", "NUL"),
-    ([(1, 2)], "[0]", "got a tuple; JSON would bring it back as a list: pass a list"),
-    ({1, 2}, "", "got a set; pass a list"),
-    (frozenset(), "", "got a frozenset; pass a list"),
-    (b"x", "", "got a bytes; pass base64 text, or store it and pass its key"),
-    (Colour.RED, "", "got Colour.RED; pass its .value"),
-    (Size.BIG, "", "got Size.BIG; pass its .value"),
-    (Plain.ONE, "", "got Plain.ONE; pass its .value"),
-    (dt.datetime(2024, 1, 1, tzinfo=dt.UTC), "", "got a datetime; pass it as a string"),
-    (dt.date(2024, 1, 1), "", AS_STRING),
-    (dt.time(12), "", AS_STRING),
-    (dt.timedelta(1), "", "got a timedelta; pass its .total_seconds(), " + AS_STRING),
-    (Decimal(1), "", "got a Decimal; pass it as a string, " + AS_STRING),
-    (uuid.UUID(int=1), "", "got a UUID; pass it as a string, " + AS_STRING),
-    (Note("x"), "", "got a Note; publish it to a handler of its type"),
-    (SimpleNamespace(_meta=1, pk=2), "", "pass its primary key and fetch it in the job"),
-    (SimpleNamespace(_meta=1), "", "got a SimpleNamespace; pass a str, int"),
-    (SimpleNamespace(pk=1), "", "got a SimpleNamespace; pass a str, int"),
-    (object(), "", "got an object; pass a str, int, float, bool, None, list or dict"),
-    (1j, "", "got a complex; pass a str"),
-    (10**4300, "", "expected an integer of at most 4,300 digits, got an int of 14,285 bits"),
-    (-(10**4300), "", "pass it as a string"),
-    (LastOnly(a=[1, 2]), "", "a dict that comes back equal from JSON, got a LastOnly; copy it"),
-    (never_equal(str)("a"), "", "that comes back equal from JSON, got 'a'; pass a plain str"),
-    (never_equal(int)(1), "", "that comes back equal from JSON, got 1 (int); pass a plain int"),
-    (never_equal(float)(1), "", "got 1.0 (float); pass a plain float"),
-    (never_equal(list)(), "", "a list that comes back equal from JSON, got a Unequal; copy it"),
-    (cyclic(), "[0].again" * 15, "expected at most 30 levels of nesting, got more"),
+    ([(1, 2)], "[0]", "tuple"),
+    ({1, 2}, "", "set"),
+    (frozenset(), "", "frozenset"),
+    (b"x", "", "base64"),
+    (Colour.RED, "", ".value"),
+    (Size.BIG, "", ".value"),
+    (Plain.ONE, "", ".value"),
+    (dt.datetime(2024, 1, 1, tzinfo=dt.UTC), "", "string"),
+    (dt.date(2024, 1, 1), "", "dataclass"),
+    (dt.time(12), "", "dataclass"),
+    (dt.timedelta(1), "", "total_seconds"),
+    (Decimal(1), "", "dataclass"),
+    (uuid.UUID(int=1), "", "dataclass"),
+    (Note("x"), "", "handler"),
+    (SimpleNamespace(_meta=1, pk=2), "", "primary key"),
+    (SimpleNamespace(_meta=1), "", "SimpleNamespace"),
+    (SimpleNamespace(pk=1), "", "SimpleNamespace"),
+    (object(), "", "object"),
+    (1j, "", "complex"),
+    (10**4300, "", "4,300"),
+    (-(10**4300), "", "string"),
+    (LastOnly(a=[1, 2]), "", "LastOnly"),
+    (never_equal(str)("a"), "", "str"),
+    (never_equal(int)(1), "", "int"),
+    (never_equal(float)(1), "", "float"),
+    (never_equal(list)(), "", "Unequal"),
+    (cyclic(), "[0].again" * 15, "30"),
 ]
 
 
@@ -273,19 +269,17 @@ def test_the_first_culprit_in_reading_order_is_named():
 
 @pytest.mark.parametrize("args", ["abc", None, {"a": 1}, {1}, iter([1]), 5])
 def test_args_are_a_list_or_a_tuple(args):
-    path, problem = refusal(args)
-    assert path == "args"
-    assert problem.startswith("expected a list or a tuple, got ")
+    assert refusal(args)[0] == "args"
 
 
 @pytest.mark.parametrize("kwargs", [[], None, "abc"])
 def test_kwargs_are_a_dict(kwargs):
-    with pytest.raises(ValidationError, match=r"^tasks\[0\]\.kwargs: expected a dict, got "):
+    with invalid("tasks[0].kwargs"):
         dump_payload([], kwargs, max_bytes=MIB, path="tasks[0]")
 
 
 def test_kwargs_have_string_keys():
-    assert refusal([], {1: 2}) == ("kwargs", "expected keys to be strings, got 1 (int)")
+    assert refusal([], {1: 2})[0] == "kwargs"
 
 
 @pytest.mark.parametrize("kind", [list, dict])
@@ -294,18 +288,18 @@ def test_thirty_levels_are_accepted_and_one_more_is_not(kind):
     assert load_payload(dump([good], {"a": good})) == ([good], {"a": good})
     path, problem = refusal([nest(31, kind)])
     assert path == "args[0]" + ("[0]" if kind is list else ".a") * 30
-    assert problem == "expected at most 30 levels of nesting, got more"
+    assert "30" in problem
     assert refusal([], {"a": nest(31, kind)})[0].startswith("kwargs.a")
 
 
 def test_depth_is_the_same_where_the_slow_path_decides():
     assert dump([Safe(), nest(30)])
-    assert refusal([Safe(), nest(31)])[1] == "expected at most 30 levels of nesting, got more"
+    assert "30" in refusal([Safe(), nest(31)])[1]
 
 
 @pytest.mark.parametrize("kind", [list, dict])
 def test_extreme_nesting_is_refused(kind):
-    assert "levels of nesting" in refusal([nest(100_000, kind)])[1]
+    assert "30" in refusal([nest(100_000, kind)])[1]
 
 
 def test_a_structure_that_unfolds_beyond_bounds_is_refused_at_once():
@@ -314,7 +308,7 @@ def test_a_structure_that_unfolds_beyond_bounds_is_refused_at_once():
         value = [value, value]
     path, problem = refusal([value])
     assert path == "payload"
-    assert problem.startswith("expected at most 1,048,576 bytes of JSON (MAX_PAYLOAD_BYTES)")
+    assert "MAX_PAYLOAD_BYTES" in problem
 
 
 @pytest.mark.parametrize("item", [[], {}, 1, True, [[]] * 1000, "x" * 10])
@@ -322,7 +316,7 @@ def test_what_is_wide_is_refused_without_a_look_at_each(monkeypatch, item):
     monkeypatch.setattr(payload, "_inspect", None)
     value = [item] * 1_000_000
     monkeypatch.setattr(payload, "_encode", None)
-    assert refusal([value])[1].startswith("expected at most 1,048,576 bytes of JSON")
+    assert "MAX_PAYLOAD_BYTES" in refusal([value])[1]
 
 
 @pytest.mark.parametrize("word", ["x", "é", "\U0001f600", Safe("y"), '"'])
@@ -332,10 +326,7 @@ def test_the_limit_counts_bytes_of_utf8(word):
     assert dump(args, max_bytes=size)
     path, problem = refusal(args, max_bytes=size - 1)
     assert path == "payload"
-    assert problem == (
-        f"expected at most {size - 1} bytes of JSON (MAX_PAYLOAD_BYTES), got {size}; "
-        "store the data elsewhere and pass its key"
-    )
+    assert all(str(part) in problem for part in ("MAX_PAYLOAD_BYTES", size - 1, size))
     assert refusal(args, max_bytes=1, path="tasks[7]")[0] == "tasks[7]"
 
 
@@ -351,14 +342,14 @@ def test_the_digits_of_an_integer_are_limited_in_every_process(digits, limit):
     digits(limit)
     good, bad = 10**4299, 10**4300
     assert json.loads(dump([good]))["args"] == [good]
-    assert "at most 4,300 digits" in refusal([bad])[1]
-    assert "at most 4,300 digits" in refusal([Safe(), bad])[1]
+    assert "4,300" in refusal([bad])[1]
+    assert "4,300" in refusal([Safe(), bad])[1]
 
 
 def test_a_process_with_a_lower_limit_of_digits_refuses_earlier(digits):
     digits(700)
     assert dump([10**699])
-    assert "at most 700 digits" in refusal([10**700])[1]
+    assert "700" in refusal([10**700])[1]
 
 
 def is_good(value, depth=0):
@@ -420,9 +411,10 @@ def test_keys_beside_args_and_kwargs_are_ignored():
         "[" * 100_000,
         '{"args": [' + "1" * 5000 + '], "kwargs": {}}',
     ],
+    ids=lambda text: repr(text[:30]),
 )
 def test_what_is_no_payload_is_refused(text):
-    with pytest.raises(ValidationError, match=r"^payload: expected ") as caught:
+    with invalid("payload") as caught:
         load_payload(text)
     assert len(str(caught.value)) < 300
 

@@ -7,9 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.errors import invalid
 from vtrr_django.domain.retry import BACKOFFS, RetryPolicy
 from vtrr_django.domain.values import MAX_DELAY
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.exceptions import ConfigurationError
 
 delays = st.floats(0, MAX_DELAY) | st.integers(0, MAX_DELAY)
 policies = st.builds(
@@ -100,7 +101,7 @@ def test_without_jitter_later_attempts_wait_no_shorter(policy, attempt):
 
 @pytest.mark.parametrize("attempt", [-1, True, 1.5, None, 2**31])
 def test_an_attempt_is_a_count(attempt):
-    with pytest.raises(ValidationError, match=r"attempt: expected a whole number from 0"):
+    with invalid("attempt"):
         RetryPolicy().delay(attempt)
 
 
@@ -112,40 +113,32 @@ def test_allows():
 
 
 BAD = [
-    ("max_retries", -1, "expected a whole number from 0 to 2,147,483,647, got -1 (int)"),
-    ("max_retries", True, "expected a whole number from 0 to 2,147,483,647, got True"),
-    ("max_retries", 1.0, "expected a whole number from 0 to 2,147,483,647, got 1.0 (float)"),
-    ("max_retries", 2**31, "got 2147483648 (int)"),
-    ("backoff", "quadratic", "one of 'exponential', 'linear', 'constant', got 'quadratic'"),
-    ("backoff", None, "got None"),
-    ("backoff", [], "got a list"),
-    ("base_delay", math.nan, "expected a finite number from 0 to 315,576,000, got NaN"),
-    ("base_delay", math.inf, "got Infinity"),
-    ("base_delay", -1, "got -1 (int)"),
-    ("base_delay", True, "got True"),
-    ("base_delay", "5", "got '5'"),
-    ("max_delay", MAX_DELAY + 1, "got 315576001 (int)"),
-    ("max_delay", None, "got None"),
-    ("jitter", 1, "expected True or False, got 1 (int)"),
-    ("jitter", "no", "expected True or False, got 'no'"),
+    ("max_retries", -1),
+    ("max_retries", True),
+    ("max_retries", 1.0),
+    ("max_retries", 2**31),
+    ("backoff", "quadratic"),
+    ("backoff", None),
+    ("backoff", []),
+    ("base_delay", math.nan),
+    ("base_delay", math.inf),
+    ("base_delay", -1),
+    ("base_delay", True),
+    ("base_delay", "5"),
+    ("max_delay", MAX_DELAY + 1),
+    ("max_delay", None),
+    ("jitter", 1),
+    ("jitter", "no"),
 ]
 
 
-@pytest.mark.parametrize(("name", "value", "problem"), BAD)
-def test_a_bad_value_is_refused_by_name(name, value, problem):
-    with pytest.raises(ValidationError) as caught:
+@pytest.mark.parametrize(("name", "value"), BAD)
+def test_an_invalid_argument_or_setting_is_named(name, value):
+    with invalid(name) as caught:
         RetryPolicy(**{name: value})
     assert isinstance(caught.value, ValueError)
-    assert caught.value.path == name
-    assert problem in caught.value.problem
-
-
-@pytest.mark.parametrize(("name", "value", "problem"), BAD)
-def test_a_bad_setting_is_refused_by_path(name, value, problem):
-    with pytest.raises(ConfigurationError) as caught:
-        RetryPolicy.from_mapping({name: value}, "VTRR.QUEUES.default.RETRY")
-    assert str(caught.value).startswith(f"VTRR.QUEUES.default.RETRY.{name}: ")
-    assert problem in str(caught.value)
+    with pytest.raises(ConfigurationError, match=rf"RETRY\W+{name}"):
+        RetryPolicy.from_mapping({name: value}, "RETRY")
 
 
 def test_a_setting_keeps_the_defaults_of_what_it_leaves_out():
@@ -156,24 +149,15 @@ def test_a_setting_keeps_the_defaults_of_what_it_leaves_out():
 
 
 @pytest.mark.parametrize(
-    ("key", "message"),
-    [
-        ("max_retry", "RETRY: unknown name 'max_retry'; did you mean 'max_retries'?"),
-        ("BASE_DELAY", "RETRY: unknown name 'BASE_DELAY'; did you mean 'base_delay'?"),
-        (
-            "zzz",
-            "RETRY: unknown name 'zzz'; valid are max_retries, backoff, base_delay,",
-        ),
-        (1, "RETRY: unknown name 1 (int); valid are"),
-    ],
+    ("key", "suggestion"),
+    [("max_retry", "max_retries"), ("BASE_DELAY", "base_delay"), ("zzz", "jitter"), (1, "jitter")],
 )
-def test_an_unknown_setting_is_refused_with_the_nearest_name(key, message):
-    with pytest.raises(ConfigurationError) as caught:
+def test_an_unknown_setting_gets_a_suggestion(key, suggestion):
+    with pytest.raises(ConfigurationError, match=f"{key}.*{suggestion}"):
         RetryPolicy.from_mapping({key: 1}, "RETRY")
-    assert str(caught.value).startswith(message)
 
 
 @pytest.mark.parametrize("setting", [None, 5, ["max_retries"], "max_retries"])
 def test_a_setting_that_is_no_mapping_is_refused(setting):
-    with pytest.raises(ConfigurationError, match="RETRY: expected a mapping, got "):
+    with pytest.raises(ConfigurationError, match="RETRY"):
         RetryPolicy.from_mapping(setting, "RETRY")

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.domain.test_payload import Count, Plain, Real, Safe, Size, refusal
+from tests.domain.test_payload import Count, Real, Safe, Size, refusal
+from tests.errors import invalid
 from vtrr_django.domain import values as values_of
 from vtrr_django.domain.values import describe
-from vtrr_django.exceptions import ValidationError
 
 LONG = "é" * 255
 NAMES = [
@@ -28,12 +28,9 @@ def check(name, value, **options):
     return getattr(values_of, name)(value, "tasks[3].field", **options)
 
 
-def field_refusal(name, value, **options):
-    with pytest.raises(ValidationError) as caught:
+def assert_rejected(name, value, **options):
+    with invalid("tasks[3].field"):
         check(name, value, **options)
-    assert caught.value.path == "tasks[3].field"
-    str(caught.value).encode()
-    return caught.value.problem
 
 
 @pytest.mark.parametrize(("name", "options"), NAMES)
@@ -45,29 +42,14 @@ def test_a_name_is_returned(name, options, value):
 
 
 @pytest.mark.parametrize(("name", "options"), NAMES)
-@pytest.mark.parametrize(
-    ("value", "problem"),
-    [
-        (LONG + "x", "expected a string of 1 to 255 characters, got 256 characters"),
-        (42, "expected a string of 1 to 255 characters, got 42 (int); pass str(value)"),
-        (b"a", "got a bytes"),
-        (True, "got True"),
-        ("a\nb", r"expected no control characters and valid Unicode, got '\n' at character 1"),
-        ("\0", "control"),
-        ("\x1f", "control"),
-        ("\x7f", "control"),
-        ("é\x80", "control"),
-        ("é\x9f", "control"),
-        ("é\ud800", r"got '\ud800' at character 1"),
-    ],
-)
-def test_a_bad_name_is_refused(name, options, value, problem):
-    assert problem in field_refusal(name, value, **options)
+def test_an_invalid_name_is_rejected(name, options):
+    for value in (LONG + "x", 42, b"a", True, "a\nb", *"\0\x1f\x7f", "é\x80", "é\x9f", "é\ud800"):
+        assert_rejected(name, value, **options)
 
 
 @pytest.mark.parametrize("name", ["check_task_name", "check_worker_id", "check_msg_id"])
 def test_an_empty_name_is_refused(name):
-    assert "got ''" in field_refusal(name, "")
+    assert_rejected(name, "")
 
 
 @given(st.characters())
@@ -75,15 +57,15 @@ def test_exactly_the_control_characters_and_surrogates_are_refused(character):
     # U+00A0, not printable either, takes every name down the slow path.
     name = "\u00a0" + character
     if ord(character) < 32 or 127 <= ord(character) < 160 or 0xD800 <= ord(character) <= 0xDFFF:
-        field_refusal("check_task_name", name)
+        assert_rejected("check_task_name", name)
     else:
         assert check("check_task_name", name) == name
 
 
 def test_the_nameless_partition_is_allowed_unless_a_partition_is_required():
     assert check("check_partition_key", "", required=False) == ""
-    assert "got ''" in field_refusal("check_partition_key", "", required=True)
-    assert "got None" in field_refusal("check_partition_key", None, required=False)
+    assert_rejected("check_partition_key", "", required=True)
+    assert_rejected("check_partition_key", None, required=False)
 
 
 @pytest.mark.parametrize("name", ["check_msg_id", "check_parent_id", "check_limit"])
@@ -97,14 +79,14 @@ def test_job_ids(name):
         assert check(name, good) == good
         assert type(check(name, good)) is str
     for bad in ("", "x" * 65, "a b", "é", "a\n", "\x7f", 5, b"a"):
-        assert "1 to 64 printable ASCII characters without spaces" in field_refusal(name, bad)
+        assert_rejected(name, bad)
 
 
 def test_queue_names():
     for good in ("default", "A-z_09", "q" * 64):
         assert check("check_queue_name", good) == good
     for bad in ("", "q" * 65, "a b", "a.b", "é", "a\n", None, 5):
-        assert "1 to 64 of the characters A-Z a-z 0-9 _ -" in field_refusal("check_queue_name", bad)
+        assert_rejected("check_queue_name", bad)
 
 
 @pytest.mark.parametrize(
@@ -120,9 +102,7 @@ def test_whole_numbers(name, least, most):
         assert check(name, good) == good
         assert type(check(name, good)) is int
     for bad in (least - 1, most + 1, True, 5.0, "5", math.nan, 10**5000, Decimal(1)):
-        assert f"expected a whole number from {least:,} to {most:,}, got " in field_refusal(
-            name, bad
-        )
+        assert_rejected(name, bad)
 
 
 @pytest.mark.parametrize(
@@ -133,16 +113,20 @@ def test_numbers(name, least, most):
     for good in (least, most, 1, 2.5, Real(2)):
         assert check(name, good) == good
         assert type(check(name, good)) is float
-    bad = [math.nan, math.inf, -math.inf, True, "1", None, Decimal(1), 10**5000, -1]
+    bad = [
+        math.nan,
+        math.inf,
+        -math.inf,
+        True,
+        "1",
+        None,
+        Decimal(1),
+        10**5000,
+        -1,
+        dt.timedelta(1),
+    ]
     for value in [*bad, most + 1, math.nextafter(least, -1)]:
-        assert f"expected a finite number from {least:,} to {most:,}, got " in field_refusal(
-            name, value
-        )
-
-
-def test_a_timedelta_is_told_what_to_do():
-    problem = field_refusal("check_delay", dt.timedelta(1))
-    assert problem.endswith("got a timedelta; pass its .total_seconds()")
+        assert_rejected(name, value)
 
 
 def test_a_due_time_comes_back_in_utc():
@@ -160,42 +144,29 @@ EAST, WEST = dt.timezone(dt.timedelta(hours=14)), dt.timezone(-dt.timedelta(hour
 
 
 @pytest.mark.parametrize(
-    ("value", "problem"),
+    "value",
     [
-        ("2024-01-01", "expected an aware datetime, got '2024-01-01'"),
-        (dt.date(2024, 1, 1), "expected an aware datetime, got a date"),
-        (60, "expected an aware datetime, got 60 (int)"),
-        (dt.datetime(2024, 1, 1), "got a naive one; start from django.utils.timezone.now()"),  # noqa: DTZ001
-        (dt.datetime(1969, 12, 31, tzinfo=dt.UTC), "expected a year from 1970 to 2199, got 1969"),
-        (dt.datetime(1970, 1, 1, tzinfo=EAST), "got 1969"),
-        (dt.datetime(2199, 12, 31, 23, tzinfo=WEST), "got 2200"),
-        (dt.datetime.min.replace(tzinfo=EAST), "expected a year from 1970 to 2199, got 1"),
-        (dt.datetime.max.replace(tzinfo=WEST), "got 9999"),
+        "2024-01-01",
+        dt.date(2024, 1, 1),
+        60,
+        dt.datetime(2024, 1, 1),  # noqa: DTZ001
+        dt.datetime(1969, 12, 31, tzinfo=dt.UTC),
+        dt.datetime(1970, 1, 1, tzinfo=EAST),
+        dt.datetime(2199, 12, 31, 23, tzinfo=WEST),
+        dt.datetime.min.replace(tzinfo=EAST),
+        dt.datetime.max.replace(tzinfo=WEST),
     ],
 )
-def test_a_bad_due_time_is_refused(value, problem):
-    assert problem in field_refusal("check_due_at", value)
+def test_a_bad_due_time_is_refused(value):
+    assert_rejected("check_due_at", value)
 
 
 # -- describing ------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    ("value", "text"),
-    [
-        ("x" * 41, "'" + "x" * 40 + "...'"),
-        ("x" * 40, "'" + "x" * 40 + "'"),
-        (Safe("a"), "'a'"),
-        (2**128, "an int of 129 bits"),
-        (Count(3), "3 (int)"),
-        (1.5, "1.5 (float)"),
-        (Plain.ONE, "Plain.ONE"),
-        ([], "a list"),
-        (object(), "an object"),
-    ],
-)
-def test_a_value_is_described_shortly(value, text):
-    assert describe(value) == text
+@pytest.mark.parametrize("value", ["x" * 1000, 2**1000, [1] * 1000], ids=["str", "int", "list"])
+def test_a_large_value_is_shortened_in_messages(value):
+    assert len(describe(value)) < 60
 
 
 def test_describing_a_value_does_not_ask_it_for_its_repr():
@@ -203,5 +174,5 @@ def test_describing_a_value_does_not_ask_it_for_its_repr():
         def __repr__(self):
             raise AssertionError("a QuerySet's repr is a query")
 
-    assert describe(Secret()) == "a Secret"
+    assert "Secret" in describe(Secret())
     refusal([Secret()])

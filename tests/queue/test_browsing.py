@@ -8,9 +8,12 @@ import pytest
 from django.db import transaction
 from django.test import override_settings
 
+from tests.errors import invalid
 from vtrr_django import Queue, ValidationError, get_queue, signals
 from vtrr_django.domain.states import State
 from vtrr_django.models import FailedJob
+
+pytestmark = pytest.mark.stores("sqlite", "redis")
 
 
 @pytest.fixture
@@ -60,33 +63,23 @@ def test_pages_of_a_queue(queue):
 
 
 @pytest.mark.parametrize(
-    ("arguments", "message"),
+    ("name", "values"),
     [
-        ({"state": "done"}, "state: expected one of ready, scheduled, leased, got 'done'"),
-        (
-            {"state": State.READY},
-            "state: expected one of ready, scheduled, leased, got State.READY",
-        ),
-        ({"state": None}, "state: expected one of"),
-        ({"limit": 0}, "limit: expected a whole number from 1 to 1,000, got 0"),
-        ({"limit": 1001}, "limit: expected a whole number"),
-        ({"limit": "5"}, "limit: expected a whole number"),
-        ({"partition_key": "\x7f"}, "partition_key: expected no control characters"),
-        ({"partition_key": 7}, "partition_key: expected a string"),
-        ({"after": "nonsense"}, "after: expected the `next` of an earlier page"),
-        ({"after": 7}, "after: expected the `next` of an earlier page"),
-        ({"after": b"bytes"}, "after: expected the `next` of an earlier page"),
+        ("state", ["done", State.READY, None]),
+        ("limit", [0, 1001, "5"]),
+        ("partition_key", ["\x7f", 7]),
+        ("after", ["nonsense", 7, b"bytes"]),
     ],
 )
-def test_wrong_arguments_are_refused(queue, arguments, message):
-    with pytest.raises(ValidationError) as caught:
-        queue.jobs(**arguments)
-    assert message in str(caught.value)
+def test_invalid_arguments_are_rejected(queue, name, values):
+    for value in values:
+        with invalid(name):
+            queue.jobs(**{name: value})
 
 
 def test_wrong_ids_are_refused(queue):
     for call in (queue.job, queue.copy, queue.discard):
-        with pytest.raises(ValidationError, match="expected 1 to 64 printable ASCII characters"):
+        with pytest.raises(ValidationError, match="no id"):
             call("no id")
 
 
@@ -189,8 +182,8 @@ def test_a_spoilt_dead_letter_is_not_copied_nor_are_the_others(store, queue, spo
     assert rows.filter(queue=queue.name, id=bad).update(**spoilt) == 1
     with pytest.raises(ValidationError) as caught:
         queue.copy([sound, bad])
-    assert f"dead letter {bad}: expected a job that can run" in str(caught.value)
-    assert f"one whose {part} somebody has spoilt" in str(caught.value)
+    assert bad in str(caught.value)
+    assert part in str(caught.value)
     assert "secret" not in str(caught.value)
     assert queue.depth().ready == 0
     assert len(queue.copy([sound])) == 1

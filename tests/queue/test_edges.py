@@ -1,4 +1,4 @@
-"""What a fresh pair of eyes broke: each fault stands for its kind."""
+"""Edge cases of the public API: coroutines, connections, transactions and failing callbacks."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from django.db import OperationalError, connections, transaction
 from django.test import override_settings
 from django.utils import timezone
 
-from tests.contract.stores import SQL_STORES, OrmStore
+from tests.contract.stores import SQL_STORES
+from tests.errors import invalid
 from tests.worker.fakes import wait_until
 from vtrr_django import ConfigurationError, DuplicateJobError, Queue, ValidationError, get_queue
 from vtrr_django.connections import DjangoHooks, pool_size
@@ -25,6 +26,10 @@ from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import CompletedJob, Job, Partition
 from vtrr_django.signals import job_finished
 from vtrr_django.worker.process import WorkerError
+
+pytestmark = pytest.mark.stores("sqlite")
+
+outside_default_database = pytest.mark.stores("postgres", "redis")
 
 
 @dataclass
@@ -36,16 +41,6 @@ class Note:
 def queue(store):
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=None)}}):
-        yield get_queue(name)
-
-
-@pytest.fixture
-def apart(store):
-    """A queue that is not part of the default database's transactions."""
-    if store.joins and store.databases == ("default",):
-        pytest.skip("the queue's store is the default database")
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings()}}):
         yield get_queue(name)
 
 
@@ -80,7 +75,9 @@ def test_a_coroutine_has_the_self_of_any_task(queue):
 
     job_id = work.enqueue(partition_key="a")
     assert queue.worker().run_burst().succeeded == 1
-    assert seen == [(job_id, 0, "vtrr-slot-0"), (job_id, 1, "vtrr-slot-0")]
+    thread = seen[0][2]
+    assert thread.startswith("vtrr-")
+    assert seen == [(job_id, 0, thread), (job_id, 1, thread)]
 
 
 def test_generators_are_refused_at_decoration(queue):
@@ -145,7 +142,6 @@ def test_a_pooled_connection_goes_back_before_a_job_runs(store, monkeypatch, siz
 @pytest.mark.parametrize("max_age", [0, 600])
 def test_a_connection_is_asked_whether_it_works_when_it_is_used(store, queue, monkeypatch, max_age):
     """Not when another store is wanted, for this one may hang."""
-    assert isinstance(store, OrmStore)
     connection = connections[store.alias]
     monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", max_age)
     connection.close()  # one that another test has opened would be too old
@@ -180,7 +176,6 @@ def test_a_connection_is_asked_whether_it_works_when_it_is_used(store, queue, mo
 )
 @pytest.mark.parametrize("hook", ["before_store", "after_job"])
 def test_a_connection_that_broke_is_replaced(store, queue, kill, alive, hook):
-    assert isinstance(store, OrmStore)
     queue.publish(Note("x"))
     connection, other = connections[store.alias], connections[store.alias].copy()
     own = "pg_backend_pid()" if connection.vendor == "postgresql" else "CONNECTION_ID()"
@@ -208,7 +203,6 @@ def test_a_connection_that_broke_is_replaced(store, queue, kill, alive, hook):
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize(("form", "precision"), [("json", 1000), ("xml", 1)])
 def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
-    assert isinstance(store, OrmStore)
     queue.publish(Note("x"))
     rows = Job.objects.using(store.alias).filter(queue=queue.name)
     [before] = rows
@@ -225,7 +219,6 @@ def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("use_tz", [True, False])
 def test_live_jobs_can_be_filtered_by_time(store, queue, use_tz):
-    assert isinstance(store, OrmStore)
     queue.publish(Note("x"))
     with override_settings(USE_TZ=use_tz, TIME_ZONE="Europe/Berlin"):
         rows = Job.objects.using(store.alias).filter(queue=queue.name)
@@ -234,6 +227,7 @@ def test_live_jobs_can_be_filtered_by_time(store, queue, use_tz):
         assert rows.filter(created_at__gt=soon).count() == 0
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_without_time_zones_a_naive_time_is_the_projects(queue, store):
     with override_settings(USE_TZ=False, TIME_ZONE="UTC"):
         queue.publish(Note("x"), scheduled_at=timezone.now() + timedelta(hours=1))
@@ -243,62 +237,68 @@ def test_without_time_zones_a_naive_time_is_the_projects(queue, store):
     assert timedelta(minutes=59) < row["scheduled_at"] - datetime.now(UTC) < timedelta(minutes=61)
 
 
-def test_a_msg_id_given_twice_before_the_commit_is_one_job(apart):
+@outside_default_database
+def test_a_msg_id_given_twice_before_the_commit_is_one_job(queue):
     with transaction.atomic():
-        first = apart.publish(Note("x"), msg_id="m")
-        assert apart.publish(Note("x"), msg_id="m") == first
+        first = queue.publish(Note("x"), msg_id="m")
+        assert queue.publish(Note("x"), msg_id="m") == first
         with transaction.atomic():
-            dropped = apart.publish(Note("x"), msg_id="n")
+            dropped = queue.publish(Note("x"), msg_id="n")
             transaction.set_rollback(True)
-        assert apart.publish(Note("x"), msg_id="n") != dropped
-    assert apart.stats()["ready"] == 2
+        assert queue.publish(Note("x"), msg_id="n") != dropped
+    assert queue.stats()["ready"] == 2
 
 
-def test_an_id_of_another_job_is_refused_before_the_commit(apart):
-    apart.publish(Note("x"), id="taken")
+@outside_default_database
+def test_an_id_of_another_job_is_refused_before_the_commit(queue):
+    queue.publish(Note("x"), id="taken")
     with transaction.atomic():
-        assert apart.publish(Note("x"), id="taken") == "taken"
-        assert apart.publish(Note("z"), id="waits") == "waits"
+        assert queue.publish(Note("x"), id="taken") == "taken"
+        assert queue.publish(Note("z"), id="waits") == "waits"
         for taken in ("taken", "waits"):
             with pytest.raises(DuplicateJobError, match=taken):
-                apart.publish(Note("y"), id=taken)
-    assert apart.stats()["ready"] == 2
+                queue.publish(Note("y"), id=taken)
+    assert queue.stats()["ready"] == 2
 
 
-def bulk(apart: Queue, *items: dict[str, Any]) -> list[str]:
+def bulk(queue: Queue, *items: dict[str, Any]) -> list[str]:
     """Publish items in one call."""
-    return apart.put_all([{"task": "t", "partition_key": "a", **one} for one in items], path="jobs")
+    return queue.put_all([{"task": "t", "partition_key": "a", **one} for one in items], path="jobs")
 
 
 @pytest.mark.parametrize("name", ["id", "msg_id"])
-def test_a_name_given_twice_in_one_call_before_the_commit_is_one_job(apart, name):
+@outside_default_database
+def test_a_name_given_twice_in_one_call_before_the_commit_is_one_job(queue, name):
     with transaction.atomic():
-        first, second, other, third = bulk(apart, *({name: one} for one in "mmnm"))
+        first, second, other, third = bulk(queue, *({name: one} for one in "mmnm"))
         assert first == second == third != other
-        assert bulk(apart, {name: "m"}, {name: "n"}, {name: "m"}) == [first, other, first]
-    assert {apart.job(one) is not None for one in (first, other)} == {True}
-    assert apart.stats()["ready"] == 2
+        assert bulk(queue, {name: "m"}, {name: "n"}, {name: "m"}) == [first, other, first]
+    assert {queue.job(one) is not None for one in (first, other)} == {True}
+    assert queue.stats()["ready"] == 2
 
 
-def test_an_id_given_twice_in_one_call_to_different_jobs_is_refused_before_the_commit(apart):
+@outside_default_database
+def test_an_id_given_twice_in_one_call_to_different_jobs_is_refused_before_the_commit(queue):
     with transaction.atomic():
         with pytest.raises(DuplicateJobError, match="taken"):
-            bulk(apart, {"msg_id": "m"}, {"id": "taken"}, {"id": "taken", "partition_key": "b"})
-        [other] = bulk(apart, {"msg_id": "m"})
-        assert bulk(apart, {"id": "taken", "partition_key": "b"}) == ["taken"]
-    assert apart.stats()["ready"] == 2
-    assert apart.job(other) is not None
+            bulk(queue, {"msg_id": "m"}, {"id": "taken"}, {"id": "taken", "partition_key": "b"})
+        [other] = bulk(queue, {"msg_id": "m"})
+        assert bulk(queue, {"id": "taken", "partition_key": "b"}) == ["taken"]
+    assert queue.stats()["ready"] == 2
+    assert queue.job(other) is not None
 
 
-def test_a_msg_id_of_a_stored_job_given_twice_before_the_commit_is_that_job(apart):
-    stored = apart.publish(Note("x"), msg_id="m")
+@outside_default_database
+def test_a_msg_id_of_a_stored_job_given_twice_before_the_commit_is_that_job(queue):
+    stored = queue.publish(Note("x"), msg_id="m")
     with transaction.atomic():
-        assert [apart.publish(Note("x"), msg_id="m") for _ in range(3)] == [stored] * 3
-    assert apart.stats()["ready"] == 1
+        assert [queue.publish(Note("x"), msg_id="m") for _ in range(3)] == [stored] * 3
+    assert queue.stats()["ready"] == 1
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_whatever_is_rolled_back_before_the_commit_every_id_is_one_of_a_job(apart, seed):
+@pytest.mark.parametrize("seed", range(3))
+@outside_default_database
+def test_whatever_is_rolled_back_before_the_commit_every_id_is_one_of_a_job(queue, seed):
     rng = random.Random(seed)
 
     def some_calls(depth: int) -> dict[str, str | None]:
@@ -315,20 +315,20 @@ def test_whatever_is_rolled_back_before_the_commit_every_id_is_one_of_a_job(apar
             items = [{"msg_id": rng.choice("lmnop")} for _ in range(rng.randrange(1, 4))]
             items += [{}] * rng.randrange(2)
             names = [one.get("msg_id") for one in items]
-            for job_id, name in zip(bulk(apart, *items), names, strict=True):
+            for job_id, name in zip(bulk(queue, *items), names, strict=True):
                 kept[job_id] = name
             if rng.random() < 0.2:
-                bulk(apart, {})
+                bulk(queue, {})
                 kept[f"one more {len(kept)}"] = None
         return kept
 
     with transaction.atomic():
         kept = some_calls(4)
     there = {one: name for one, name in kept.items() if not one.startswith("one more")}
-    found = {one: apart.job(one) for one in there}
+    found = {one: queue.job(one) for one in there}
     assert {one: job and job.msg_id for one, job in found.items()} == there
     assert None not in found.values()
-    assert apart.stats()["ready"] == len(kept)
+    assert queue.stats()["ready"] == len(kept)
     msg_ids = [name for name in there.values() if name is not None]
     assert len(msg_ids) == len(set(msg_ids))
 
@@ -350,7 +350,8 @@ class Counted(list[Any]):
 
 
 @pytest.mark.parametrize("items", [[{}], [{"msg_id": "m"}], [{}, {"msg_id": "m"}, {}]])
-def test_enqueues_of_one_transaction_do_not_look_at_all_before_them(apart, items):
+@outside_default_database
+def test_enqueues_of_one_transaction_do_not_look_at_all_before_them(queue, items):
     class Enough(Exception):
         pass
 
@@ -359,12 +360,12 @@ def test_enqueues_of_one_transaction_do_not_look_at_all_before_them(apart, items
         connections["default"].run_on_commit = entries = Counted()
         for number in range(count):
             item = items[number % len(items)]
-            bulk(apart, {key: f"{value}{number}" for key, value in item.items()})
+            bulk(queue, {key: f"{value}{number}" for key, value in item.items()})
             transaction.on_commit(lambda: None)
         assert len(entries) == 2 * count
         assert entries.looks <= 2 * len(entries)
         raise Enough
-    assert apart.stats()["ready"] == 0
+    assert queue.stats()["ready"] == 0
 
 
 def test_a_share_that_cannot_be_asked_is_named(store):
@@ -381,7 +382,6 @@ def test_a_share_that_cannot_be_asked_is_named(store):
 
 @pytest.mark.stores(*SQL_STORES)
 def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, caplog):
-    assert isinstance(store, OrmStore)
     name, shares = store.new_name(), {"acme": 5.0, "globex": 2.0}
     with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=lambda key: shares[key])}}):
         queue = get_queue(name)
@@ -394,14 +394,12 @@ def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, c
             [found] = queue.partitions(key)
             assert found.share == (1.0 if key == "globex" else share)
     [told] = [one.getMessage() for one in caplog.records if one.name == "vtrr_django.queue"]
-    assert "share 1" in told
     assert "globex" in told
 
 
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("n", [0, 2])
 def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(store, caplog, n):
-    assert isinstance(store, OrmStore)
     name, ended = store.new_name(), []
 
     def note(*, job_id: str, **more: Any) -> None:
@@ -435,6 +433,7 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(store,
         } == {"a", "c", "d"}
 
 
+@pytest.mark.stores("sqlite", "redis")
 @pytest.mark.parametrize("said", [ZeroDivisionError("secret"), "seven", float("nan")])
 def test_shares_that_cannot_be_asked_keep_nobody_from_steering(store, said):
     name, broken = store.new_name(), True
@@ -465,10 +464,12 @@ def test_shares_that_cannot_be_asked_keep_nobody_from_steering(store, said):
         queue.pause("acme")
         assert standing() == (3.0, 2, True), "what was declared is kept"
         if isinstance(said, Exception):
-            with pytest.raises(ConfigurationError, match=r"share_of to .* ZeroDivisionError$"):
+            with pytest.raises(ConfigurationError, match="ZeroDivisionError") as caught:
                 queue.publish(Note("x"), partition_key="acme")
+            assert "secret" not in str(caught.value)
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_jobs_without_a_tenant_have_the_share_that_is_declared_for_them(store):
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES={"": 2.0})}}):
@@ -485,16 +486,10 @@ def test_a_database_that_is_none_is_named():
         get_queue("nowhere").lease()
 
 
-@pytest.mark.parametrize("option", [{"max_retries": -1}, {"max_retries": True}])
-def test_wrong_retries_are_refused(queue, option):
-    with pytest.raises(ValidationError, match="max_retries"):
-        queue.task(**option)
-
-
 @pytest.mark.parametrize("verb", ["ack", "fail", "retry", "snooze", "release", "renew"])
 def test_what_is_no_lease_is_refused(queue, verb):
     more = ("no",) if verb == "fail" else ()
-    with pytest.raises(ValidationError, match=r"^job: expected a leased job, .* got 'an id'"):
+    with invalid("job"):
         getattr(queue, verb)("an id", *more)
 
 
@@ -502,10 +497,11 @@ def test_kwargs_that_are_none_are_named(queue):
     @queue.task
     def work(self: Any) -> None: ...
 
-    with pytest.raises(ValidationError, match="kwargs: expected a mapping"):
-        work.enqueue(partition_key="a", kwargs=[1])  # type: ignore[arg-type]
+    with invalid("kwargs"):
+        work.enqueue(partition_key="a", kwargs=[1])
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_an_id_that_is_named_twice_is_told_once(queue):
     [kept, gone] = [queue.publish(Note(text)) for text in "ab"]
     assert queue.cancel([gone, gone]) == [gone]

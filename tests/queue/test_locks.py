@@ -12,9 +12,9 @@ import pytest
 from django.test import override_settings
 
 from tests.races.waiting import PATIENCE
+from vtrr_django import Queue
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.orm.engine import OrmEngine
-from vtrr_django.queue import Queue
 
 made: list[Engine] = []
 pause = threading.Event()

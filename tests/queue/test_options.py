@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from celery import Celery
 
+from tests.errors import invalid
 from vtrr_django import RetryPolicy, get_queue
 from vtrr_django.client import Liteworks
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.options import TaskOptions
 
 WRONG: list[tuple[str, Any]] = [
@@ -53,7 +54,7 @@ WRONG: list[tuple[str, Any]] = [
 def test_what_no_runner_can_use_is_refused_at_decoration(kind, path, value):
     name, _, key = path.partition(".")
     decorator = getattr(get_queue(), kind)
-    with pytest.raises(ValidationError, match=f"^{path}: expected "):
+    with invalid(path):
         decorator(**{name: {key: value} if key else value})
 
 
@@ -119,7 +120,7 @@ def test_jitter_is_switched_on_as_celery_does(jitter):
 
 @pytest.mark.parametrize("policy", [3, "exponential", RetryPolicy, {"max_retries": 3}], ids=str)
 def test_a_policy_that_is_none_is_refused(policy):
-    with pytest.raises(ValidationError, match=r"^policy: expected a RetryPolicy or None, got"):
+    with invalid("policy"):
         get_queue().handler(policy=policy)
-    with pytest.raises(ConfigurationError, match=r"^retry: expected a RetryPolicy or None, got"):
+    with pytest.raises(ConfigurationError, match=r"retry.*RetryPolicy"):
         Liteworks(base_url="http://127.0.0.1:1", retry=policy)

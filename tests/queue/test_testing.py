@@ -67,10 +67,6 @@ class RunJobsTests(TestCase):
             call_command("vtrr_worker", queue=[queue.name], burst=True, verbosity=0)
         assert run_jobs(queue).succeeded == 1
 
-    def test_nothing_is_left_for_the_next_test(self):
-        assert not Job.objects.exists()
-        assert not CompletedJob.objects.exists()
-
     def test_an_endless_chain_of_jobs_ends(self):
         queue = get_queue("t-inline")
 

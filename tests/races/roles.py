@@ -10,8 +10,10 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
+import pytest
 from django.db import transaction
 
+from tests.races.breakpoints import wrap_step
 from tests.races.child import Part
 from tests.races.faults import be_impatient
 from vtrr_django import RetryPolicy, StoreUnavailable
@@ -24,6 +26,11 @@ class Note:
     """A message with nothing to it."""
 
     number: int = 0
+
+
+def enqueue_notes(queue, partition_key, count=1):
+    """Enqueue ``count`` empty jobs in one call and return their ids."""
+    return queue.put_all([{"task": "Note", "args": [{}], "partition_key": partition_key}] * count)
 
 
 class Undo(Exception):
@@ -114,19 +121,12 @@ def publish_and_die(part: Part, *, partition_key: str) -> None:
 def ack_and_die(part: Part) -> None:
     """Lease a job, ack it, and be killed behind the commit of the ack."""
     job = part.queue.lease()[0]
-    engine: Any = part.queue.engine
-    engine._partitions.settle = lambda freed: os.kill(os.getpid(), signal.SIGKILL)
+
+    def die(*args):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    wrap_step(pytest.MonkeyPatch(), part.queue, "update partitions after finish", lambda _: die)
     part.queue.ack(job)
-
-
-def hold(part: Part, *, kinds: list[str]) -> None:
-    """Lease a job, wait for the flag "end", and say what each way to end the lease answers."""
-    job = part.queue.lease()[0]
-    part.say("leased", job.id)
-    part.wait_for("end")
-    for kind in kinds:
-        end: Any = getattr(part.queue, kind)
-        part.say("ended", kind, end(job, "late") if kind == "fail" else end(job))
 
 
 def hold_and_hang(part: Part, *, worker_id: str, n: int, seconds: float) -> None:
@@ -181,10 +181,8 @@ class _SayOutage(logging.Handler):
         self._part = part
 
     def emit(self, record: logging.LogRecord) -> None:
-        if record.msg.startswith("%s does not work"):
-            self._part.say("away", str(record.args))
-        elif record.msg.startswith("%s works again"):
-            self._part.say("back", str(record.args))
+        if record.levelno >= logging.WARNING:
+            self._part.say("away", record.getMessage())
 
 
 def use_through_an_outage(part: Part) -> None:

@@ -10,21 +10,16 @@ from typing import Any
 
 from django.db.models import F
 
-from tests.contract.stores import OrmStore, Store
-from tests.races.roles import Note
+from tests.contract.stores import Store
+from tests.races.breakpoints import wrap_step
+from tests.races.roles import Note, enqueue_notes
 from tests.races.stores import crossing_rows, partition_rows
 from tests.races.threads import Background, Halt
-from vtrr_django.engines.orm.engine import OrmEngine
-from vtrr_django.engines.sql.models import Partition
-from vtrr_django.queue import Queue
+from vtrr_django import Queue
+from vtrr_django.models import Partition
 
 AHEAD = 1000
 """Virtual time that partition "a" has when the period ends; far more than the others get to."""
-
-
-def _publish(queue: Queue, key: str, count: int = 1) -> None:
-    for _ in range(count):
-        queue.publish(Note(), partition_key=key)
 
 
 def _ahead(queue: Queue) -> Any:
@@ -34,12 +29,6 @@ def _ahead(queue: Queue) -> Any:
     return job
 
 
-def _engine(queue: Queue) -> Any:
-    """Return the queue's engine, whose parts a test may halt."""
-    assert isinstance(queue.engine, OrmEngine)
-    return queue.engine
-
-
 def _next(queue: Queue, count: int) -> list[str]:
     """Lease some jobs, one after the other; return their partitions."""
     return [job.partition_key for _ in range(count) for job in queue.lease()]
@@ -47,7 +36,6 @@ def _next(queue: Queue, count: int) -> list[str]:
 
 def _overtake(store: Store, queue: Queue, key: str) -> None:
     """Leave a candidate as who is killed in the race does: with the tag of an earlier period."""
-    assert isinstance(store, OrmStore)
     rows = Partition.objects.using(store.alias).filter(queue=queue.name, partition_key=key)
     assert rows.update(period=F("period") - 1, virtual_time=AHEAD) == 1
 
@@ -55,15 +43,15 @@ def _overtake(store: Store, queue: Queue, key: str) -> None:
 @crossing_rows
 def test_a_job_that_arrives_while_the_busy_period_ends(store, make_queue, monkeypatch):
     queue, ending = make_queue(), Halt()
-    last, period = _ahead(queue), _engine(queue)._busy_period
-    monkeypatch.setattr(period, "_end_period", ending.behind(period._end_period))
+    last = _ahead(queue)
+    wrap_step(monkeypatch, queue, "end busy period", ending.behind)
     worker = Background(lambda: queue.ack(last))
     ending.reached()
-    _publish(queue, "a")
+    enqueue_notes(queue, "a")
     ending.go_on()
     assert worker.result()
-    _publish(queue, "b", 20)
-    _publish(queue, "c", 20)
+    enqueue_notes(queue, "b", 20)
+    enqueue_notes(queue, "c", 20)
     assert sorted(_next(queue, 3)) == ["a", "b", "c"]
 
 
@@ -72,20 +60,19 @@ def test_a_partition_that_becomes_a_candidate_when_the_busy_period_has_ended(
     store, make_queue, monkeypatch
 ):
     queue, ending, joining = make_queue(), Halt(), Halt()
-    last, period = _ahead(queue), _engine(queue)._busy_period
-    monkeypatch.setattr(period, "_end_period", ending.behind(period._end_period))
-    parts = _engine(queue)._partitions
-    monkeypatch.setattr(parts, "_refresh_locked", joining.behind(parts._refresh_locked))
+    last = _ahead(queue)
+    wrap_step(monkeypatch, queue, "end busy period", ending.behind)
+    wrap_step(monkeypatch, queue, "refresh locked partitions", joining.behind)
     worker = Background(lambda: queue.ack(last))
     ending.reached()
-    publisher = Background(lambda: _publish(queue, "a"))
+    publisher = Background(lambda: enqueue_notes(queue, "a"))
     joining.reached()
     ending.go_on()
     assert worker.result()
     joining.go_on()
     publisher.result()
-    _publish(queue, "b", 20)
-    _publish(queue, "c", 20)
+    enqueue_notes(queue, "b", 20)
+    enqueue_notes(queue, "c", 20)
     assert sorted(_next(queue, 3)) == ["a", "b", "c"]
 
 
@@ -93,7 +80,7 @@ def test_a_partition_that_becomes_a_candidate_when_the_busy_period_has_ended(
 def test_the_sweep_finds_a_candidate_with_the_tag_of_an_earlier_period(store, make_queue):
     queue = make_queue()
     for key in ("a", "b", "c"):
-        _publish(queue, key, 20)
+        enqueue_notes(queue, key, 20)
     _overtake(store, queue, "a")
     queue.reclaim()
     assert sorted(_next(queue, 3)) == ["a", "b", "c"]
@@ -102,11 +89,11 @@ def test_the_sweep_finds_a_candidate_with_the_tag_of_an_earlier_period(store, ma
 @partition_rows
 def test_a_lease_of_such_a_candidate_sets_nobody_back(store, make_queue):
     queue = make_queue()
-    _publish(queue, "a", 20)
+    enqueue_notes(queue, "a", 20)
     _overtake(store, queue, "a")
     assert _next(queue, 1) == ["a"]
     for key in ("b", "c"):
-        _publish(queue, key, 20)
+        enqueue_notes(queue, key, 20)
     assert queue.partitions("b")[0].virtual_time < AHEAD
     assert sorted(_next(queue, 6)) == ["a", "a", "b", "b", "c", "c"]
 
@@ -114,9 +101,9 @@ def test_a_lease_of_such_a_candidate_sets_nobody_back(store, make_queue):
 @partition_rows
 def test_settings_of_such_a_candidate_do_not_put_it_ahead(store, make_queue):
     queue = make_queue()
-    _publish(queue, "b", 60)
+    enqueue_notes(queue, "b", 60)
     assert len(_next(queue, 30)) == 30
-    _publish(queue, "a", 30)
+    enqueue_notes(queue, "a", 30)
     _overtake(store, queue, "a")
     queue.set_partition("a", limit=25)
     assert _next(queue, 20).count("a") in range(9, 12)

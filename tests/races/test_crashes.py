@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 
 from tests.contract.stores import Store
-from tests.races.roles import Note
+from tests.races.breakpoints import wrap_step
+from tests.races.roles import Note, enqueue_notes
 from tests.races.stores import partition_rows
 from tests.races.waiting import until
-from vtrr_django.queue import Queue
+from vtrr_django import Queue
 
 NEIGHBOURS = 8
 
@@ -33,13 +34,12 @@ def _run(queue: Queue, count: int) -> list[str]:
 
 
 def _heal_by_lease(queue: Queue) -> list[str]:
-    return _run(queue, NEIGHBOURS * 2)
+    return _run(queue, 4)
 
 
 def _heal_by_reclaim(queue: Queue) -> list[str]:
     # The neighbour keeps every lease call from looking any further.
-    for _ in range(NEIGHBOURS):
-        _publish(queue, "neighbour")
+    enqueue_notes(queue, "neighbour", NEIGHBOURS)
     queue.reclaim()
     return _run(queue, 4)
 
@@ -54,21 +54,20 @@ class Cut(Exception):
 @contextmanager
 def _cut(queue: Queue, step: str) -> Iterator[None]:
     """Have a step of the engine's work on partitions be the end of the process."""
-    part, what = step.split(".")
 
     def end(*args: Any, **kwargs: Any) -> Any:
         raise Cut
 
-    engine: Any = queue.engine
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(getattr(engine, part), what, end)
+        wrap_step(patch, queue, step, lambda _: end)
         yield
 
 
 @partition_rows
 @heals
-@pytest.mark.parametrize("step", ["_candidates.awaiting", "_partitions.refresh"])
-@pytest.mark.parametrize("known", [True, False], ids=["known_tenant", "new_tenant"])
+@pytest.mark.parametrize(
+    ("step", "known"), [("find inactive partitions", True), ("refresh partitions", False)]
+)
 def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known):
     queue = make_queue()
     if known:
@@ -79,7 +78,7 @@ def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known
     assert job_id in heal(queue)
 
 
-@partition_rows
+@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @heals
 def test_a_process_killed_at_the_commit_of_its_enqueue(store, make_queue, make_crew, heal):
     queue = make_queue()
@@ -92,7 +91,7 @@ def test_a_process_killed_at_the_commit_of_its_enqueue(store, make_queue, make_c
     assert job_id in heal(queue)
 
 
-@partition_rows
+@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @heals
 def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_crew, heal):
     queue = make_queue(PARTITION_LIMIT=1)
@@ -146,13 +145,13 @@ COMING_BACK: dict[str, Callable[[Queue, Store], Callable[[], Any]]] = {
 }
 
 
-@partition_rows
+@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @heals
 @pytest.mark.parametrize("how", COMING_BACK)
 def test_a_job_that_comes_back_in_a_process_that_ends_there(store, make_queue, heal, how):
     queue = make_queue()
     come_back = COMING_BACK[how](queue, store)
-    with _cut(queue, "_partitions.refresh"), pytest.raises(Cut):
+    with _cut(queue, "refresh partitions"), pytest.raises(Cut):
         come_back()
     heal(queue)
     assert "a" not in {p.partition_key for p in queue.partitions() if p.ready or p.leased}

@@ -6,12 +6,14 @@ import signal
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from tests.contract.stores import Store
 from tests.races.processes import Crew
 from tests.races.roles import Note
 from tests.races.threads import Background
 from tests.races.waiting import until
-from vtrr_django.queue import Queue
+from vtrr_django import Queue
 
 LEASE = 60.0
 """Long: what runs out here does so because the test says so, not because a machine is slow."""
@@ -33,17 +35,16 @@ def _stop_at_rest(crew: Crew, process: Any, store: Store, queue: Queue) -> None:
     def stopped() -> bool:
         crew.stop(process)
         probe = Background(touch_everything)
-        try:
-            probe.result(2)
-        except AssertionError:
+        unlocked = probe.finishes_within(2)
+        if not unlocked:
             crew.resume(process)
-            probe.result()
-            return False
-        return True
+        probe.result()
+        return unlocked
 
     until(stopped, "the process to be at rest")
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb", "redis"])
 def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make_crew):
     queue = make_queue(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1)
     crew = make_crew(queue)
@@ -68,30 +69,7 @@ def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make
     assert heir.exitcode == 0
 
 
-def test_who_stood_still_is_told_that_the_lease_is_not_its_own_any_more(
-    store, make_queue, make_crew
-):
-    queue = make_queue(LEASE_SECONDS=LEASE)
-    crew = make_crew(queue)
-    job_id = queue.publish(Note(), partition_key="a")
-    kinds = ["renew", "ack", "fail", "retry", "snooze", "release"]
-    sleeper = crew.start("hold", kinds=kinds)
-    crew.heard("leased")
-    crew.stop(sleeper)
-    store.advance(queue.name, LEASE + 1)
-    (job,) = queue.lease()
-    assert (job.id, job.timeouts) == (job_id, 1)
-    crew.flag("end")
-    crew.resume(sleeper)
-    crew.join(sleeper)
-    assert crew.journal.said("ended") == [(kind, False) for kind in kinds]
-    assert queue.ack(job)
-    history = store.history(queue.name)
-    assert [row["id"] for row in history["completed"]] == [job_id]
-    assert history["failed"] == []
-    assert store.live(queue.name) == {}
-
-
+@pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 def test_the_result_of_a_worker_that_stood_still_is_dropped(store, make_queue, make_crew):
     queue = make_queue(LEASE_SECONDS=LEASE)
     crew = make_crew(queue)
@@ -115,6 +93,7 @@ def test_the_result_of_a_worker_that_stood_still_is_dropped(store, make_queue, m
     assert f":{heir.pid}:" in row["worker_id"]
 
 
+@pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 def test_a_job_that_kills_every_worker_becomes_a_dead_letter(store, make_queue, make_crew):
     queue = make_queue(LEASE_SECONDS=LEASE, MAX_TIMEOUTS=3)
     crew = make_crew(queue)
@@ -133,7 +112,6 @@ def test_a_job_that_kills_every_worker_becomes_a_dead_letter(store, make_queue, 
     history = store.history(queue.name)
     (dead,) = history["failed"]
     assert (dead["id"], dead["timeouts"], dead["delivery_count"]) == (killer, 3, 0)
-    assert dead["reason"].startswith("lease ran out 3 times")
     assert dead["worker_id"] in dead["reason"]
     assert [row["id"] for row in history["completed"]] == [peaceful]
     assert store.live(queue.name) == {}

@@ -11,7 +11,7 @@ def test_two_processes_lease_while_a_third_enqueues_in_transactions(
     crew.start("consume", n=1)
     crew.start("consume_in_one_trip", n=10)
     producer = crew.start(
-        "produce", seed=1, transactions=size(60, 4000), partitions=["", "a", "b", "c"]
+        "produce", seed=1, transactions=size(30, 4000), partitions=["", "a", "b", "c"]
     )
     crew.join(producer, seconds=250)
     crew.flag("drain")

@@ -13,10 +13,10 @@ import pytest
 
 from tests.contract.stores import Store
 from tests.races.journal import Journal
-from tests.races.roles import Note
-from tests.races.threads import Background
+from tests.races.roles import Note, enqueue_notes
+from tests.races.threads import Background, together
+from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.queue import Queue
 
 LIMIT = 3
 LEASERS = 10
@@ -66,13 +66,9 @@ def _most_at_once(journal: Journal) -> Counter[str]:
     return most
 
 
-@pytest.mark.parametrize(
-    "config",
-    [{"PARTITION_LIMIT": LIMIT}, {"MAX_CONCURRENCY": LIMIT + 2, "RESERVE": 2}],
-    ids=["limit", "reserve"],
-)
-def test_no_partition_ever_holds_more_than_its_limit(store, make_queue, make_crew, size, config):
-    queue = make_queue(LEASE_SECONDS=LONG, COMPLETED_RETENTION=None, **config)
+@pytest.mark.slow
+def test_no_partition_ever_holds_more_than_its_limit(store, make_queue, make_crew, size):
+    queue = make_queue(LEASE_SECONDS=LONG, COMPLETED_RETENTION=None, PARTITION_LIMIT=LIMIT)
     crew = make_crew(queue)
     rng = random.Random(1)
     ids = [
@@ -114,6 +110,16 @@ def test_no_partition_ever_holds_more_than_its_limit(store, make_queue, make_cre
     assert again <= starts - acks  # only what a killed process had begun
 
 
+def test_concurrent_leases_respect_the_limit(store, make_queue):
+    queue = make_queue(PARTITION_LIMIT=LIMIT)
+    enqueue_notes(queue, "a", 30)
+    for _ in range(3):
+        batches = together(*[lambda: queue.lease(2)] * 4)
+        jobs = [job for batch in batches for job in batch] + queue.lease(10)
+        assert len(jobs) == LIMIT
+        assert all(queue.ack(job) for job in jobs)
+
+
 def _lapse(queue: Queue, store: Store, job: LeasedJob) -> bool:
     store.advance(queue.name, LONG + 1)
     return True
@@ -129,6 +135,7 @@ ENDS: dict[str, Callable[[Queue, Store, LeasedJob], bool]] = {
 }
 
 
+@pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("how", ENDS)
 def test_a_place_that_becomes_free_is_used_while_others_keep_the_workers_busy(
     store, make_queue, how
@@ -137,8 +144,7 @@ def test_a_place_that_becomes_free_is_used_while_others_keep_the_workers_busy(
     queue.set_partition("full", limit=1)
     ids = [queue.publish(Note(), partition_key="full") for _ in range(2)]
     (job,) = queue.lease()
-    for _ in range(8):
-        queue.publish(Note(), partition_key="neighbour")
+    enqueue_notes(queue, "neighbour", 8)
     assert [one.partition_key for one in queue.lease(2)] == ["neighbour"] * 2
     assert ENDS[how](queue, store, job)
     assert {one.id for one in queue.lease(2)} & set(ids)

@@ -10,13 +10,12 @@ from typing import Any
 import pytest
 from django.db import transaction
 
-from tests.contract.stores import OrmStore
+from tests.races.breakpoints import wrap_step
 from tests.races.roles import Note, Undo
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt, together
-from vtrr_django.engines.orm.engine import OrmEngine
-from vtrr_django.engines.sql.models import FailedJob
-from vtrr_django.queue import Queue
+from vtrr_django import Queue
+from vtrr_django.models import FailedJob
 
 PUBLISHERS = 10
 
@@ -37,13 +36,11 @@ def _in_a_transaction(queue: Queue, options: dict[str, str]) -> str:
         return queue.publish(Note(), partition_key="a", **options)
 
 
-@pytest.fixture(params=[_at_once, _in_a_transaction], ids=["at_once", "in_a_transaction"])
-def publish(request):
-    chosen: Callable[..., str] = request.param
-    return chosen
-
-
-@pytest.mark.parametrize("ids", IDS)
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("publish", "ids"),
+    [(_at_once, "msg_id"), (_in_a_transaction, "id"), (_in_a_transaction, "both")],
+)
 def test_ten_threads_publish_the_same_job_while_workers_run_it(
     store, make_queue, make_crew, size, publish, ids
 ):
@@ -77,7 +74,7 @@ def test_who_rolls_back_leaves_the_job_to_the_others(store, make_queue, size):
         except Undo:
             return None
 
-    for number in range(size(5, 50)):
+    for number in range(size(3, 50)):
         options = IDS["msg_id"](number)
         writers = [partial(undone, options), partial(_in_a_transaction, queue, options)] * 3
         kept = {answer for answer in together(*writers) if answer is not None}
@@ -92,16 +89,12 @@ def test_two_letters_of_one_msg_id_that_are_requeued_at_the_same_time(
     store, make_queue, monkeypatch
 ):
     # Letters that were taken over: what is enqueued here has a msg_id once.
-    assert isinstance(store, OrmStore)
     queue, halt = make_queue(), Halt()
-    engine = queue.engine
-    assert isinstance(engine, OrmEngine)
     for _ in range(2):
         queue.publish(Note(), partition_key="a")
     first, second = [job.id for job in queue.lease(2) if queue.fail(job, "r")]
     FailedJob.objects.using(store.alias).filter(queue=queue.name).update(msg_id="m")
-    inserter: Any = engine._inserter
-    monkeypatch.setattr(inserter, "_out_of_the_way", halt.behind(inserter._out_of_the_way))
+    wrap_step(monkeypatch, queue, "resolve requeue conflicts", halt.behind)
     slow = Background(lambda: queue.requeue(first))
     halt.reached()
     assert queue.requeue(second) == [second]

@@ -9,12 +9,11 @@ from typing import Any
 import pytest
 from django.db import connections, transaction
 
-from tests.contract.stores import OrmStore
-from tests.races.roles import Note, Undo
+from tests.races.roles import Note, Undo, enqueue_notes
 from tests.races.stores import many_writers, one_writer, other_levels, unhindered
 from tests.races.threads import Background, Halt
+from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.queue import Queue
 
 
 def _atomic(queue: Queue) -> Any:
@@ -64,8 +63,9 @@ def test_a_rollback_to_a_savepoint_leaves_what_came_before(store, make_queue):
 
 
 @many_writers
-@pytest.mark.parametrize("known", [True, False], ids=["known_tenant", "new_tenant"])
-@pytest.mark.parametrize("ids", [{}, {"msg_id": "{}"}, {"id": "{}"}], ids=["plain", "msg_id", "id"])
+@pytest.mark.parametrize(
+    ("known", "ids"), [(True, {}), (False, {}), (True, {"msg_id": "{}"}), (False, {"id": "{}"})]
+)
 def test_enqueues_of_one_tenant_do_not_wait_for_each_other(store, make_queue, known, ids):
     queue = make_queue()
     if known:
@@ -139,8 +139,7 @@ VERBS: dict[str, Callable[[Queue], Callable[[], Any]]] = {
 
 def _does_not_wait(queue: Queue, verb: str, backlog: int) -> None:
     queue.publish(Note(), partition_key="a", msg_id="known")
-    for _ in range(backlog - 1):
-        queue.publish(Note(), partition_key="a")
+    enqueue_notes(queue, "a", backlog - 1)
     act = VERBS[verb](queue)
 
     def enqueue() -> None:
@@ -152,8 +151,8 @@ def _does_not_wait(queue: Queue, verb: str, backlog: int) -> None:
         assert Background(act).result(30)
 
 
-@unhindered
-@pytest.mark.parametrize("backlog", [1, 300])
+@many_writers
+@pytest.mark.parametrize("backlog", [1, pytest.param(300, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("verb", VERBS)
 def test_no_verb_waits_for_a_transaction_that_enqueued(store, make_queue, verb, backlog):
     _does_not_wait(make_queue(), verb, backlog)
@@ -173,7 +172,6 @@ def _last_ack_does_not_wait(queue: Queue) -> None:
 @pytest.fixture
 def repeatable_read(store, monkeypatch):
     """Have the database's own default, where Django's is READ COMMITTED."""
-    assert isinstance(store, OrmStore)
     options = connections.settings[store.alias].setdefault("OPTIONS", {})
     monkeypatch.setitem(options, "isolation_level", "repeatable read")
     connections[store.alias].close()
@@ -182,6 +180,7 @@ def repeatable_read(store, monkeypatch):
     connections[store.alias].close()
 
 
+@pytest.mark.slow
 @other_levels
 @pytest.mark.parametrize("verb", VERBS)
 def test_no_verb_waits_under_repeatable_read(store, repeatable_read, make_queue, verb):

@@ -13,6 +13,7 @@ LEASE = 300.0
 """No lease runs out by itself, so nothing may run twice."""
 
 
+@pytest.mark.slow
 @pytest.mark.disrupts_store
 def test_workers_outlive_an_outage_of_their_store(store, make_queue, make_crew, size):
     queue = make_queue(LEASE_SECONDS=LEASE, RECLAIM_INTERVAL=0.1, COMPLETED_RETENTION=None)

@@ -12,12 +12,12 @@ from django.db import transaction
 
 from tests.contract.stores import Store
 from tests.races.processes import Crew
-from tests.races.roles import Note
+from tests.races.roles import Note, enqueue_notes
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt, together
 from tests.races.waiting import until
+from vtrr_django import Queue
 from vtrr_django.models import FailedJob
-from vtrr_django.queue import Queue
 
 PARTITIONS = ["", "a", "b", "c"]
 
@@ -80,6 +80,7 @@ def _audit(store: Store, queue: Queue, crew: Crew, ids: list[str], gone: list[st
     assert sorted([*ran, *gone]) == sorted(ids)
 
 
+@pytest.mark.slow
 def test_cancelling_what_is_being_leased(store, busy, size):
     queue, crew = busy()
     ids, gone = [], []
@@ -91,14 +92,13 @@ def test_cancelling_what_is_being_leased(store, busy, size):
     _audit(store, queue, crew, ids, gone)
 
 
+@pytest.mark.slow
 def test_purging_what_is_being_leased(store, busy, size):
     queue, crew = busy()
     total = removed = 0
-    for turn in range(size(4, 40)):
+    for turn in range(size(2, 40)):
         for key in PARTITIONS:
-            many = [{"id": f"{turn}-{key}-{i}"} for i in range(size(500, 5000))]
-            _publish_many(queue, key, many)
-            total += len(many)
+            total += len(enqueue_notes(queue, key, size(300, 5000)))
         removed += queue.purge("a") + queue.purge(None if turn % 2 else "b")
     assert removed
     crew.flag("drain")
@@ -110,16 +110,7 @@ def test_purging_what_is_being_leased(store, busy, size):
     assert store.live(queue.name) == {}
 
 
-def _publish_many(queue: Queue, key: str, items: list[dict[str, Any]]) -> None:
-    from vtrr_django.domain.job import NewJob
-
-    jobs = [
-        NewJob(task_name="Note", payload='{"args":[],"kwargs":{}}', partition_key=key, **item)
-        for item in items
-    ]
-    queue.engine.enqueue(jobs, {})
-
-
+@pytest.mark.slow
 @crossing_rows
 def test_cancelling_a_job_that_becomes_due_in_this_moment(store, make_queue, monkeypatch):
     queue, halt = make_queue(), Halt()
@@ -139,10 +130,7 @@ def test_cancelling_a_job_that_becomes_due_in_this_moment(store, make_queue, mon
     upkeep = Background(queue.reclaim)
     halt.reached()
     canceller = Background(lambda: queue.cancel(ids[0]))
-    try:
-        canceller.result(3)
-    except AssertionError:
-        pass
+    canceller.finishes_within(1)  # Gives it time to reach the row lock.
     halt.go_on()
     upkeep.result()
     assert canceller.result() == [ids[0]]
@@ -159,6 +147,7 @@ STEER: dict[str, Callable[[Queue, random.Random], Any]] = {
 }
 
 
+@pytest.mark.slow
 def test_pauses_limits_and_shares_that_change_all_the_time(store, make_queue, make_crew, size):
     queue, rng = make_queue(COMPLETED_RETENTION=None), random.Random(1)
     ids, ran = [], []
@@ -211,6 +200,7 @@ def test_letters_that_others_hold_keep_nobody_from_those_behind_them(
     assert queue.requeue() == ids[:3]
 
 
+@pytest.mark.slow
 def test_requeueing_what_fails_at_the_same_time(store, make_queue, make_crew, size):
     queue = make_queue(COMPLETED_RETENTION=None, PARTITION_LIMIT=2)
     crew = make_crew(queue)

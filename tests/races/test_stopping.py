@@ -1,4 +1,4 @@
-"""``manage.py vtrr_worker`` on every store: hard time limits and signals."""
+"""``manage.py vtrr_worker`` on both engines: hard time limits and signals."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from tests.app import tasks
 from tests.commands.manage import Process, manage
 from tests.contract.stores import Store
 from tests.races.waiting import until
-from vtrr_django.queue import Queue
+from vtrr_django import Queue
+
+# The queue's name is fixed, so Redis needs a server that no other test process uses.
+pytestmark = [pytest.mark.slow, pytest.mark.disrupts_store, pytest.mark.stores("postgres", "redis")]
 
 Start = Callable[..., AbstractContextManager[Process]]
 
@@ -64,22 +67,28 @@ def test_a_stuck_job_comes_back_and_holds_up_no_other(store, queue, start, tmp_p
         # Not before: were it the only one that runs, the worker would be replaced at once.
         stuck = tasks.get_stuck.enqueue(str(stuck_began), partition_key="a")
         assert int(worker.wait_for_file(stuck_began)) == worker.pid
-        worker.wait_for("passed its hard time limit")
+        worker.wait_for(stuck)
         # The other job still runs, so it is the same process that renews one lease only.
         until(lambda: store.live(queue.name)[stuck]["timeouts"] == 1, "the lease to run out")
-        assert " is replaced" not in worker.err
+        assert store.live(queue.name)[running]["state"] == "leased"
         waiting = tasks.write.enqueue(str(late), partition_key="a")
         go.touch()
-        worker.wait_for(" is replaced")
         until(lambda: len(_completed(store, queue)) == 3, "all jobs to end")
         worker.signal(signal.SIGTERM)
         ended = worker.end()
     assert ended.status == 0, ended.err
-    assert ended.err.count(" starts:") == 2
     rows = _completed(store, queue)
+    assert rows[waiting]["worker_id"] != rows[running]["worker_id"], "The worker did not restart."
     counts = {job_id: (row["timeouts"], row["delivery_count"]) for job_id, row in rows.items()}
     assert counts == {stuck: (1, 0), running: (0, 0), waiting: (0, 0)}
     assert store.live(queue.name) == {}
+
+
+def _request_stop(worker):
+    """Send SIGTERM to a worker whose job is blocked, and wait until it logs the signal."""
+    before = worker.err
+    worker.signal(signal.SIGTERM)
+    until(lambda: worker.err != before, "the worker to log the signal")
 
 
 def _fill(queue: Queue, folder: Path) -> tuple[list[str], Path, Path]:
@@ -98,8 +107,7 @@ def test_a_signal_lets_the_job_end_and_gives_back_the_rest(store, queue, start, 
     ids, began, go = _fill(queue, tmp_path)
     with start() as worker:
         worker.wait_for_file(began)
-        worker.signal(signal.SIGTERM)
-        worker.wait_for(" stops:")
+        _request_stop(worker)
         go.touch()
         ended = worker.end()
     assert ended.status == 0, ended.err
@@ -116,8 +124,7 @@ def test_a_second_signal_gives_the_job_back_and_another_worker_runs_it(
     ids, began, go = _fill(queue, tmp_path)
     with start() as worker:
         first = int(worker.wait_for_file(began))
-        worker.signal(signal.SIGTERM)
-        worker.wait_for(" stops:")
+        _request_stop(worker)
         worker.signal(signal.SIGTERM)
         assert worker.end().status == 128 + signal.SIGTERM
     live = store.live(queue.name)

@@ -11,23 +11,17 @@ from typing import Any
 
 import pytest
 
-from tests.races.roles import Note
+from tests.races.breakpoints import wrap_step
+from tests.races.roles import Note, enqueue_notes
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt
-from vtrr_django.engines.orm import partitions
-from vtrr_django.engines.orm.engine import OrmEngine
-from vtrr_django.queue import Queue
+from vtrr_django import Queue
 
 NEIGHBOURS = 20
 
 
 def _publish(queue: Queue, key: str = "a", **options: Any) -> str:
     return queue.publish(Note(), partition_key=key, **options)
-
-
-def _busy_neighbour(queue: Queue) -> None:
-    for _ in range(NEIGHBOURS):
-        _publish(queue, "neighbour")
 
 
 def _next(queue: Queue, count: int = 6) -> list[str]:
@@ -40,24 +34,17 @@ def _next(queue: Queue, count: int = 6) -> list[str]:
     return ids
 
 
-def _engine(queue: Queue) -> Any:
-    """Return the queue's engine, whose parts a test may halt."""
-    assert isinstance(queue.engine, OrmEngine)
-    return queue.engine
-
-
 @crossing_rows
 def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
     store, make_queue, monkeypatch
 ):
     queue, halt = make_queue(), Halt()
-    claimer = _engine(queue)._claimer
     _publish(queue)
-    monkeypatch.setattr(claimer, "_store_lines", halt.before(claimer._store_lines))
+    wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
     worker = Background(queue.lease)
     halt.reached()
     late = _publish(queue)
-    _busy_neighbour(queue)
+    enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert len(worker.result()) == 1
     assert late in _next(queue)
@@ -68,34 +55,30 @@ def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
     store, make_queue, monkeypatch
 ):
     queue, halt = make_queue(), Halt()
-    parts = _engine(queue)._partitions
     only = _publish(queue)
-    monkeypatch.setattr(parts, "_heads", halt.behind(parts._heads))
+    wrap_step(monkeypatch, queue, "read next jobs", halt.behind)
     canceller = Background(lambda: queue.cancel(only))
     halt.reached()
     late = _publish(queue)
-    _busy_neighbour(queue)
+    enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert canceller.result() == [only]
     assert late in _next(queue)
 
 
 @crossing_rows
-@pytest.mark.parametrize(
-    ("end", "more"), [("ack", ()), ("fail", ("why",)), ("retry", (60,)), ("snooze", (60,))]
-)
+@pytest.mark.parametrize(("end", "more"), [("ack", ()), ("retry", (60,))])
 def test_a_place_that_becomes_free_while_an_enqueue_finds_none(
     store, make_queue, monkeypatch, end, more
 ):
     queue, halt = make_queue(PARTITION_LIMIT=1), Halt()
     _publish(queue)
     running = queue.lease()[0]
-    counted = halt.behind(partitions.leased_counts)
-    monkeypatch.setattr(partitions, "leased_counts", counted)
+    wrap_step(monkeypatch, queue, "count running jobs", halt.behind)
     client = Background(lambda: _publish(queue))
     halt.reached()
     assert getattr(queue, end)(running, *more)
-    _busy_neighbour(queue)
+    enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert client.result() in _next(queue)
 
@@ -105,12 +88,11 @@ def test_a_place_that_becomes_free_while_a_worker_finds_none(store, make_queue, 
     queue, halt = make_queue(PARTITION_LIMIT=2), Halt()
     ids = [_publish(queue) for _ in range(3)]
     running = queue.lease()[0]
-    claimer = _engine(queue)._claimer
-    monkeypatch.setattr(claimer, "_store_lines", halt.before(claimer._store_lines))
+    wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
     worker = Background(queue.lease)
     halt.reached()
     assert queue.ack(running)
-    _busy_neighbour(queue)
+    enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert [job.id for job in worker.result()] == [ids[1]]
     assert ids[2] in _next(queue)

@@ -35,6 +35,10 @@ class Background(Generic[T]):
     def runs(self) -> bool:
         return self._thread.is_alive()
 
+    def finishes_within(self, seconds: float) -> bool:
+        self._thread.join(seconds)
+        return not self.runs
+
     def result(self, seconds: float = PATIENCE) -> T:
         """Wait for the end; return what the function returned, or raise what it raised."""
         self._thread.join(seconds)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -17,8 +16,6 @@ from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import key_names
 
 pytestmark = pytest.mark.django_db(transaction=True)
-
-StartRedis = Callable[..., OwnRedis]
 
 
 def live(engine: RedisEngine) -> None:
@@ -86,15 +83,14 @@ def user(server: OwnRedis, *patterns: str, **options: Any) -> redis.Redis:
     return redis.Redis.from_url(server.url(user="limited", password="secret"), **options)
 
 
-@pytest.mark.parametrize("cost", ["weight", "runtime"])
-@pytest.mark.parametrize("tag", [False, True])
-def test_the_prefix_is_all_a_user_needs(own_redis, cost, tag):
+@pytest.mark.slow
+def test_the_prefix_is_all_a_user_needs(own_redis):
     client = user(own_redis(), "vtrr:*")
-    config = QueueConfig(cost=cost, max_timeouts=2, options={"HASH_TAG": tag})
+    config = QueueConfig(max_timeouts=2, options={"HASH_TAG": True})
     live(RedisEngine("q", config, client))
 
 
-@pytest.mark.parametrize("cost", ["weight", "runtime"])
+@pytest.mark.parametrize("cost", [pytest.param("weight", marks=pytest.mark.slow), "runtime"])
 def test_every_script_declares_the_keys_it_touches(own_redis, cost):
     """Let each run of a script touch only the keys it was called with."""
     server = own_redis()

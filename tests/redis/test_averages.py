@@ -7,11 +7,7 @@ import pytest
 from tests.contract.jobs import end, put, take
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 TOOK = {"x": 10.0, "xx": 2.0, 'say "x"': 4.0, "x\N{SNOWMAN}": 6.0}
 """Seconds the jobs of each task run."""

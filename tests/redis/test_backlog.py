@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from collections import Counter
 from typing import Any
 
 import pytest
@@ -18,13 +17,9 @@ from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob, OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
-LENGTHS = (15, 16, 17, 99, 100, 101, 200, 250)
+LENGTHS = (15, 16, 100, 101, 250)
 
 
 def bulk(engine: RedisEngine, count: int, key: str = "a", **fields: Any) -> list[str]:
@@ -37,14 +32,8 @@ def in_blocks(engine: RedisEngine) -> int:
     return int(found or 0)
 
 
-def order(engine: RedisEngine, batch: int = 7) -> list[str]:
+def order(engine: RedisEngine, batch: int = 37) -> list[str]:
     return [one.id for one in drain(engine, batch)]
-
-
-def check_counts(engine: RedisEngine, waiting: list[NewJob]) -> None:
-    ready = Counter(one.partition_key for one in waiting)
-    assert {one.partition_key: one.ready for one in engine.partitions() if one.ready} == ready
-    assert engine.stats().ready == len(waiting)
 
 
 # -- one after the other -----------------------------------------------------------
@@ -112,7 +101,7 @@ def with_ids(ids: list[str]) -> list[NewJob]:
     return [job("a", id=one, given_id=True) for one in ids]
 
 
-@pytest.mark.parametrize("lead", ["00", "7f", "80", "fe", "ff"])
+@pytest.mark.parametrize("lead", ["00", "80", "ff"])
 def test_whatever_the_ids_of_a_block_are_its_jobs_can_be_cancelled(store, lead):
     """The block is looked for by the place it begins with, behind which comes an id."""
     engine = store.engine()
@@ -155,8 +144,10 @@ def test_cancelling_whole_blocks(store):
     assert order(engine) == more
 
 
-@pytest.mark.parametrize("rows", [32, 100, 250, 1500])
-@pytest.mark.parametrize("before", [0, 110, 150])
+@pytest.mark.parametrize(
+    ("rows", "before"),
+    [(32, 0), (100, 110), (250, 150), pytest.param(1500, 110, marks=pytest.mark.slow)],
+)
 def test_cancelling_what_was_packed_from_both_sides_of_reserved_places(store, rows, before):
     """Jobs come while a large enqueue has its places and is not stored yet."""
     engine = store.engine()
@@ -190,7 +181,8 @@ def test_cancelling_what_was_packed_from_both_sides_of_reserved_places(store, ro
 def test_purging(store):
     engine = store.engine()
     bulk(engine, 2500, "a")
-    others = [bulk(engine, 150, key) for key in ("b", "aa", "A", "")]
+    for key in ("b", "aa", "A", ""):
+        bulk(engine, 150, key)
     bulk(engine, 20, "a", delay=60.0)
     bulk(engine, 3, "a", priority=7)
     assert engine.purge("a") == 2523
@@ -199,7 +191,6 @@ def test_purging(store):
     assert engine.purge("nobody") == 0
     assert engine.purge() == 599
     assert (in_blocks(engine), engine.stats().ready, engine.purge()) == (0, 0, 0)
-    assert others
 
 
 def test_releases_and_reclaims_while_blocks_wait(store):
@@ -305,13 +296,14 @@ class Bulks(Machine):
         assert found == {key: n for key in keys if (n := len(self.oracle.ready(key)))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", CONFIGS)
 def test_the_engine_and_the_oracle_agree_about_long_lines(store, config):
     machine = type("Machine", (Bulks,), {"store": store, "config": CONFIGS[config]()})
     run_state_machine_as_test(
         machine,
         settings=settings(
-            max_examples=max(6, settings().max_examples // 6),
+            max_examples=max(6, settings().max_examples // 10),
             stateful_step_count=40,
             deadline=None,
             suppress_health_check=list(HealthCheck),

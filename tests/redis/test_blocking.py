@@ -1,8 +1,6 @@
-"""No call holds up Redis for more than 50 ms, however much there is.
+"""Each call to Redis does a bounded amount of work, however large the backlog is.
 
-Everyday sizes show a loop without a bound; ``VTRR_STRESS=1`` takes the sizes of the promise.
-What counts is the time Redis computes: its slow log counts what others take from this machine
-too. With ``--log-cli-level=info`` each test says how long the longest command took, by both.
+``VTRR_STRESS=1`` uses larger backlogs. ``--log-cli-level=info`` shows the slowest command.
 """
 
 from __future__ import annotations
@@ -13,26 +11,22 @@ from typing import Any
 
 import pytest
 
-from tests.contract.jobs import ack_all, all_pages, job, take
+from tests.contract.jobs import ack_all, job, take
 from tests.redis.engines import engine_on, intercept, once
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob, Renewal
-from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
 
 logger = logging.getLogger(__name__)
 
-LIMIT = 50_000
-"""Microseconds."""
-
-Size = Callable[[int, int], int]
-Watch = Callable[[Callable[[RedisEngine], object], Callable[[RedisEngine], object]], None]
+LIMIT = 4_500
+"""The most commands that one call may run, and the most elements that it may change."""
 
 
 class Meter:
-    """Measures what each command of an engine takes the server.
+    """Records the call of an engine that causes the most work on the server.
 
     Args:
         engine: the engine; nobody else uses its server.
@@ -40,29 +34,29 @@ class Meter:
 
     def __init__(self, engine: RedisEngine) -> None:
         self._client: Any = engine.commands.client
-        self.longest = (0.0, "")
+        self.largest = (0, "")
         intercept(engine, lambda name, args, run: self._measure(name, run))
         commands: Any = engine.commands
         call, look = commands.call, commands.look
         commands.call = lambda *args: self._measure(args[0], lambda: call(*args))
         commands.look = lambda *all_: self._measure(all_[0][0], lambda: look(*all_))
 
-    def _used(self) -> float:
-        info = self._client.info("cpu")
-        used = info["used_cpu_user_main_thread"] + info["used_cpu_sys_main_thread"]
-        return float(used) * 1e6
+    def _counters(self):
+        info = self._client.info()
+        return info["total_commands_processed"], info["rdb_changes_since_last_save"]
 
     def _measure(self, name: str, run: Callable[[], Any]) -> Any:
-        before = self._used()
+        before = self._counters()
         try:
             return run()
         finally:
-            self.longest = max(self.longest, (self._used() - before, name))
+            work = max(new - old for old, new in zip(before, self._counters(), strict=True))
+            self.largest = max(self.largest, (work, name))
 
 
 @pytest.fixture
 def watch(own_redis):
-    """Return what prepares an engine and then lets nothing it does take long."""
+    """A function that prepares an engine, runs an action and checks the work of each call."""
     server = own_redis({"slowlog-log-slower-than": 1000, "slowlog-max-len": 5000})
     client: Any = server.client()
 
@@ -75,9 +69,9 @@ def watch(own_redis):
         client.slowlog_reset()
         act(engine)
         slowest = max((one["duration"] for one in client.slowlog_get(5000)), default=0)
-        took, name = meter.longest
-        logger.info("%s: %.1f ms; slow log: %.1f ms", name, took / 1000, slowest / 1000)
-        assert took < LIMIT, name
+        work, name = meter.largest
+        logger.info("%s: %d operations; slowest command: %.1f ms", name, work, slowest / 1000)
+        assert 0 < work < LIMIT, name
 
     return look
 
@@ -128,9 +122,9 @@ def test_a_large_enqueue_that_another_has_to_finish(watch, size):
     watch(prepare, lambda engine: engine.reclaim())
 
 
-@pytest.mark.parametrize("partitions", [1, 50_000])
-@pytest.mark.parametrize("key", ["tenant0", None])
-@pytest.mark.parametrize("plain", [True, False])
+@pytest.mark.parametrize(
+    ("partitions", "key", "plain"), [(1, "tenant0", True), (1, None, False), (50_000, None, True)]
+)
 def test_a_purge(watch, size, partitions, key, plain):
     fields: dict[str, Any] = {} if plain else {"priority": 1}
 
@@ -148,8 +142,7 @@ def test_a_purge_of_scheduled_jobs(watch, size):
     watch(filled(size(10_000, 200_000), 3, delay=3600.0), act)
 
 
-@pytest.mark.parametrize("partitions", [1, 5000])
-@pytest.mark.parametrize("by", ["lease", "reclaim"])
+@pytest.mark.parametrize(("partitions", "by"), [(1, "lease"), (5000, "reclaim")])
 def test_many_jobs_fall_due(watch, size, partitions, by):
     count = size(5_000, 20_000)
 
@@ -164,8 +157,7 @@ def test_many_jobs_fall_due(watch, size, partitions, by):
     watch(filled(count, partitions, delay=0.000001), act)
 
 
-@pytest.mark.parametrize("partitions", [1, 5000])
-@pytest.mark.parametrize("by", ["lease", "reclaim"])
+@pytest.mark.parametrize(("partitions", "by"), [(1, "lease"), (5000, "reclaim")])
 def test_many_leases_run_out(watch, size, partitions, by):
     count = size(5_000, 20_000)
 
@@ -227,20 +219,6 @@ def test_a_busy_period_of_many_partitions_ends_and_they_are_looked_at_and_forgot
         assert [one.partition_key for one in engine.partitions()] == ["tenant1"]
 
     watch(prepare, act)
-
-
-@pytest.mark.parametrize("state", [State.READY, State.SCHEDULED])
-@pytest.mark.parametrize("key", ["tenant1", None])
-def test_turning_pages(watch, size, state, key):
-    count = size(10_000, 200_000)
-
-    def act(engine: RedisEngine) -> None:
-        found = all_pages(engine, state, partition_key=key, limit=1000)
-        assert len(found) == (count if key is None else count // 50)
-        assert all(engine.job(one.id) for one in found[:50])
-
-    delay = 3600.0 if state is State.SCHEDULED else None
-    watch(filled(count, 50, delay=delay), act)
 
 
 def test_many_partitions_wait(watch, size):

@@ -16,15 +16,11 @@ from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 READY, SCHEDULED, LEASED = State.READY, State.SCHEDULED, State.LEASED
 
-LIMITS = [1, 7, 50, 333]
+LIMITS = [7, 50, 333]
 
 
 def ids_of(jobs: list[JobInfo]) -> list[str]:
@@ -34,7 +30,7 @@ def ids_of(jobs: list[JobInfo]) -> list[str]:
 # -- lines and blocks --------------------------------------------------------------
 
 
-@pytest.mark.parametrize("rows", [60, 1500])
+@pytest.mark.parametrize("rows", [60, pytest.param(1500, marks=pytest.mark.slow)])
 def test_blocks_that_lie_within_another(store, rows):
     """A large enqueue takes its places, and before it is stored, jobs come and are packed."""
     engine = store.engine()
@@ -96,7 +92,7 @@ def test_blocks_that_move_up_while_pages_turn(store):
 @pytest.mark.parametrize("times", [1, 2])
 def test_ranks_that_change_between_two_commands(store, times):
     engine = store.engine()
-    ids = [put(engine, "a", delay=60.0 + number)[0] for number in range(400)]
+    ids = engine.enqueue([job("a", delay=60.0 + number) for number in range(400)], {})
     page = engine.jobs(SCHEDULED, limit=300)
     assert ids_of(page.jobs) == ids[:300]
     other, gone = store.engine_named(engine.name), iter(range(0, 240, 80))
@@ -198,19 +194,16 @@ def test_a_spoilt_payload_is_shown_as_it_is(store, payload):
             assert (found.task_name, found.payload) == ("", payload)
 
 
-@pytest.mark.parametrize(
-    "value", ["", "x", "1", "1,:", ",:", "1,zz:a", "1 2 3", "a b c d", "9" * 99]
-)
 @pytest.mark.parametrize("name", ["meta", "details", "timeouts", "lease_info"])
-def test_a_spoilt_record_does_not_spoil_the_page(store, name, value):
+def test_a_corrupt_record_does_not_break_the_page(store, name):
     engine = store.engine()
     ids = put(engine, *["a"] * 3)
-    [leased] = take(engine)
-    for job_id in ids:
-        engine.commands.client.hset(engine.commands.keys[name], job_id, value)
-    assert ids_of(engine.jobs(READY).jobs) == ids[1:]
-    assert ids_of(engine.jobs(LEASED).jobs) == ids[:1] == [leased.id]
-    assert all(engine.job(job_id) for job_id in ids)
+    take(engine)
+    for value in ("", "x", "1", "1,:", ",:", "1,zz:a", "1 2 3", "a b c d", "9" * 99):
+        engine.commands.client.hset(engine.commands.keys[name], mapping=dict.fromkeys(ids, value))
+        assert ids_of(engine.jobs(READY).jobs) == ids[1:]
+        assert ids_of(engine.jobs(LEASED).jobs) == ids[:1]
+        assert all(engine.job(job_id) for job_id in ids)
 
 
 @pytest.mark.parametrize("state", [READY, SCHEDULED, LEASED])

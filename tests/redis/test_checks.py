@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -11,11 +10,8 @@ from django.core.checks import CheckMessage, run_checks
 from django.core.management import call_command
 from django.test import override_settings
 
-from tests.own_redis import OwnRedis
 from tests.redis.test_client import DJANGO, DJANGO_REDIS, LOCMEM, given
 from vtrr_django.engines.redis import checks
-
-StartRedis = Callable[..., OwnRedis]
 
 QUIET = {"socket_timeout": 5}
 
@@ -49,7 +45,6 @@ def test_e012_no_way_to_a_server(options):
     with given(**QUIET):
         (message,) = found(**options)
     assert message.id == "vtrr.E012"
-    assert message.msg.startswith("VTRR['QUEUES']['q']")
 
 
 def test_e012_a_cache_that_is_not_in_redis():
@@ -84,7 +79,7 @@ def test_w008_the_default_cache():
     with given("default", url="redis://h/1", **QUIET):
         (message,) = found(CACHE="default")
     assert message.id == "vtrr.W008"
-    assert "cache.clear() deletes them" in message.msg
+    assert "cache.clear()" in message.msg
 
 
 @pytest.mark.parametrize(

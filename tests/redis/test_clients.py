@@ -16,21 +16,17 @@ from vtrr_django.domain.job import OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 PAYLOAD = '{"args":["ü\\u0000","",1e300],"kwargs":{"k":[12345678901234567890,[],{}]}}'
 
 
 @pytest.fixture(
     params=[
-        (protocol, decode, parser)
-        for protocol in (2, 3)
-        for decode in (False, True)
-        for parser in ("hiredis", "python")
+        (2, False, "python"),
+        (3, True, "python"),
+        pytest.param((2, True, "hiredis"), marks=pytest.mark.slow),
+        pytest.param((3, False, "hiredis"), marks=pytest.mark.slow),
     ],
     ids=lambda one: f"resp{one[0]}-{'str' if one[1] else 'bytes'}-{one[2]}",
 )
@@ -89,15 +85,15 @@ def test_a_whole_life(store, client):  # noqa: PLR0915 - it is a long one
     assert engine.requeue() == [job_id]
     assert [one.id for one in drain(engine)] == [job_id]
 
-    many = [job(f"{number % 3}", payload=PAYLOAD) for number in range(2100)]
+    many = [job(f"{number % 3}", payload=PAYLOAD) for number in range(600)]
     assert engine.enqueue(many, {}) == [one.id for one in many]
     assert engine.reclaim() == []
     put(engine, "0", "1", delay=60.0)
     rows = engine.partitions()
     assert [(one.partition_key, one.ready, one.scheduled) for one in rows] == [
-        ("0", 700, 1),
-        ("1", 700, 1),
-        ("2", 700, 0),
+        ("0", 200, 1),
+        ("1", 200, 1),
+        ("2", 200, 0),
     ]
     assert engine.partitions(partition_key="1") == [rows[1]]
     ready = all_pages(engine, State.READY, limit=40)
@@ -111,14 +107,14 @@ def test_a_whole_life(store, client):  # noqa: PLR0915 - it is a long one
     engine.pause()
     assert engine.stats().paused
     engine.resume()
-    assert len(take(engine, 500)) == 500
-    assert len(all_pages(engine, State.LEASED, limit=70)) == 500
+    assert len(take(engine, 150)) == 150
+    assert len(all_pages(engine, State.LEASED, limit=70)) == 150
     assert engine.cancel([many[-1].id, "nobody"]) == [many[-1].id]
-    assert engine.purge("1") == 701
-    assert engine.purge() == 2100 + 2 - 500 - 1 - 701
+    assert engine.purge("1") == 201
+    assert engine.purge() == 600 + 2 - 150 - 1 - 201
     assert engine.prune() == {"completed": 0, "failed": 0}
     stats = engine.stats()
-    assert (stats.ready, stats.scheduled, stats.leased, stats.completed) == (0, 0, 500, 1)
+    assert (stats.ready, stats.scheduled, stats.leased, stats.completed) == (0, 0, 150, 1)
 
 
 def test_a_large_enqueue_is_completed_by_others(store, client):

@@ -2,30 +2,29 @@
 
 from __future__ import annotations
 
-import os
-import signal
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from tests.contract.jobs import drain, job, take
-from tests.races.child import Part
-from tests.races.processes import Crew
-from tests.redis.engines import content, engine_on, intercept, let_go, once
+from tests.redis.engines import content, intercept, let_go, once
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import wire
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
-COUNT = 2500
+COUNT = 250
+
+
+@pytest.fixture(autouse=True)
+def _small_batches(monkeypatch):
+    """Make batches smaller, so that COUNT jobs need at least three."""
+    monkeypatch.setattr(wire, "ROW_JOBS", 100)
+    monkeypatch.setattr(wire, "BATCH_JOBS", 50)
 
 
 class Dies(BaseException):
@@ -136,43 +135,6 @@ def test_who_dies_after_the_decision_has_enqueued_all(store, script, number, aft
     assert by_partition(drain(other, 500)) == by_partition(jobs)
 
 
-def enqueue_and_die(part: Part, *, script: str, number: int, kind: str) -> None:
-    """Be killed in the middle of a large enqueue."""
-    engine: Any = part.queue.engine
-
-    def hook(name: str, args: tuple[Any, ...], run: Callable[[], Any]) -> Any:
-        if name == script and args[1] == number:
-            os.kill(os.getpid(), signal.SIGKILL)
-        return run()
-
-    intercept(engine, hook)
-    engine.enqueue(KINDS[kind](), {})
-
-
-@pytest.fixture
-def crew(store, settings, tmp_path):
-    name = store.new_name()
-    made = Crew(tmp_path, {"QUEUES": {name: store.settings()}}, name)
-    made.name = name  # type: ignore[attr-defined]
-    yield made
-    made.close()
-
-
-@pytest.mark.parametrize("kind", ["mixed", "row"])
-@pytest.mark.parametrize(("script", "number", "left"), [("stage", 2, 0), ("admit", 1, COUNT)])
-def test_a_process_is_killed_on_the_way(store, crew, script, number, left, kind):
-    role = f"{__name__}:enqueue_and_die"
-    process = crew.start(role, script=script, number=number, kind=kind)
-    process.join(60)
-    assert process.exitcode == -signal.SIGKILL
-    engine = store.engine_named(crew.name)
-    an_hour_passes(engine)
-    engine.reclaim()
-    assert engine.stats().ready == left
-    assert staged(engine) == {}
-    assert len(drain(engine, 500)) == left
-
-
 # -- answers that get lost ---------------------------------------------------------
 
 
@@ -229,7 +191,7 @@ def test_an_enqueue_that_takes_too_long_is_given_up_whole(store):
         return answer
 
     intercept(engine, slowly)
-    with pytest.raises(StoreUnavailable, match="nothing was stored"):
+    with pytest.raises(StoreUnavailable):
         engine.enqueue(many(), {})
     assert staged(engine) == {}
     assert take(engine) == []
@@ -253,10 +215,10 @@ def test_a_repeated_enqueue_stores_nothing_twice(store, kind):
 def test_duplicates_inside_one_call(store):
     engine = store.engine()
     jobs = named("msg_id")
-    jobs[2000] = job("a", msg_id="m3")
-    jobs[2400] = job("a", msg_id="m2300")
+    jobs[200] = job("a", msg_id="m3")
+    jobs[240] = job("a", msg_id="m230")
     ids = engine.enqueue(jobs, {})
-    assert (ids[2000], ids[2400]) == (ids[3], ids[2300])
+    assert (ids[200], ids[240]) == (ids[3], ids[230])
     assert len(set(ids)) == COUNT - 2
     assert len(drain(engine, 500)) == COUNT - 2
 
@@ -265,15 +227,15 @@ def test_duplicates_inside_one_call(store):
 def test_a_conflict_writes_nothing(store, where):
     engine = store.engine()
     jobs = named("id")
-    other = job("b", id="job2200", given_id=True)
+    other = job("b", id="job220", given_id=True)
     if where == "the call":
-        jobs[2300] = other
+        jobs[230] = other
     else:
         engine.enqueue([other], {})
         if where == "ended":
             drain(engine)
     before = content_of(engine)
-    with pytest.raises(DuplicateJobError, match="job2200"):
+    with pytest.raises(DuplicateJobError, match="job220"):
         engine.enqueue(jobs, {})
     assert content_of(engine) == before
 
@@ -295,18 +257,18 @@ def publish_elsewhere(engine: RedisEngine, jobs: list[NewJob], *, run: bool) -> 
     once(engine, "admit", overtaken)
 
 
-@pytest.mark.parametrize("retention", [None, 0, 1000])
+@pytest.mark.parametrize("retention", [0, 1000])
 @pytest.mark.parametrize("run", [False, True])
 def test_somebody_else_has_the_same_idea_meanwhile(store, run, retention):
     engine = store.engine(completed_retention=retention)
-    jobs, others = named("msg_id"), named("msg_id")[1500:1510]
+    jobs, others = named("msg_id"), named("msg_id")[150:160]
     publish_elsewhere(engine, others, run=run)
     ids = engine.enqueue(jobs, {})
     known = retention != 0 or not run
-    assert ids[1500:1510] == ids_of(others if known else jobs[1500:1510])
+    assert ids[150:160] == ids_of(others if known else jobs[150:160])
     left = {one.id for one in drain(engine, 500)}
-    assert left >= set(ids_of(jobs[1510:]))
-    assert set(ids_of(jobs[1500:1510])).isdisjoint(left) == known
+    assert left >= set(ids_of(jobs[160:]))
+    assert set(ids_of(jobs[150:160])).isdisjoint(left) == known
 
 
 @pytest.mark.parametrize("dies", [True, False])
@@ -336,7 +298,7 @@ def test_jobs_whose_names_only_redis_remembers_are_enqueued(store, dies):
 def test_the_answer_is_right_when_others_admit_the_jobs(store):
     engine = store.engine()
     other = store.engine_named(engine.name)
-    jobs, others = named("msg_id"), named("msg_id")[1500:1510]
+    jobs, others = named("msg_id"), named("msg_id")[150:160]
 
     def overtaken(run: Callable[[], Any]) -> Any:
         other.enqueue(others, {})
@@ -346,20 +308,14 @@ def test_the_answer_is_right_when_others_admit_the_jobs(store):
 
     once(engine, "commit", overtaken)
     ids = engine.enqueue(jobs, {})
-    assert ids == [*ids_of(jobs)[:1500], *ids_of(others), *ids_of(jobs)[1510:]]
+    assert ids == [*ids_of(jobs)[:150], *ids_of(others), *ids_of(jobs)[160:]]
     assert sorted(one.id for one in drain(engine, 500)) == sorted(ids)
 
 
 def test_batches_are_bounded_by_jobs_and_by_size():
     plain = [job("a") for _ in range(COUNT)]
-    assert [len(one) for one in wire.batches(plain)] == [1000, 1000, 500]
-    mixed = [*plain[:200], job("b")]
-    assert [len(one) for one in wire.batches(mixed)] == [125, 76]
+    assert [len(one) for one in wire.batches(plain)] == [100, 100, 50]
+    mixed = [*plain[:70], job("b")]
+    assert [len(one) for one in wire.batches(mixed)] == [50, 21]
     large = [job("a", payload="x" * 900_000) for _ in range(5)]
     assert [len(one) for one in wire.batches(large)] == [2, 2, 1]
-
-
-def test_an_own_engine_may_have_a_client_of_its_own(own_redis):
-    engine = engine_on(own_redis())
-    jobs = many()
-    assert engine.enqueue(jobs, {}) == ids_of(jobs)

@@ -18,11 +18,7 @@ from vtrr_django.engines.redis import outbox
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import DuplicateJobError
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 OTHER = '{"args":["other"],"kwargs":{}}'
 
@@ -54,8 +50,9 @@ def ten_minutes_pass(monkeypatch):
 
 
 @pytest.mark.parametrize("ends", ["lives", "is leased", "completes", "fails", "is archived"])
-@pytest.mark.parametrize("payload", [{}, {"payload": OTHER}], ids=["same", "other"])
-@pytest.mark.parametrize("own", [{}, {"id": "own", "given_id": True}], ids=["", "own id"])
+@pytest.mark.parametrize(
+    ("payload", "own"), [({}, {"id": "own", "given_id": True}), ({"payload": OTHER}, {})]
+)
 def test_a_msg_id_that_comes_up_meanwhile(store, ends, payload, own):
     engine = store.engine()
     other = store.engine_named(engine.name)
@@ -109,8 +106,8 @@ NAMES: dict[str, Callable[[int], NewJob]] = {
 }
 
 
-@pytest.mark.parametrize("retention", [None, 1000])
-@pytest.mark.parametrize("names", NAMES)
+@pytest.mark.slow
+@pytest.mark.parametrize(("names", "retention"), [("msg_id", None), ("id", 1000), ("both", 1000)])
 def test_enqueues_race_with_the_ends_of_the_same_jobs(store, names, retention):
     name = store.new_name()
     engines = [store.engine_named(name, completed_retention=retention) for _ in range(6)]
@@ -178,6 +175,7 @@ def test_a_name_that_lives_again_is_not_forgotten_with_its_past(store, ten_minut
     assert engine.enqueue([job("a", msg_id="m")], {}) == ["j"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["archive", "prune"])
 def test_names_of_many_jobs_are_forgotten_in_time(store, ten_minutes_pass, verb):
     """Most of these jobs never reach the history, and their names must not stay for ever."""

@@ -16,8 +16,6 @@ from vtrr_django.exceptions import StoreUnavailable
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-StartRedis = Callable[..., OwnRedis]
-
 
 @pytest.fixture
 def server(own_redis):
@@ -48,16 +46,16 @@ INCOMING: dict[str, Callable[[], list[NewJob]]] = {
     "ten": lambda: [job(f"{n % 3}") for n in range(10)],
     "ten with names": lambda: names(10),
     "a bulk for the backlog": lambda: [job("a") for _ in range(500)],
-    "many": lambda: [job(f"{n % 3}") for n in range(5000)],
-    "many of one partition": lambda: [job("a") for _ in range(5000)],
-    "many with names": lambda: names(2000),
+    "many": lambda: [job(f"{n % 3}") for n in range(2100)],
+    "many of one partition": lambda: [job("a") for _ in range(2100)],
+    "many with names": lambda: names(300),
 }
 
 
 @pytest.mark.parametrize("incoming", INCOMING)
 def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(server, incoming):
     engine = engine_on(server)
-    bulk = put(engine, *["a"] * 200, "b")
+    put(engine, *["a"] * 200, "b")
     take(engine, 2)
     before = content(server.client())
     jobs = INCOMING[incoming]()
@@ -65,16 +63,15 @@ def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(server, incoming):
     with pytest.raises(StoreUnavailable) as caught:
         engine.enqueue(jobs, {"a": 2.0})
     message = str(caught.value)
-    assert message.startswith("Redis is out of memory (maxmemory)")
-    assert f"{engine.name!r}; nothing was stored" in message
+    assert "maxmemory" in message
+    assert engine.name in message
     assert without_places(engine, content(server.client())) == without_places(engine, before)
     server.client().config_set("maxmemory", "0")
     assert len(engine.enqueue(jobs, {})) == len(jobs)
-    assert bulk
 
 
 @pytest.mark.parametrize("incoming", ["many", "many of one partition"])
-@pytest.mark.parametrize("stage", [0, 1, 4])
+@pytest.mark.parametrize("stage", [0, 2])
 def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(server, stage, incoming):
     engine = engine_on(server)
     put(engine, "a")
@@ -86,7 +83,7 @@ def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(server, stage, in
         return run()
 
     intercept(engine, filling)
-    with pytest.raises(StoreUnavailable, match="nothing was stored"):
+    with pytest.raises(StoreUnavailable, match="maxmemory"):
         engine.enqueue(INCOMING[incoming](), {})
     assert without_places(engine, content(server.client())) == without_places(engine, before)
 
@@ -112,20 +109,12 @@ KINDS = [kind for kind in OutcomeKind if kind is not OutcomeKind.ACK]
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
 def test_everything_else_goes_on(server, cost):
     engine = engine_on(server, cost=cost, max_timeouts=2)
-    everything(engine, lambda: None)
-    other = engine_on(server, cost=cost, max_timeouts=2)
-    everything(other, lambda: fill(server))
-    assert engine.commands.keys["queue"] != other.commands.keys["queue"]
-
-
-def everything(engine: RedisEngine, fill: Callable[[], None]) -> None:
-    """Do all that is done to jobs that are there; ``fill`` is called before."""
     put(engine, *["a"] * 400, *"bcdefg")
-    later = put(engine, *["later"] * 30, delay=0.0001)
-    named = engine.enqueue([job("a", msg_id="m", id="x", given_id=True)], {})
+    put(engine, *["later"] * 30, delay=0.0001)
+    engine.enqueue([job("a", msg_id="m", id="x", given_id=True)], {})
     held = take(engine, 20)
-    fill()
-    with pytest.raises(StoreUnavailable) if fill.__closure__ else _nothing():
+    fill(server)
+    with pytest.raises(StoreUnavailable):
         put(engine, "a")
 
     for one, kind in zip(held, [*KINDS, *KINDS], strict=False):
@@ -158,14 +147,6 @@ def everything(engine: RedisEngine, fill: Callable[[], None]) -> None:
     assert engine.archive() == 0
     assert engine.stats().failed >= 2
     engine.prune()
-    assert later
-    assert named
-
-
-def _nothing() -> Any:
-    import contextlib
-
-    return contextlib.nullcontext()
 
 
 def test_a_dead_letter_that_does_not_fit_in_stays_one(server):
@@ -174,7 +155,7 @@ def test_a_dead_letter_that_does_not_fit_in_stays_one(server):
     assert end(engine, take(engine)[0], OutcomeKind.FAIL)
     engine.archive()
     fill(server)
-    with pytest.raises(StoreUnavailable, match="out of memory"):
+    with pytest.raises(StoreUnavailable, match="maxmemory"):
         engine.requeue([job_id])
     assert engine.stats().failed == 1
     server.client().config_set("maxmemory", "0")

@@ -22,9 +22,9 @@ from vtrr_django.domain.job import NewJob, OutcomeKind
 from vtrr_django.engines.redis import commands, outbox
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.sql.history import History
-from vtrr_django.engines.sql.models import CompletedJob, FailedJob
 from vtrr_django.engines.sql.store import Conflict
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable
+from vtrr_django.models import CompletedJob, FailedJob
 
 FAIL = OutcomeKind.FAIL
 ENDS = {"is done": OutcomeKind.ACK, "failed": FAIL}
@@ -32,7 +32,9 @@ ENDS = {"is done": OutcomeKind.ACK, "failed": FAIL}
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "database" in metafunc.fixturenames:
-        postgres = pytest.param("postgres", marks=pytest.mark.service("postgres"))
+        postgres = pytest.param(
+            "postgres", marks=[pytest.mark.service("postgres"), pytest.mark.slow]
+        )
         metafunc.parametrize("database", ["default", postgres])
 
 
@@ -82,7 +84,7 @@ class Box:
 
 @pytest.fixture
 def box(store, database):
-    return Box(store, database)  # type: ignore[return-value]
+    return Box(store, database)
 
 
 def dies_before(engine: RedisEngine, script: str, *, after: bool = False) -> None:
@@ -150,7 +152,7 @@ def test_two_movers_at_once(box):
     stop = threading.Event()
 
     def produce() -> None:
-        for _ in range(12):
+        for _ in range(6):
             completed, failed = end_some(engines[2], 60)
             ended[0].extend(completed)
             ended[1].extend(failed)
@@ -450,6 +452,7 @@ def test_a_death_that_was_written_and_is_still_on_the_outbox_comes_back_once(box
     assert (box.waiting("completed"), box.waiting("failed")) == (0, 0)
 
 
+@pytest.mark.slow
 def test_requeues_race_with_movers_and_with_each_other(box):
     engines = [box.engine(completed_retention=None) for _ in range(4)]
     ids = put(engines[0], *["a"] * 150)
@@ -486,6 +489,7 @@ def test_requeues_race_with_movers_and_with_each_other(box):
     assert box.live() == {}
 
 
+@pytest.mark.slow
 def test_large_dead_letters_come_back_in_scripts_of_bounded_size(box):
     engine = box.engine()
     payload = '{"args":["' + "x" * 700_000 + '"],"kwargs":{}}'

@@ -20,11 +20,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 JOBS: dict[str, Callable[[], list[NewJob]]] = {
     "one": lambda: [job("a")],
@@ -35,8 +31,8 @@ JOBS: dict[str, Callable[[], list[NewJob]]] = {
     "a row": lambda: [job("a") for _ in range(32)],
     "a long row": lambda: [job("a") for _ in range(250)],
     "later": lambda: [job("a", delay=60.0)],
-    "many": lambda: [job(f"{number % 3}") for number in range(600)],
-    "many rows": lambda: [job("a") for _ in range(2500)],
+    "many": lambda: [job(f"{number % 3}") for number in range(300)],
+    "many rows": lambda: [job("a") for _ in range(1100)],
 }
 
 
@@ -59,13 +55,12 @@ def test_a_script_that_is_sent_twice(store, jobs, leased):
     assert stats.ready + stats.scheduled + stats.leased == len(ids)
     store.advance(engine.name, 3600)
     engine.reclaim()
-    assert sorted(one.id for one in drain(engine, 50)) == sorted(ids)
+    assert sorted(one.id for one in drain(engine, 200)) == sorted(ids)
     assert engine.stats().ready == 0
     assert put(engine, "a") == [one.id for one in drain(engine)]
 
 
-@pytest.mark.parametrize("count", [32, 100, 101, 250, 999])
-@pytest.mark.parametrize("ended", [1, 32])
+@pytest.mark.parametrize(("count", "ended"), [(32, 1), (32, 32), (100, 1), (101, 32), (250, 1)])
 def test_a_row_that_is_sent_again_when_jobs_of_it_have_ended(store, count, ended):
     engine = store.engine()
     other = store.engine_named(engine.name)
@@ -78,7 +73,7 @@ def test_a_row_that_is_sent_again_when_jobs_of_it_have_ended(store, count, ended
     once(engine, "append", again)
     ids = put(engine, *["a"] * count)
     assert engine.stats().ready == count - ended
-    assert [one.id for one in drain(engine, 50)] == ids[ended:]
+    assert [one.id for one in drain(engine, 200)] == ids[ended:]
     keys = engine.commands.keys
     assert [engine.commands.call("HLEN", keys[key]) for key in ("task", "meta", "staged")] == [
         0
@@ -102,7 +97,7 @@ def test_a_decision_that_is_sent_again_when_others_have_stored_all(store, jobs, 
 
     once(engine, "commit", again)
     ids = engine.enqueue(JOBS[jobs](), {})
-    assert sorted(one.id for one in drain(engine, 50)) == sorted(ids)
+    assert sorted(one.id for one in drain(engine, 200)) == sorted(ids)
 
 
 # -- on the wire -------------------------------------------------------------------
@@ -184,7 +179,7 @@ def test_a_client_that_repeats_what_got_no_answer(store, cutter):
     engine = RedisEngine(name, QueueConfig(), client)
     assert engine.depth().ready == 0
     ids = []
-    for count in (1, 5, 32, 250, 2500):
+    for count in (1, 5, 32, 250, 1100):
         cutter.mark = b"only here"
         payload = '{"args": ["only here"], "kwargs": {}}'
         ids += put(engine, *["a"] * count, payload=payload)

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.contract.jobs import job
+from tests.contract.jobs import end, job, put, take
 from tests.own_redis import OwnRedis
 from tests.races.child import Part
 from tests.races.processes import Crew
@@ -19,8 +19,8 @@ from tests.races.waiting import until
 from tests.redis.engines import engine_on
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.models import CompletedJob
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.models import CompletedJob
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -121,6 +121,7 @@ def crew(server, tmp_path):
     made.close()
 
 
+@pytest.mark.slow
 def test_everybody_carries_on_and_nothing_is_lost(server, crew, size):
     for seed in range(2):
         crew.start(f"{__name__}:enqueue", seed=seed, largest=size(400, 2500))
@@ -165,3 +166,13 @@ def test_everybody_carries_on_and_nothing_is_lost(server, crew, size):
 def _left(engine: Any) -> tuple[int, int, int]:
     stats = engine.stats()
     return stats.ready, stats.scheduled, stats.leased
+
+
+@pytest.mark.parametrize("disrupt", [flush, crash])
+def test_scripts_are_reloaded_and_leases_survive(server, disrupt):
+    engine = engine_on(server)
+    ids = put(engine, "a", "a")
+    [running] = take(engine)
+    disrupt(server)
+    assert end(engine, running)
+    assert [one.id for one in take(engine, 2)] == ids[1:]

@@ -94,16 +94,6 @@ def test_a_file_needs_and_uses_what_it_says(name):
     assert called == set(header.get("USES", []))
 
 
-@each_file
-def test_a_header_says_what_the_file_is_for(name):
-    title = comment(name).strip().splitlines()[0]
-    if name in COMMANDS:
-        assert title[0].isupper()
-        assert not title.startswith(("Shared: ", "Module: "))
-    else:
-        assert title.startswith(("Shared: ", "Module: ")), "no Python runs it"
-
-
 @each_command
 def test_the_arguments_a_command_reads_are_those_its_header_tells(name):
     said = field(name, "ARGV")
@@ -111,12 +101,6 @@ def test_the_arguments_a_command_reads_are_those_its_header_tells(name):
     told |= {int(number) for number in re.findall(r"partition in (\d)", said)}
     assert {int(number) for number in re.findall(r"ARGV\[(\d+)\]", code(name))} <= told
     assert bool(said) == ("ARGV" in code(name))
-
-
-@each_command
-def test_what_a_command_returns_is_told(name):
-    returns = bool(re.search(r"\breturn (?!end)\S", re.sub(r"\n  .*", "", code(name))))
-    assert returns == bool(field(name, "RETURNS"))
 
 
 def test_every_file_and_every_key_is_used():

@@ -10,9 +10,10 @@ import pytest
 import redis
 
 from tests.contract.jobs import ack_all, drain, end, put, take
-from tests.contract.redis_store import RedisStore
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
+
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 SPOILT = {
     "empty": "",
@@ -26,39 +27,31 @@ SPOILT = {
 }
 
 
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.service("redis")
 @pytest.mark.parametrize("payload", SPOILT.values(), ids=SPOILT)
-def test_a_payload_that_is_none_is_a_dead_letter_and_holds_up_nobody(payload):
-    store = RedisStore()
-    engine = store.engine_named(store.new_name())
+def test_a_payload_that_is_none_is_a_dead_letter_and_holds_up_nobody(store, payload):
+    engine = store.engine()
     spoilt, sound = put(engine, "a", "b")
     engine.commands.client.hset(engine.commands.keys["task"], spoilt, payload)
     assert [one.id for one in take(engine, 2)] == [sound]
     [row] = store.history(engine.name)["failed"]
     assert (row["id"], row["payload"]) == (spoilt, payload)
-    assert "expected the payload in Redis to be JSON" in row["reason"]
-    store.close()
+    assert "JSON" in row["reason"]
 
 
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.service("redis")
 @pytest.mark.parametrize("decode", [False, True])
-def test_a_payload_that_is_no_text_is_a_dead_letter_and_holds_up_nobody(decode):
-    store = RedisStore()
-    engine = store.engine_named(store.new_name())
+def test_a_payload_that_is_no_text_is_a_dead_letter_and_holds_up_nobody(store, decode):
+    engine = store.engine()
     at = engine.commands.client.connection_pool.connection_kwargs
     where = {name: at[name] for name in ("host", "port", "db")}
     client = redis.Redis(**where, decode_responses=decode)
     engine = RedisEngine(engine.name, engine.config, client)
     lost, sound = put(engine, "a", "b")
     bad = b'{"task_name": "tests.task", "args": ["\xff\xfe"], "kwargs": {}}'
-    client.hset(engine.commands.keys["task"], lost, bad)  # type: ignore[arg-type]
+    client.hset(engine.commands.keys["task"], lost, bad)
     assert [one.id for one in take(engine, 2)] == [sound]
     [row] = store.history(engine.name)["failed"]
     assert (row["id"], row["payload"].count("\ufffd")) == (lost, 2)
     client.close()
-    store.close()
 
 
 # -- counts and records ------------------------------------------------------------
@@ -113,15 +106,12 @@ SPOILT_RECORDS: dict[str, tuple[Spoil, bool]] = {
 }
 
 
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.service("redis")
 @pytest.mark.parametrize("spoilt", SPOILT_RECORDS)
-@pytest.mark.parametrize("batch", [1, 10, 100])
-def test_what_is_spoilt_of_one_tenant_holds_up_no_other(spoilt, batch):
+@pytest.mark.parametrize("batch", [pytest.param(1, marks=pytest.mark.slow), 100])
+def test_what_is_spoilt_of_one_tenant_holds_up_no_other(store, spoilt, batch):
     """The lease script goes from tenant to tenant, and what it has done when it fails is done."""
     spoil, heals = SPOILT_RECORDS[spoilt]
-    store = RedisStore()
-    engine = store.engine_named(store.new_name())
+    engine = store.engine()
     ids = {key: put(engine, *[key] * COUNT) for key in "abc"}
     spoil(engine.commands.client, engine.commands.keys, ids["b"])
     done = drain(engine, batch)
@@ -134,18 +124,14 @@ def test_what_is_spoilt_of_one_tenant_holds_up_no_other(spoilt, batch):
         assert [one.id for one in drain(engine)] == more
     assert max(Counter(one.id for one in done).values()) == 1
     engine.archive()
-    store.close()
 
 
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.service("redis")
 @pytest.mark.parametrize("kind", OutcomeKind)
 @pytest.mark.parametrize(
     ("key", "value"), [("meta", "none"), ("details", "none"), ("lease_info", "none")]
 )
-def test_a_lease_whose_records_are_spoilt_can_be_ended(kind, key, value):
-    store = RedisStore()
-    engine = store.engine_named(store.new_name(), cost="runtime")
+def test_a_lease_whose_records_are_spoilt_can_be_ended(store, kind, key, value):
+    engine = store.engine(cost="runtime")
     put(engine, "a", parent_id="p")
     sound = put(engine, "b")
     [held, other] = take(engine, 2)
@@ -155,18 +141,13 @@ def test_a_lease_whose_records_are_spoilt_can_be_ended(kind, key, value):
     assert {one.id for one in drain(engine)} <= {held.id}
     completed = {row["id"] for row in store.history(engine.name)["completed"]}
     assert completed >= set(sound)
-    store.close()
 
 
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.service("redis")
-def test_a_tenant_whose_head_is_gone_from_the_queue_is_served_again():
-    store = RedisStore()
-    engine = store.engine_named(store.new_name())
+def test_a_tenant_whose_head_is_gone_from_the_queue_is_served_again(store):
+    engine = store.engine()
     ids = put(engine, *"aaa")
     engine.commands.client.zrem(engine.commands.keys["queue"], ids[0])
     assert take(engine) == []
     engine.prune()
     assert [one.id for one in drain(engine)] == ids
     assert engine.partitions() == []
-    store.close()

@@ -13,15 +13,10 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import drain, end, put, take
-from tests.contract.redis_store import RedisStore
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [
-    pytest.mark.stores("redis"),
-    pytest.mark.service("redis"),
-    pytest.mark.django_db(transaction=True),
-]
+pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 
 class Old:
@@ -104,7 +99,7 @@ def test_jobs_of_0_1_run_in_their_order(store):
     }
 
 
-@pytest.mark.parametrize("batch", [1, 10, 1000])
+@pytest.mark.parametrize("batch", [3, 1000])
 def test_together_with_new_jobs(store, batch):
     engine = store.engine()
     old = Old(engine)
@@ -122,6 +117,7 @@ def test_together_with_new_jobs(store, batch):
         assert ids == [one for one in [*new, *more] if one in set(ids)]
 
 
+@pytest.mark.slow
 def test_many_jobs_with_the_same_tag_are_not_taken_for_an_empty_queue(store):
     """Each of many tenants has one job; new ones are between."""
     engine = store.engine()
@@ -162,8 +158,8 @@ def test_jobs_of_0_2_may_be_purged_by_partition(store):
 def test_waiting_jobs_are_counted_so_that_somebody_is_sent_for_them(store, meta):
     engine = store.engine()
     old = Old(engine, meta=meta)
-    for number in range(1100):
-        old.queue(f"tenant{number % 7}", 1 + number % 3)
+    for number in range(11):
+        old.queue(f"tenant{number % 7}", *[1 + number % 3] * 100)
     put(engine, *"xyz")
     put(engine, "x", delay=60.0)
     assert engine.reclaim() == []
@@ -260,8 +256,7 @@ def test_a_lease_of_0_2_is_ended_by_its_token(store, kind, meta):
 
 
 @pytest.mark.parametrize("odd", ["we ird", "x" * 300, "nul\0", "ünï", "tab\t", ""])
-def test_ids_that_are_none_here_are_run_and_told_of_under_others(odd):
-    store = RedisStore()
+def test_ids_that_are_none_here_are_run_and_told_of_under_others(store, odd):
     engine = store.engine_named(store.new_name())
     client, keys = engine.commands.client, engine.commands.keys
     payload = '{"task_name": "t", "args": [1], "kwargs": {}}'
@@ -276,4 +271,3 @@ def test_ids_that_are_none_here_are_run_and_told_of_under_others(odd):
     assert sorted(len(one.args) for one in ran) == [0, 1, 1, 1]
     assert engine.stats().completed == 4
     assert {row["id"] for row in store.history(engine.name)["completed"]} == {x.id for x in ran}
-    store.close()
