@@ -12,10 +12,14 @@ REDIS := $(VENV)/.redis-$(VERSION)
 # What the example needs: VTRR_ENGINE=redis make demo, and serve, run it on Redis and Celery.
 EXAMPLE := $(if $(filter redis,$(VTRR_ENGINE)),$(REDIS),$(BASE))
 PIP := $(BIN)/python -m pip --disable-pip-version-check --no-input -qq
+PYTEST := $(BIN)/python -m pytest --numprocesses auto
+
+# The tests start many Python processes. Without cached bytecode, each one compiles the package.
+unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: demo serve test lint bench clean help
+.PHONY: demo serve test test-all lint bench clean help
 
 demo: $(EXAMPLE) ## run the example once and print how long each tenant waited
 	$(BIN)/python -m example_project.demo $(ARGS)
@@ -23,8 +27,11 @@ demo: $(EXAMPLE) ## run the example once and print how long each tenant waited
 serve: $(EXAMPLE) ## run the example site until Ctrl-C
 	$(BIN)/python -m example_project.serve $(ARGS)
 
-test: $(DEV) ## run the tests; ARGS="-k lease" is passed to pytest, "-n 0" runs them in one process
-	$(BIN)/python -m pytest --numprocesses auto --dist loadfile --no-loadscope-reorder $(ARGS)
+test: $(DEV) ## run all but the slow tests; ARGS="-k lease -n 0" is passed to pytest
+	$(PYTEST) -m 'not slow' $(ARGS)
+
+test-all: $(DEV) ## run all tests, with more Hypothesis examples
+	HYPOTHESIS_PROFILE=long $(PYTEST) $(ARGS)
 
 lint: $(DEV) ## check style, types, imports and migrations
 	$(BIN)/ruff check
@@ -42,7 +49,7 @@ clean: ## remove what make and the tools have made
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 help: ## show this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "make %-6s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 $(BASE): pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("expected Python 3.11 or newer, got $(VERSION): say which one to use with make PYTHON=...")'
