@@ -27,12 +27,10 @@ class Api:
 
     Args:
         name: of the queue.
-        headers: of all requests.
     """
 
-    def __init__(self, name: str, **headers: str) -> None:
+    def __init__(self, name: str) -> None:
         self.name = name
-        self.headers = headers
         self.client = Client(HTTP_HOST="localhost")
 
     def send(

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import threading
-from typing import Any
+from contextlib import ExitStack
 
 import pytest
 
 from tests.api.asking import Api
+from tests.api.server import (
+    running_server,
+)
 from tests.api.signing import SECRET, SignedClient
-from vtrr_django import get_queue
-from vtrr_django.api import auth
-from vtrr_django.queue import Queue
+from vtrr_django.api import auth, upkeep
 
 
 @pytest.fixture(autouse=True)
@@ -24,18 +25,27 @@ def machine(monkeypatch):
     return event
 
 
+@pytest.fixture(autouse=True)
+def _reset_maintenance(monkeypatch):
+    """Forget when earlier tests' requests ran maintenance."""
+    monkeypatch.setattr(upkeep, "_known", {})
+
+
 @pytest.fixture
-def make_queue(store, settings):
-    """Declare a queue in the store, and return it; the API of the project serves it."""
+def make_queue(make_queue, settings):
+    """Also mount the API."""
     settings.ROOT_URLCONF = "vtrr_django.api.urls"
-    settings.MIDDLEWARE = []  # a store's tests do without the apps of sessions and users
+    settings.MIDDLEWARE = []
+    return make_queue
 
-    def make(**config: Any) -> Queue:
-        name = store.new_name()
-        settings.VTRR = {"QUEUES": {name: store.settings(**config)}}
-        return get_queue(name)
 
-    return make
+@pytest.fixture
+def serve(tmp_path_factory, transactional_db):
+    """A function that starts a server for this test only."""
+    with ExitStack() as stack:
+        yield lambda *arguments, **options: stack.enter_context(
+            running_server(tmp_path_factory.mktemp("server"), *arguments, **options)
+        )
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import random
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 from urllib.parse import unquote
 
@@ -13,14 +13,9 @@ from tests import services
 from tests.api.signing import SECRET
 from vtrr_django.api.shapes import JOB_ID
 
-schemathesis = services.need_package("schemathesis")
-
 STRESS = os.environ.get("VTRR_STRESS", "") not in {"", "0"}
 EXAMPLES = 40 if STRESS else 10
 REFUSALS = (400, 401, 403, 404, 405, 409, 411, 413, 414, 415, 431)
-
-Seen = Callable[[Any, Any], None]
-"""Gets a case and its response."""
 
 
 def configured(queue: str, *, auth: bool, small: bool = False) -> Any:
@@ -57,17 +52,18 @@ def configured(queue: str, *, auth: bool, small: bool = False) -> Any:
     }
     if auth:
         config["auth"] = {"basic": {"username": "vtrr", "password": SECRET}}
-    return schemathesis.Config.from_dict(config)
+    return services.need_package("schemathesis").Config.from_dict(config)
 
 
-def expect_no_problem(url: str, config: Any, seen: Seen | None = None) -> None:
+def expect_no_problem(url: str, config: Any) -> None:
     """Ask all there is to ask; fail if something is wrong with an answer."""
-    found = list(_problems(url, config, seen))
+    found = list(_problems(url, config))
     told = "\n\n".join(one[:2000] for one in found[:5])
     assert not found, f"{len(found)} problems with seed {config.seed}\n{told}"
 
 
-def _problems(url: str, config: Any, seen: Seen | None) -> Iterator[str]:
+def _problems(url: str, config: Any) -> Iterator[str]:
+    import schemathesis
     from schemathesis.engine import events, from_schema
 
     schema = schemathesis.openapi.from_url(f"{url}/openapi.json", config=config)
@@ -78,8 +74,6 @@ def _problems(url: str, config: Any, seen: Seen | None) -> Iterator[str]:
             for case_id, checks in event.recorder.checks.items():
                 case = event.recorder.cases[case_id].value
                 response = event.recorder.find_response(case_id=case_id)
-                if seen is not None and response is not None:
-                    seen(case, response)
                 for check in checks:
                     info = check.failure_info
                     if info is not None and not _is_false_alarm(check.name, case):

@@ -1,12 +1,14 @@
-"""Requests that are signed as a client signs them."""
+"""The three kinds of credentials: signatures, Basic authentication and staff sessions."""
 
 from __future__ import annotations
 
+import base64
 import json
 import time
 from typing import Any
 from urllib.parse import quote
 
+from django.contrib.auth.models import Permission, User
 from django.test import Client
 
 from vtrr_django.domain import signature
@@ -67,9 +69,6 @@ class SignedClient:
     def post(self, path: str, body: Any = None, **options: Any) -> Any:
         return self.request("POST", path, {} if body is None else body, **options)
 
-    def patch(self, path: str, body: Any = None, **options: Any) -> Any:
-        return self.request("PATCH", path, {} if body is None else body, **options)
-
     def delete(self, path: str, **options: Any) -> Any:
         return self.request("DELETE", path, **options)
 
@@ -91,3 +90,19 @@ def send(
     address = quote(path, safe="/") + (f"?{query}" if query else "")
     kind = "application/json" if body or method in {"POST", "PATCH"} else ""
     return client.generic(method, address, body, content_type=kind, headers=headers or {})
+
+
+def basic(user=b"vtrr", password=None):
+    """Return the header for Basic authentication. The password defaults to the secret."""
+    password = SECRET.encode() if password is None else password
+    return {"Authorization": "Basic " + base64.b64encode(user + b":" + password).decode()}
+
+
+def staff(*permissions, csrf=False, **fields):
+    """Return a client that is logged in as a new staff user with these permissions."""
+    user = User.objects.create_user(f"p{User.objects.count()}", **{"is_staff": True} | fields)
+    ours = Permission.objects.filter(content_type__app_label="vtrr_django")
+    user.user_permissions.set(ours.filter(codename__in=permissions))
+    client = Client(enforce_csrf_checks=csrf)
+    client.force_login(user)
+    return client

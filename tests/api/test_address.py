@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-from base64 import b64encode
 from typing import Any
 from urllib.parse import unquote
 
@@ -12,33 +11,28 @@ from django.core.handlers.asgi import ASGIRequest
 from django.test import Client
 from django.urls import resolve
 
-from tests.api.signing import SECRET
+from tests.api.signing import basic
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
 
 
-BASIC = {"Authorization": "Basic " + b64encode(f"vtrr:{SECRET}".encode()).decode()}
+BASIC = basic()
 
 BAD_TEXT = ["%ff", "%FF", "%c3", "%C3%28", "%ED%A0%80", "%ed%bf%bf", "%C0%AF", "%F5%80%80%80"]
 
 
 @pytest.mark.parametrize("bad", BAD_TEXT)
-def test_what_is_no_utf8_in_an_address_is_refused(signed, bad):
-    for where, address in [
-        ("query", f"/who?text=a{bad}"),
-        ("query", f"/who?{bad}=1"),
-        ("path", f"/jobs/a{bad}"),
-        ("path", f"/{bad}/named"),
+def test_a_url_that_is_not_utf8_is_refused(bad):
+    for method, url, body in [
+        ("GET", f"/who?text=a{bad}", ""),
+        ("GET", f"/who?{bad}=1", ""),
+        ("GET", f"/jobs/a{bad}", ""),
+        ("POST", f"/{bad}/named", "{}"),
     ]:
-        method = "POST" if where == "path" and address.endswith("named") else "GET"
-        answered = Client(headers=BASIC).generic(method, address, "{}", "application/json")
-        if method == "GET":
-            answered = Client(headers=BASIC).generic(method, address)
-        assert answered.status_code == 400, address
-        assert answered.json()["error"].startswith(
-            f"expected a {where} in UTF-8, percent-encoded, "
-        )
-        assert Client().generic(method, address, "{}", "application/json").status_code == 401
+        response = Client(headers=BASIC).generic(method, url, body, "application/json")
+        assert response.status_code == 400, url
+        assert "UTF-8" in response.json()["error"]
+        assert Client().generic(method, url, body, "application/json").status_code == 401
 
 
 @pytest.mark.parametrize("name", ["RAW_URI", "REQUEST_URI"])

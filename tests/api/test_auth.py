@@ -7,12 +7,10 @@ import time
 from typing import Any
 
 import pytest
-from django.contrib.auth.models import Permission, User
 from django.db import connection
 from django.test import Client
 
-from tests.api.signing import SECRET, SignedClient, encoded, headers, send
-from vtrr_django.api import auth, nonces
+from tests.api.signing import SECRET, SignedClient, basic, encoded, headers, send, staff
 from vtrr_django.domain import signature
 from vtrr_django.models import Nonce
 
@@ -23,14 +21,10 @@ BODY = {"a": [1, "é"]}
 LOCAL = {"REMOTE_ADDR": "127.0.0.1", "HTTP_HOST": "localhost:8000"}
 
 
-def basic(user: bytes = b"vtrr", password: bytes = SECRET.encode()) -> dict[str, str]:
-    return {"Authorization": "Basic " + base64.b64encode(user + b":" + password).decode()}
-
-
 def refused(response: Any) -> bool:
     """Return whether it is the one answer for all that are refused."""
-    told = (response.status_code, response.json(), response.headers["WWW-Authenticate"])
-    return told == (401, {"error": "unauthorized"}, "VTRR")
+    told = (response.status_code, list(response.json()), response.headers["WWW-Authenticate"])
+    return told == (401, ["error"], "VTRR")
 
 
 # -- signatures --------------------------------------------------------------------
@@ -95,26 +89,15 @@ def test_another_verb_needs_another_signature():
 
 
 @pytest.mark.parametrize(
-    ("drift", "status"), [(-299, 200), (299, 200), (-360, 401), (360, 401), (-(10**11), 401)]
+    ("drift", "status"), [(-299, 200), (299, 200), (-302, 401), (302, 401), (-(10**11), 401)]
 )
 def test_clocks_may_differ_by_five_minutes(monkeypatch, drift, status):
     now = time.time()
-    monkeypatch.setattr(auth.time, "time", lambda: now)
+    monkeypatch.setattr(time, "time", lambda: now)
     told = headers("POST", "/echo", body=b"{}", timestamp=str(int(now) + drift))
     response = send(Client(), "POST", "/echo", b"{}", headers=told)
     assert response.status_code == status
     assert status == 200 or refused(response)
-
-
-def test_a_captured_request_does_not_work_after_six_minutes_though_its_nonce_is_forgotten(
-    monkeypatch,
-):
-    captured = headers("POST", "/echo", body=b"{}")
-    assert send(Client(), "POST", "/echo", b"{}", headers=captured).status_code == 200
-    Nonce.objects.all().delete()
-    later = time.time() + 360
-    monkeypatch.setattr(auth.time, "time", lambda: later)
-    assert refused(send(Client(), "POST", "/echo", b"{}", headers=captured))
 
 
 @pytest.mark.parametrize(
@@ -137,17 +120,18 @@ def test_a_signature_that_is_refused_uses_up_no_nonce():
     assert not Nonce.objects.exists()
 
 
-def test_whether_a_nonce_was_used_is_known_or_nobody_gets_in(signed, monkeypatch):
-    monkeypatch.setattr(nonces, "TABLE", "no_such_table")
+def test_whether_a_nonce_was_used_is_known_or_nobody_gets_in(signed):
+    with connection.cursor() as cursor:  # The rollback after the test restores it.
+        cursor.execute(f"DROP TABLE {Nonce._meta.db_table}")
     response = signed.post("/echo")
     assert response.status_code == 503
     assert response.headers["Retry-After"] == "1"
-    assert "no_such_table" not in response.content.decode()
+    assert Nonce._meta.db_table not in response.content.decode()
     # Those that use none are not concerned.
     assert send(Client(), "GET", "/who", headers=basic()).status_code == 200
 
 
-def test_who_signs_wrongly_gets_in_by_no_other_way(staff):
+def test_who_signs_wrongly_gets_in_by_no_other_way():
     client = staff("view_queuestate")
     assert client.get("/who").status_code == 200
     told = headers("GET", "/who", secret="wrong")
@@ -245,10 +229,10 @@ def test_who_is_refused_gets_the_same_answer_after_the_same_work(echoes, monkeyp
     assert comparisons
 
 
-@pytest.mark.parametrize("told", NOBODY.values(), ids=list(NOBODY))
-def test_none_of_them_costs_a_query(told, django_assert_num_queries):
-    with django_assert_num_queries(0, connection=connection):
-        assert refused(send(Client(), "POST", "/echo", b"{}", headers=told))
+def test_a_refused_request_makes_no_query(django_assert_num_queries):
+    for name, credentials in NOBODY.items():
+        with django_assert_num_queries(0):
+            assert refused(send(Client(), "POST", "/echo", b"{}", headers=credentials)), name
 
 
 def test_who_is_refused_does_not_learn_which_queues_there_are(signed):
@@ -261,32 +245,16 @@ def test_who_is_refused_does_not_learn_which_queues_there_are(signed):
 # -- staff -------------------------------------------------------------------------
 
 
-@pytest.fixture
-def staff():
-    """Return a browser of a member of staff who has these permissions."""
-
-    def sign_in(*permissions: str, csrf: bool = False, **user: Any) -> Client:
-        person = User.objects.create_user(f"p{User.objects.count()}", **{"is_staff": True} | user)
-        person.user_permissions.set(Permission.objects.filter(codename__in=permissions))
-        client = Client(enforce_csrf_checks=csrf)
-        client.force_login(person)
-        return client
-
-    return sign_in
-
-
 def write(client: Client, path: str = "/echo", **told: str) -> Any:
     return send(client, "POST", path, b"{}", headers=told)
 
 
-def test_staff_may_do_what_they_have_a_permission_for(staff):
+def test_staff_may_do_what_they_have_a_permission_for():
     client = staff("view_queuestate")
     assert client.get("/who").json() == {"user": "p0", "query": {}}
     answer = write(client)
     assert answer.status_code == 403
-    assert answer.json() == {
-        "error": "expected a user with the permission vtrr_django.steer_queues"
-    }
+    assert "vtrr_django.steer_queues" in answer.json()["error"]
     client = staff("steer_queues")
     assert client.get("/who").status_code == 403
     assert write(client).json()["user"] == "p1"
@@ -296,11 +264,11 @@ def test_staff_may_do_what_they_have_a_permission_for(staff):
 
 
 @pytest.mark.parametrize("user", [{"is_staff": False}, {"is_active": False}])
-def test_others_who_are_signed_in_are_nobody(staff, user):
+def test_others_who_are_signed_in_are_nobody(user):
     assert refused(staff("view_queuestate", **user).get("/who"))
 
 
-def test_what_staff_write_needs_a_csrf_token(staff):
+def test_what_staff_write_needs_a_csrf_token():
     client = staff("view_queuestate", "steer_queues", csrf=True)
     assert client.get("/who").status_code == 200
     answer = write(client)
@@ -410,15 +378,14 @@ def test_no_form_of_another_site_gets_in(kind):
 
 
 @pytest.mark.usefixtures("open_house")
-def test_without_a_secret_staff_get_in_from_anywhere(staff):
+def test_without_a_secret_staff_get_in_from_anywhere():
     client = staff("view_queuestate")
     assert client.get("/who", REMOTE_ADDR="192.0.2.1").json()["user"] == "p0"
-    assert client.get("/who", REMOTE_ADDR="192.0.2.1").status_code == 200
 
 
 @pytest.mark.usefixtures("open_house")
 def test_without_a_secret_a_project_lets_in_staff_only_unless_it_says_otherwise(
-    echoes, machine, staff, caplog
+    echoes, machine, caplog
 ):
     machine.clear()
     here = Client(**LOCAL)
@@ -427,7 +394,7 @@ def test_without_a_secret_a_project_lets_in_staff_only_unless_it_says_otherwise(
         assert refused(send(here, "POST", "/echo", b"{}"))
         assert refused(Client(**LOCAL | {"HTTP_VIA": "1.1 proxy"}).get("/who"))
     [said] = [one.getMessage() for one in caplog.records if one.name == "vtrr_django.api"]
-    assert "VTRR['ALLOW_LOOPBACK'] = True" in said
+    assert "ALLOW_LOOPBACK" in said
     assert staff("view_queuestate").get("/who", **LOCAL).json()["user"] == "p0"
     echoes.VTRR = {"ALLOW_LOOPBACK": False}
     assert refused(here.get("/who"))

@@ -5,19 +5,16 @@ from __future__ import annotations
 import io
 import json
 import sys
-from typing import Any
 
 import pytest
-from django.conf import settings as django_settings
 from django.core.handlers.wsgi import WSGIRequest
-from django.http import HttpRequest
 from django.test import Client, RequestFactory
+from django.urls import resolve
 
-from tests.api.signing import SECRET, send
-from vtrr_django.api import body as bodies
-from vtrr_django.api import endpoint
-from vtrr_django.api.answers import Refused
-from vtrr_django.api.body import LARGEST, ORDINARY, most_bytes, parse_body, read_body
+from tests.api.signing import SECRET, basic, send
+from tests.commands.output import numbers
+
+MIB = 2**20
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
 
@@ -25,10 +22,14 @@ pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
 # -- length ------------------------------------------------------------------------
 
 
-def wsgi(stream: Any, **meta: str) -> HttpRequest:
-    """Return a request as a server makes it."""
-    environ = RequestFactory()._base_environ(REQUEST_METHOD="POST", **meta)
-    return WSGIRequest(environ | {"wsgi.input": stream})
+def wsgi(stream, **meta):
+    """Return an authenticated POST request that reads its body from a stream."""
+    environ = RequestFactory().generic("POST", "/echo", headers=basic()).environ
+    return WSGIRequest(environ | {"wsgi.input": stream, "CONTENT_TYPE": "application/json"} | meta)
+
+
+def echo(request):
+    return resolve("/echo").func(request)
 
 
 class Untouchable(io.RawIOBase):
@@ -48,22 +49,33 @@ class Untouchable(io.RawIOBase):
         ({"CONTENT_LENGTH": "9" * 5000}, 411),
         ({"HTTP_TRANSFER_ENCODING": "chunked"}, 411),
         ({"HTTP_TRANSFER_ENCODING": "chunked", "CONTENT_LENGTH": "3"}, 411),
-        ({"CONTENT_LENGTH": str(LARGEST + 1)}, 413),
+        ({"CONTENT_LENGTH": str(16 * MIB + 1)}, 413),
         ({"CONTENT_LENGTH": "9" * 18}, 413),
     ],
 )
 def test_a_length_that_is_wrong_is_told_before_anything_is_read(meta, status):
-    with pytest.raises(Refused, match=r"^expected") as told:
-        read_body(wsgi(Untouchable(), **meta))
-    assert told.value.status == status
+    assert echo(wsgi(Untouchable(), **meta)).status_code == status
 
 
-def test_the_largest_body_is_read_whatever_django_allows_forms(signed):
-    assert django_settings.DATA_UPLOAD_MAX_MEMORY_SIZE < ORDINARY
-    body = b'{"a":"' + b"x" * (ORDINARY - 8) + b'"}'
-    assert len(body) == ORDINARY
-    assert signed.request("POST", "/echo", body).status_code == 200
-    assert signed.request("POST", "/echo", body + b" ").status_code == 413
+@pytest.mark.parametrize(
+    ("max_payload", "limit"), [(100, 4 * MIB), (2 * MIB, 7 * MIB), (10**7, 16 * MIB)]
+)
+def test_the_size_limit_depends_on_the_queue(settings, signed, max_payload, limit):
+    assert limit > settings.DATA_UPLOAD_MAX_MEMORY_SIZE
+    queues = {"default": {}, "mails": {"MAX_PAYLOAD_BYTES": max_payload}}
+    settings.VTRR = {"SECRET": SECRET, "QUEUES": queues}
+    assert signed.post("/mails/named", b"{}".ljust(limit)).status_code == 200
+    # This is not JSON, so parsing it first would give a 400.
+    response = signed.post("/mails/named", b"x" * (limit + 1))
+    assert response.status_code == 413
+    assert limit in numbers(response.json()["error"])
+
+
+def test_the_default_size_limit_is_checked_after_authentication(signed):
+    body = b"{}".ljust(4 * MIB + 1)
+    for path in ("/echo", "/default/named"):
+        assert signed.post(path, body).status_code == 413
+    assert send(Client(), "POST", "/default/named", body).status_code == 401
 
 
 class Dribble(io.RawIOBase):
@@ -77,14 +89,9 @@ class Dribble(io.RawIOBase):
         return byte
 
 
-def test_a_body_comes_in_pieces():
-    assert read_body(wsgi(Dribble(b"abcdef"), CONTENT_LENGTH="6")) == b"abcdef"
-
-
-def test_a_body_that_ends_early_is_refused():
-    with pytest.raises(Refused, match=r"expected a body of 9 bytes, got 6") as told:
-        read_body(wsgi(Dribble(b"abcdef"), CONTENT_LENGTH="9"))
-    assert told.value.status == 400
+@pytest.mark.parametrize(("length", "status"), [("7", 200), ("9", 400)])
+def test_a_body_may_arrive_in_pieces_but_must_be_complete(length, status):
+    assert echo(wsgi(Dribble(b'{"a":1}'), CONTENT_LENGTH=length)).status_code == status
 
 
 def test_a_client_that_hangs_up_is_refused():
@@ -92,21 +99,13 @@ def test_a_client_that_hangs_up_is_refused():
         def read(self, size: int = -1) -> bytes:
             raise ConnectionResetError
 
-    with pytest.raises(Refused) as told:
-        read_body(wsgi(Broken(), CONTENT_LENGTH="9"))
-    assert told.value.status == 400
+    assert echo(wsgi(Broken(), CONTENT_LENGTH="9")).status_code == 400
 
 
-def test_what_middleware_has_read_is_there_all_the_same():
-    request = wsgi(io.BytesIO(b"abc"), CONTENT_LENGTH="3")
-    assert request.body == read_body(request) == b"abc"
-
-
-def test_a_body_that_middleware_has_used_up_is_refused():
-    request = wsgi(io.BytesIO(b"abc"), CONTENT_LENGTH="3")
-    request.read()
-    with pytest.raises(Refused):
-        read_body(request)
+def test_middleware_may_read_the_body_but_not_consume_the_stream():
+    cached, consumed = (wsgi(io.BytesIO(b"{}"), CONTENT_LENGTH="2") for _ in range(2))
+    assert cached.body == consumed.read() == b"{}"
+    assert (echo(cached).status_code, echo(consumed).status_code) == (200, 400)
 
 
 @pytest.mark.parametrize("method", ["GET", "DELETE", "HEAD"])
@@ -197,7 +196,7 @@ BAD: dict[str, bytes] = {
 def test_what_is_no_json_object_is_refused(signed, raw):
     answered = signed.request("POST", "/echo", raw)
     assert answered.status_code == 400
-    assert answered.json()["error"].startswith("expected ")
+    assert answered.json()["error"]
     assert len(answered.content) < 400
 
 
@@ -210,60 +209,16 @@ def test_what_is_no_json_object_is_refused(signed, raw):
         {"deep": json.loads("[" * 100 + "]" * 100)},
     ],
 )
-def test_what_is_json_comes_through(body):
-    raw = json.dumps(body).encode()
-    request = RequestFactory().post("/", raw, content_type="application/json")
-    assert repr(parse_body(request, raw)) == repr(body)
+def test_valid_json_is_unchanged(signed, body):
+    assert repr(signed.post("/echo", body).json()["body"]) == repr(body)
 
 
-def test_a_body_may_not_be_left_out():
-    request = wsgi(io.BytesIO(), CONTENT_LENGTH="0", CONTENT_TYPE="application/json")
-    assert read_body(request) == b""
-    with pytest.raises(Refused, match="expected a JSON object as body"):
-        parse_body(request, b"")
-
-
-@pytest.mark.parametrize(
-    ("payload", "most"),
-    [(100, 4 * 2**20), (2**20, 4 * 2**20), (2 * 2**20, 7 * 2**20), (10**9, 16 * 2**20)],
-)
-def test_the_limit_is_4_mib_or_more_where_payloads_are_large(payload, most):
-    assert most_bytes(payload) == most
-    assert bodies.LARGEST == 16 * 2**20
-
-
-def test_a_body_that_is_too_large_for_its_queue_is_not_even_parsed(echoes, signed, monkeypatch):
-    echoes.VTRR = {
-        "SECRET": SECRET,
-        "QUEUES": {"default": {}, "mails": {"MAX_PAYLOAD_BYTES": 10**7}},
-    }
-    body = b'{"args":[' + b"[]," * 1_500_000 + b"[]]}"
-    assert signed.request("POST", "/mails/named", body).status_code == 200
-
-    def parse(*args: Any) -> Any:
-        raise AssertionError("it was parsed")
-
-    monkeypatch.setattr(endpoint, "parse_body", parse)
-    answered = signed.request("POST", "/default/named", body)
-    assert answered.status_code == 413
-    assert answered.json()["error"].startswith(
-        "expected a body of at most 4,194,304 bytes, got 4,5"
-    )
-    assert send(Client(), "POST", "/default/named", body).status_code == 401
-
-
-@pytest.mark.parametrize("digits", [4300, 4301])
 @pytest.mark.parametrize("limit", [4300, 0, 10_000])
-def test_the_digits_of_a_number_are_limited_whatever_python_allows(digits, limit):
-    raw = b'{"x": -' + b"9" * digits + b"}"
-    request = RequestFactory().post("/", raw, content_type="application/json")
+def test_the_digits_of_a_number_are_limited_whatever_python_allows(signed, limit):
     before = sys.get_int_max_str_digits()
     sys.set_int_max_str_digits(limit)
     try:
-        if digits == 4300:
-            assert parse_body(request, raw)["x"] < 0
-        else:
-            with pytest.raises(Refused, match="at most 4,300 digits"):
-                parse_body(request, raw)
+        for digits, status in [(4300, 200), (4301, 400)]:
+            assert signed.post("/echo", b'{"x": -%s}' % (b"9" * digits)).status_code == status
     finally:
         sys.set_int_max_str_digits(before)

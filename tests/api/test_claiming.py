@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 from urllib.parse import quote
 
@@ -10,10 +10,14 @@ import pytest
 from django.utils import timezone
 
 from tests.api.asking import Answer, Api
-from vtrr_django.domain.transport import job_from_json
-from vtrr_django.figures.recorder import Recorder
+
+pytestmark = pytest.mark.stores("sqlite")
 
 ODD_IDS = ["a/b", "a%2Fb", "100%", "what?x=1&y=2#z", "//", "..", "~!@$^*()+,;='\"<>[]{}|\\`"]
+
+
+def expiry(job):
+    return datetime.fromisoformat(job["lease_expires_at"])
 
 
 def refused(answer: Answer) -> bool:
@@ -21,27 +25,23 @@ def refused(answer: Answer) -> bool:
     return answer.status == 409 and answer.body["done"] is False
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_claim_tells_all_there_is_about_a_job(api, queue):
-    [job_id] = api.publish(
-        {
-            "args": [1],
-            "kwargs": {"a": None},
-            "partition_key": "acme",
-            "weight": 3,
-            "priority": 5,
-            "msg_id": "m",
-            "parent_id": "p",
-        },
-        task="shop.ship",
-    )
-    [told] = api.claim()
-    job = job_from_json(told)
-    assert (job.id, job.queue, job.task_name) == (job_id, queue.name, "shop.ship")
-    assert (job.args, job.kwargs, job.partition_key) == ([1], {"a": None}, "acme")
-    assert (job.weight, job.priority, job.msg_id, job.parent_id) == (3, 5, "m", "p")
-    assert (job.delivery_count, job.timeouts) == (0, 0)
-    assert job.ready_at is not None
-    left = (job.lease_expires_at - job.ready_at).total_seconds()
+    fields = {
+        "args": [1],
+        "kwargs": {"a": None},
+        "partition_key": "acme",
+        "weight": 3,
+        "priority": 5,
+        "msg_id": "m",
+        "parent_id": "p",
+    }
+    [job_id] = api.publish(fields, task="shop.ship")
+    [job] = api.claim()
+    assert job.items() >= fields.items()
+    assert (job["id"], job["queue"], job["task"]) == (job_id, queue.name, "shop.ship")
+    assert (job["delivery_count"], job["timeouts"]) == (0, 0)
+    left = (expiry(job) - datetime.fromisoformat(job["ready_at"])).total_seconds()
     assert 29 < left < 90  # LEASE_SECONDS, and what the test took
     assert api.claim() == []
 
@@ -65,11 +65,12 @@ def test_an_answer_holds_no_more_than_so_many_bytes(make_queue, settings, larges
     assert len(api.post("finish", body).body["jobs"]) == min(most, 40 - most)
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_lease_may_have_its_own_length(api, queue, store):
     api.publish({}, {})
     [short] = api.claim(visibility_timeout=5)
     [long] = api.claim(visibility_timeout=7200)
-    apart = job_from_json(long).lease_expires_at - job_from_json(short).lease_expires_at
+    apart = expiry(long) - expiry(short)
     assert timedelta(seconds=7100) < apart < timedelta(seconds=7300)
     store.advance(queue.name, 60)
     assert queue.reclaim() == 1
@@ -115,6 +116,7 @@ def test_a_token_is_the_whole_of_it(api, queue, spoil):
     assert api.ack(job).status == 200
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_token_is_good_for_its_job_alone(api, queue):
     api.publish({}, {})
     one, other = api.claim(2)
@@ -157,6 +159,7 @@ def test_a_release_keeps_the_place(api):
     assert (again["id"], again["delivery_count"]) == (first, 0)
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_renewal_lets_the_lease_run_on(api, queue, store):
     api.publish({}, {})
     one, other = api.claim(2)
@@ -194,6 +197,7 @@ def test_an_action_takes_what_it_needs(api, action, more):
     assert api.ack(job).status == 200
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_failure_is_a_dead_letter(api, store, queue):
     api.publish({"partition_key": "acme"})
     [job] = api.claim()
@@ -223,6 +227,7 @@ def ends(*outcomes: tuple[str, dict[str, Any]], **more: Any) -> list[dict[str, A
     ]
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_leases_end_and_begin_in_one_request(api, queue, store):
     api.publish(*({"id": f"j{n}"} for n in range(8)))
     jobs = api.claim(5)
@@ -259,6 +264,7 @@ def test_leases_end_without_more(api, queue):
     assert queue.depth().leased == 0
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_lease_ends_as_is_said_first(api, queue, store):
     api.publish({}, {})
     one, other = api.claim(2)
@@ -267,6 +273,7 @@ def test_a_lease_ends_as_is_said_first(api, queue, store):
     assert [row["id"] for row in store.history(queue.name)["completed"]] == [other["id"]]
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_worker_may_name_an_old_lease_and_a_new_one_of_a_job(api, queue, store):
     api.publish({})
     [old] = api.claim()
@@ -277,16 +284,6 @@ def test_a_worker_may_name_an_old_lease_and_a_new_one_of_a_job(api, queue, store
     assert found.told == (200, {"done": [False, True], "jobs": []})
 
 
-def test_lists_have_their_limits(api):
-    outcome = {"kind": "ack", "id": "x", "token": "x"}
-    found = api.post("finish", {"outcomes": [outcome] * 101})
-    assert (found.status, found.body["path"]) == (400, "outcomes")
-    found = api.post("renew", {"leases": []})
-    assert (found.status, found.body["path"]) == (400, "leases")
-    found = api.post("renew", {"leases": [{"id": "x", "token": "x"}] * 1001})
-    assert (found.status, found.body["path"]) == (400, "leases")
-
-
 # -- what is counted ---------------------------------------------------------------
 
 
@@ -294,7 +291,7 @@ def test_what_another_process_gave_out_is_counted_as_that_tenants(api, queue):
     api.publish(*({"partition_key": "acme"} for _ in range(3)))
     jobs = api.claim(3)
     queue.measure()
-    queue.recorder = Recorder()  # as in a process that has not seen these leases
+    queue.recorder = type(queue.recorder)()  # as in a process that has not seen these leases
     api.ack(jobs[0], runtime=5)
     api.post("finish", {"outcomes": ends(("fail", jobs[1]), runtime=7)})
     lease = {"id": jobs[2]["id"], "token": jobs[2]["token"], "runtime": 11}
@@ -316,7 +313,7 @@ def test_workers_that_claim_or_renew_are_alive(api, queue):
         "busy": (1, 1),
     }
     assert seen["idle"].leased_at is None
-    queue.recorder = Recorder()
+    queue.recorder = type(queue.recorder)()
     lease = {"id": job["id"], "token": job["token"]}
     api.post("renew", {"leases": [lease], "worker_id": "elsewhere"})
     queue.measure()

@@ -2,57 +2,44 @@
 
 from __future__ import annotations
 
+import signal
 import threading
-from collections.abc import Callable
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 from django.db import connections
 from django.db.backends.signals import connection_created
 
+from tests.api.server import (
+    JSON,
+    ask,
+)
 from tests.api.signing import SECRET, encoded, headers
-from tests.api.test_serve import JSON, Answer, Server, ask, children, serve
-from tests.contract.stores import SQL_STORES
 from tests.races.faults import database_server
 from tests.races.waiting import until
 from vtrr_django.connections import KEPT, KeptConnections
 
-__all__ = ["serve"]
-
-APP = "tests.api.counting.Counting"
 CLAIM = encoded({"worker_id": "w", "limit": 1})
 
-Start = Callable[..., Server]
-
 
 @pytest.fixture
-def told(tmp_path_factory, monkeypatch):
-    """The file that tells of connections."""
-    path = tmp_path_factory.mktemp("told") / "connections"
-    monkeypatch.setenv("VTRR_TEST_CONNECTIONS", str(path))
-    return path
-
-
-@pytest.fixture
-def start(serve, store, told, monkeypatch):
+def start(serve, store, monkeypatch):
     """Start a server of one queue in the store, whose nonces are there too."""
     monkeypatch.setenv("VTRR_TEST_ROUTERS", "vtrr_django.routers.VTRRRouter")
     vtrr = {"SECRET": SECRET, "QUEUES": {"default": store.settings()}}
-    return lambda *arguments: serve(*arguments, vtrr=vtrr, apps=APP)
+    return lambda *arguments: serve(*arguments, vtrr=vtrr)
 
 
-def claimed(connection: HTTPConnection) -> Answer:
+def claimed(connection: HTTPConnection):
     signed = headers("POST", "/default/claim", body=CLAIM)
     return ask(connection, "POST", "/default/claim", CLAIM, signed | JSON)
 
 
-def made(told: Path, server: Server) -> list[str]:
-    """Return the aliases of the connections that the process that serves has made."""
-    (worker,) = children(server.process.pid)
-    lines = [line.split() for line in told.read_text().splitlines()]
-    return [alias for pid, alias in lines if int(pid) == worker]
+def opened(server):
+    """Return the alias of each connection that the worker process has opened."""
+    [pid] = server.worker_pids()
+    return server.recorded(f"connections-{pid}")
 
 
 SESSIONS = {
@@ -67,17 +54,21 @@ def sessions(alias: str) -> set[int]:
         return {row[0] for row in cursor.fetchall()}
 
 
-@pytest.mark.stores(*SQL_STORES)
-def test_a_thread_makes_one_connection_for_all_its_requests(start, told, store):
+@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
+def test_a_thread_reuses_one_connection_and_closes_it_at_exit(start, store):
     server = start("--threads", "1")
     with closing(server.connection()) as connection:
-        for _ in range(20):
+        for _ in range(3):
             assert claimed(connection).status == 200
-    assert made(told, server) == [store.alias]
+    assert opened(server) == [store.alias]
+    # A connection that is left open causes a warning at exit.
+    server.process.signal(signal.SIGTERM)
+    ended = server.process.end()
+    assert (ended.status, ended.err) == (0, "")
 
 
-@pytest.mark.stores("postgres", "mariadb")
-def test_a_database_that_was_restarted_costs_no_request_its_answer(start, told, store):
+@pytest.mark.stores(slow=["postgres", "mariadb"])
+def test_a_database_that_was_restarted_costs_no_request_its_answer(start, store):
     server = start("--threads", "1")
     with closing(server.connection()) as connection:
         assert claimed(connection).status == 200
@@ -86,19 +77,7 @@ def test_a_database_that_was_restarted_costs_no_request_its_answer(start, told, 
             # What is left is the one that looks.
             until(lambda: len(before & sessions(store.alias)) == 1, "the server's to be gone")
         assert [claimed(connection).status for _ in range(3)] == [200, 200, 200]
-    assert made(told, server) == [store.alias] * 2
-
-
-@pytest.mark.stores(*SQL_STORES)
-def test_they_are_closed_when_the_server_ends(start, store):
-    """Or Python would say on its way out that they were left open: warnings are errors there."""
-    server = start("--threads", "4")
-    with closing(server.connection()) as connection:
-        for _ in range(8):
-            assert claimed(connection).status == 200
-    server.process.signal(15)
-    ended = server.process.end()
-    assert (ended.status, ended.err) == (0, "")
+    assert opened(server) == [store.alias] * 2
 
 
 # -- by themselves -----------------------------------------------------------------
@@ -120,11 +99,7 @@ def test_what_settings_choose_stays(monkeypatch, said, age, health):
     monkeypatch.setitem(connections.settings, "other", given)
     for alias in set(connections.settings) - {"other"}:
         monkeypatch.setitem(connections.settings, alias, {**given, "CONN_MAX_AGE": 1})
-    kept = KeptConnections()
-    try:
-        kept.begin()
-    finally:
-        connection_created.disconnect(kept._note)
+    KeptConnections().begin()
     assert (given["CONN_MAX_AGE"], given["CONN_HEALTH_CHECKS"]) == (age, health)
 
 

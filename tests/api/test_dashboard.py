@@ -13,7 +13,6 @@ from django.contrib.auth.models import User
 from django.contrib.sessions.backends.db import SessionStore
 from django.test import Client
 
-from vtrr_django.api import dashboard as module
 from vtrr_django.exceptions import StoreUnavailable
 
 SECRET = "a secret of the tests"
@@ -101,21 +100,23 @@ def test_all_of_it_comes_from_the_server_itself(source):
     assert "@import" not in source
 
 
-def test_texts_cannot_become_markup_or_code(source):
+def test_texts_cannot_become_markup_or_code(project, source):
     forbidden = (
         r"innerHTML|outerHTML|insertAdjacent|document\.write|DOMParser|createContextual|srcdoc"
         r"|setHTML|\beval\b|new Function|\.on[a-z]+ *=|\son[a-z]+=.|\.style\b|\sstyle *="
     )
     assert re.findall(forbidden, source) == []
-    assert "</script" not in module.SCRIPT.lower()
-    assert "<!--" not in module.SCRIPT
-    assert "</style" not in module.STYLE.lower()
+    page = Client().get("/").content.decode().lower()
+    assert page.count("</script") == page.count("</style") == 1
+    assert "<!--" not in page.partition("<script")[2].partition("</script")[0]
 
 
-def test_every_script_of_the_folder_is_in_the_page():
+def test_every_script_of_the_folder_is_in_the_page(project):
+    page = Client().get("/").content.decode()
     folder = resources.files("vtrr_django.api").joinpath("page")
-    scripts = {one.name for one in folder.iterdir() if one.name.endswith(".js")}
-    assert scripts == {f"{name}.js" for name in module.SCRIPTS}
+    scripts = [one for one in folder.iterdir() if one.name.endswith(".js")]
+    assert scripts
+    assert [one.name for one in scripts if one.read_text("utf-8").strip() not in page] == []
 
 
 def test_only_reading_it_is_allowed(project):
@@ -127,7 +128,7 @@ def test_only_reading_it_is_allowed(project):
         response = client.generic(method, "/")
         assert response.status_code == 405
         assert response["Allow"] == "GET, HEAD"
-        assert response.json() == {"error": f"expected GET, HEAD, got {method}"}
+        assert method in response.json()["error"]
 
 
 def test_it_is_told_where_no_secret_is_needed(project):

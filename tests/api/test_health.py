@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import base64
 from typing import Any
 
 import pytest
-from django.contrib.auth.models import Permission, User
 from django.test import Client
 
-from tests.api.signing import SECRET, SignedClient, headers
+from tests.api.signing import SECRET, SignedClient, basic, headers, staff
 from vtrr_django import StoreUnavailable
 from vtrr_django.api import nonces
 
@@ -23,18 +21,6 @@ def _site(settings):
     settings.ROOT_URLCONF = "vtrr_django.api.urls"
     settings.ALLOWED_HOSTS = ["*"]
     settings.VTRR = {"QUEUES": {"default": {}}, "SECRET": SECRET}
-
-
-def basic(secret: str) -> dict[str, str]:
-    return {"authorization": "Basic " + base64.b64encode(f"vtrr:{secret}".encode()).decode()}
-
-
-def staff(*permissions: str) -> Client:
-    person = User.objects.create_user("ann", is_staff=True)
-    person.user_permissions.set(Permission.objects.filter(codename__in=permissions))
-    client = Client()
-    client.force_login(person)
-    return client
 
 
 def is_full(told: dict[str, Any]) -> bool:
@@ -52,7 +38,8 @@ def test_a_probe_needs_no_credentials_and_is_told_the_status_alone(settings):
 
 
 @pytest.mark.parametrize(
-    "more", [basic("guessed"), headers("GET", "/health", secret="guessed"), {"cookie": "x=y"}]
+    "more",
+    [basic(password=b"guessed"), headers("GET", "/health", secret="guessed"), {"cookie": "x=y"}],
 )
 def test_who_is_not_known_is_a_stranger(more):
     response = Client().get("/health", headers=more)
@@ -61,7 +48,7 @@ def test_who_is_not_known_is_a_stranger(more):
 
 def test_who_has_the_secret_is_told_all():
     assert is_full(SignedClient().request("GET", "/health").json())
-    assert is_full(Client().get("/health", headers=basic(SECRET)).json())
+    assert is_full(Client().get("/health", headers=basic()).json())
 
 
 def test_a_signature_counts_once():

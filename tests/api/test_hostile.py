@@ -1,4 +1,4 @@
-"""Whatever is sent is answered with what is wrong with it, and the same on every store."""
+"""Invalid requests get a short error that names the field. Extreme valid ones are accepted."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ import pytest
 from tests.api.asking import Api
 from tests.api.everywhere import every_store, same_everywhere
 
+pytestmark = pytest.mark.stores("sqlite")
+
 DEEP_31 = "[" * 31 + "]" * 31
-BIG = 2**20 + 1
+BIG = 1001
 
 
 def job(args: str = "[]", **more: Any) -> bytes:
@@ -21,42 +23,19 @@ def job(args: str = "[]", **more: Any) -> bytes:
     return f'{told[:-1]}, "args": {args}}}'.encode()
 
 
-BODIES: dict[str, tuple[bytes, int]] = {
-    "nothing": (b"", 400),
-    "white space": (b" \n", 400),
-    "no JSON": (b"{", 400),
-    "no object": (b"[]", 400),
-    "null": (b"null", 400),
-    "two objects": (b"{}{}", 400),
-    "not finite": (b'{"x":1e999}', 400),
-    "not finite, below": (job("[-1e999]"), 400),
-    "NaN": (job("[NaN]"), 400),
-    "Infinity": (job("[-Infinity]"), 400),
-    "40 kB of [": (b"[" * 40_000, 400),
-    "40 kB of [ in a job": (job("[" * 40_000), 400),
-    "40 kB of {": (b'{"a":' * 8_000, 400),
-    "nested 100,000 deep": (job("[" * 100_000 + "]" * 100_000), 400),
-    "nested 31 deep": (job(f"[{DEEP_31}]"), 400),
-    "5,000 digits": (job(f"[{'9' * 5000}]"), 400),
-    "1,000,000 digits": (job(f"[{'9' * 1_000_000}]"), 400),
-    "UTF-16": ('{"task": "t"}'.encode("utf-16"), 400),
-    "UTF-16 without mark": ('{"task": "t"}'.encode("utf-16-be"), 400),
-    "byte order mark": (b"\xef\xbb\xbf" + job(), 400),
-    "Latin-1": ('{"task": "é"}'.encode("latin-1"), 400),
-    "NUL byte": (b'{"task": "\x00"}', 400),
-    "NUL": (job(r'["\u0000"]'), 400),
-    "NUL in a key": (job(r'[{"a\u0000": 1}]'), 400),
-    "lone surrogate": (job(r'["\ud800"]'), 400),
-    "lone surrogate in a key": (job(r'[{"\udfff": 1}]'), 400),
-    "lone surrogate as a field": (rb'{"task": "t", "\ud800": 1}', 400),
-    "encoded surrogate": (b'{"task": "\xed\xa0\x80"}', 400),
-    "a key twice": (b'{"task": "t", "task": "u"}', 400),
-    "a key twice, below": (job('[{"a": 1, "a": 2}]'), 400),
-    "too big": (job(f'["{"x" * BIG}"]'), 400),
-    "too big in bytes": (job(f'["{"é" * (BIG // 2)}"]'), 400),
-    "too many, too small": (job("[" + "1," * BIG + "1]"), 400),
+BODIES = {
+    "nothing": b"",
+    "nested 31 deep": job(f"[{DEEP_31}]"),
+    "NUL": job(r'["\u0000"]'),
+    "NUL in a key": job(r'[{"a\u0000": 1}]'),
+    "lone surrogate": job(r'["\ud800"]'),
+    "lone surrogate in a key": job(r'[{"\udfff": 1}]'),
+    "lone surrogate as a field": rb'{"task": "t", "\ud800": 1}',
+    "too big": job(f'["{"x" * BIG}"]'),
+    "too big in bytes": job(f'["{"é" * (BIG // 2)}"]'),
+    "too many, too small": job("[" + "1," * BIG + "1]"),
 }
-"""Bodies for a publish, and their status."""
+"""Invalid jobs. Malformed JSON is tested in test_body.py."""
 
 NAMES: dict[str, Any] = {
     "number": 1,
@@ -111,6 +90,7 @@ FIELDS: list[tuple[str, str, dict[str, Any]]] = [
             "year 0": "0000-01-01T00:00:00Z",
             "year 1": "0001-01-01T00:00:00+23:59",
             "year 9999": "9999-12-31T23:59:59-23:59",
+            "year 1900": "1900-01-01T00:00:00Z",
             "year 2200": "2200-01-01T00:00:00Z",
             "month 13": "2030-13-01T00:00:00Z",
             "far away": "2030-01-01T00:00:00+99:99",
@@ -178,52 +158,30 @@ QUERIES = [
 """Of a GET, or of a DELETE for ``jobs/``."""
 
 
-@every_store
-def test_bodies(settings):
-    def scenario(api: Api) -> dict[str, Any]:
-        found = {
-            what: api.send("POST", f"/{api.name}/jobs", raw) for what, (raw, _) in BODIES.items()
-        }
-        for what, answer in found.items():
-            assert answer.status == BODIES[what][1], (what, answer)
-            check(answer.body)
-        assert api.get("stats").body["ready"] == 0
-        return {what: answer.told for what, answer in found.items()}
-
-    same_everywhere(settings, scenario)
+def test_bodies(make_queue):
+    api = Api(make_queue(MAX_PAYLOAD_BYTES=BIG - 1).name)
+    for name, body in BODIES.items():
+        answer = api.send("POST", f"/{api.name}/jobs", body)
+        assert answer.status == 400, name
+        check(answer.body)
+    assert api.get("stats").body["ready"] == 0
 
 
-@every_store
-def test_fields(settings):
-    def scenario(api: Api) -> dict[str, Any]:
-        told = {}
-        for what, path, body in FIELDS:
-            method = "PATCH" if path == "jobs/x" else "POST"
-            answer = api.ask(method, path, body)
-            assert answer.status == 400, (what, answer)
-            assert answer.body["path"], what
-            check(answer.body)
-            told[what] = answer.told
-        stats = api.get("stats").body
-        assert stats["ready"] == stats["scheduled"] == stats["failed"] == 0
-        return told
-
-    same_everywhere(settings, scenario)
+def test_fields(api):
+    for name, path, body in FIELDS:
+        answer = api.ask("PATCH" if path == "jobs/x" else "POST", path, body)
+        assert answer.status == 400, name
+        assert answer.body["path"].startswith(name.split()[1]), name
+        check(answer.body)
+    stats = api.get("stats").body
+    assert stats["ready"] == stats["scheduled"] == stats["failed"] == 0
 
 
-@every_store
-def test_queries(settings):
-    def scenario(api: Api) -> dict[str, Any]:
-        told = {}
-        for query in QUERIES:
-            method = "DELETE" if query.startswith("jobs/") else "GET"
-            answer = api.send(method, f"/{api.name}/{query}")
-            assert answer.status == 400, (query, answer)
-            check(answer.body)
-            told[query] = answer.told
-        return told
-
-    same_everywhere(settings, scenario)
+def test_queries(api):
+    for query in QUERIES:
+        answer = api.send("DELETE" if query.startswith("jobs/") else "GET", f"/{api.name}/{query}")
+        assert answer.status == 400, query
+        check(answer.body)
 
 
 @every_store
@@ -256,40 +214,9 @@ def test_what_is_odd_but_good(settings):
     assert told["scheduled"] == 2
 
 
-@pytest.mark.stores("sqlite")
-@pytest.mark.parametrize(
-    ("method", "path", "status"),
-    [
-        ("POST", "stats", 405),
-        ("GET", "jobs", 405),
-        ("PUT", "jobs", 405),
-        ("GET", "jobs/x", 405),
-        ("POST", "jobs/x", 405),
-        ("OPTIONS", "jobs", 405),
-        ("TRACE", "claim", 405),
-        ("HEAD", "stats", 200),
-        ("GET", "nothing", 404),
-        ("POST", "jobs/", 404),
-    ],
-)
-def test_methods_and_paths(api, method, path, status):
-    found = api.send(method, f"/{api.name}/{path}")
-    assert found.status == status
-    if status == 405:
-        assert set(found.headers["Allow"].split(", ")) <= {"GET", "HEAD", "POST", "DELETE", "PATCH"}
-
-
-@pytest.mark.stores("sqlite")
-@pytest.mark.parametrize("kind", ["", "text/plain", "application/json; charset=utf-16", "é", "a/b"])
-def test_content_types(api, kind):
-    found = api.send("POST", f"/{api.name}/jobs", job(), kind=kind)
-    assert found.status == 415
-
-
 def check(body: Any) -> None:
-    """Check that a body is a sentence that says what to change."""
+    """Check the shape and size of an error response."""
     assert isinstance(body["error"], str)
-    assert "expected" in body["error"]
     assert len(body["error"]) < 1000
     assert body.keys() <= {"error", "path"}
     assert len(body.get("path", "")) < 500

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Any
 
 import pytest
 
 from tests.api.asking import Api
 from tests.api.everywhere import every_store, same_everywhere
+from tests.api.server import (
+    closed_port,
+)
 from tests.races.waiting import until
 from vtrr_django.api import upkeep
-from vtrr_django.domain.transport import time_from_text
+
+pytestmark = pytest.mark.stores("sqlite")
 
 SECRET = "top-secret-argument"
 
@@ -29,10 +34,11 @@ def test_stats_are_those_of_the_queue(api, queue):
     assert (run["id"], run["runtime"]) == (done["id"], 1.5)
     [failure] = found.body["recent_failures"]
     assert (failure["id"], failure["reason"]) == (failed["id"], "no")
-    assert time_from_text(failure["failed_at"])
+    assert datetime.fromisoformat(failure["failed_at"])
     assert found.body.keys() == queue.stats().keys()
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_the_list_of_queues(api, queue, settings):
     api.publish({}, {}, {"delay": 50})
     [job] = api.claim(worker_id="somebody")
@@ -65,8 +71,14 @@ def test_the_list_of_queues(api, queue, settings):
     assert told["oldest_wait_seconds"] > 0
 
 
-def test_a_queue_that_does_not_answer_says_so_and_the_others_are_told(api, store, settings):
-    away = {"ENGINE": "redis", "URL": "redis://127.0.0.1:1/0"}
+@pytest.fixture
+def port():
+    with closed_port() as port:
+        yield port
+
+
+def test_an_unavailable_queue_does_not_hide_the_others(api, settings, port):
+    away = {"ENGINE": "redis", "URL": f"redis://127.0.0.1:{port}/0"}
     settings.VTRR = {"QUEUES": {**settings.VTRR["QUEUES"], "away": away}}
     found = api.send("GET", "/queues")
     assert found.status == 200
@@ -109,9 +121,10 @@ def test_minutes(api, queue, monkeypatch):
     [looked] = [one for one in found if one["ready"] is not None]
     assert (looked["ready"], looked["leased"], looked["scheduled"]) == (2, 0, 0)
     assert looked["waiting"] == {"a": 1, "b": 1}
-    assert time_from_text(looked["at"])
+    assert datetime.fromisoformat(looked["at"])
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_arguments_are_not_told(api, make_queue):
     api.publish({"args": [SECRET], "kwargs": {"k": SECRET}}, *[{"args": [SECRET]}] * 3)
     jobs = api.claim(2)

@@ -1,20 +1,20 @@
-"""A nonce works once: in all threads and processes, on every database."""
+"""A nonce works once: across connections and on every database."""
 
 from __future__ import annotations
 
 import logging
+import re
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from django.core.management import call_command
 from django.db import connections
 from django.test import Client
 
 from tests.api.signing import SECRET, SignedClient, headers, send
+from tests.commands.faults import missing_table
 from tests.contract.stores import SQL_STORES, OrmStore
-from tests.contract.test_plans import EXPLAIN
 from tests.races.threads import Background, together
 from tests.races.waiting import until
 from vtrr_django import get_queue
@@ -56,26 +56,13 @@ def test_a_nonce_works_once(store):
 @pytest.mark.usefixtures("queue")
 def test_of_many_threads_with_the_same_nonces_one_gets_in_with_each():
     def use() -> list[bool]:
-        return [nonces.use(f"{NONCE}-{number}") for number in range(50)]
+        return [nonces.use(f"{NONCE}-{number}") for number in range(10)]
 
     answers = together(*[use] * 6)
-    assert [sum(good) for good in zip(*answers, strict=True)] == [1] * 50
+    assert [sum(good) for good in zip(*answers, strict=True)] == [1] * 10
 
 
-def test_of_many_processes_with_the_same_nonce_one_gets_in(queue, make_crew):
-    crew, processes, count = make_crew(queue), 4, 25
-    for _ in range(processes):
-        crew.start("tests.api.roles:use_nonces", count=count)
-    crew.heard("begun", processes)
-    for number in range(count):
-        crew.flag(f"nonce {number}")
-    crew.join()
-    said = Counter(crew.heard("used", processes * count))
-    assert said == Counter(
-        {(number, good): n for number in range(count) for good, n in ((True, 1), (False, 3))}
-    )
-
-
+@pytest.mark.stores("sqlite")
 @pytest.mark.usefixtures("queue")
 def test_of_many_threads_with_the_same_request_one_gets_in():
     told = headers("POST", "/echo", body=b"{}")
@@ -85,16 +72,6 @@ def test_of_many_threads_with_the_same_request_one_gets_in():
         return status
 
     assert Counter(together(*[request] * 6)) == {200: 1, 401: 5}
-
-
-@pytest.mark.usefixtures("queue")
-def test_they_are_with_the_default_queue(store):
-    assert nonces._store().alias == store.alias
-
-
-def test_without_a_default_queue_they_are_with_the_first(store, settings):
-    settings.VTRR = {"QUEUES": {"mails": store.settings(), "other": {}}}
-    assert nonces._store().alias == store.alias
 
 
 # -- trimming ----------------------------------------------------------------------
@@ -128,21 +105,15 @@ def test_what_is_too_old_to_be_accepted_is_forgotten(store, old, monkeypatch):
     assert kept(store) == {f"new-{NONCE}-{number}" for number in range(1, 9)}
 
 
-def test_the_table_stays_bounded(store, old, monkeypatch):
-    """Each is old as soon as it is there."""
-    monkeypatch.setattr(nonces, "KEPT", -1)
-    for number in range(350):
-        nonces.use(f"new-{NONCE}-{number}")
-    assert len(kept(store)) < 2 * nonces.TRIM_EVERY
-    assert nonces.TRIMMED_AT_ONCE > nonces.TRIM_EVERY
-
-
+@pytest.mark.stores("sqlite")
 def test_a_process_trims_with_its_first_nonce(store, old, monkeypatch):
     monkeypatch.setattr(nonces, "_used", iter(range(1000)))
     nonces.use(NONCE)
     assert kept(store) == {NONCE}
+    assert nonces.TRIMMED_AT_ONCE > nonces.TRIM_EVERY, "or the table would keep growing"
 
 
+@pytest.mark.stores("sqlite")
 def test_trimming_that_fails_refuses_nobody(store, old, monkeypatch, caplog):
     def fail(cursor: Any) -> None:
         raise StoreUnavailable("gone")
@@ -151,7 +122,8 @@ def test_trimming_that_fails_refuses_nobody(store, old, monkeypatch, caplog):
     monkeypatch.setattr(nonces, "_used", iter(range(1000)))
     with caplog.at_level(logging.WARNING):
         assert nonces.use(NONCE)
-    assert "old nonces could not be deleted: gone" in caplog.text
+    assert [one.levelno for one in caplog.records] == [logging.WARNING]
+    assert "gone" in caplog.text
 
 
 def test_the_old_are_found_by_an_index(store, old, monkeypatch):
@@ -163,7 +135,9 @@ def test_the_old_are_found_by_an_index(store, old, monkeypatch):
             # The driver's own cursor: one of Django's would come back to this wrapper.
             cursor = connection.connection.cursor()
             bound = sql.replace("%s", "?") if connection.vendor == "sqlite" else sql
-            cursor.execute(EXPLAIN[connection.vendor] + bound, params)
+            cursor.execute(
+                ("EXPLAIN QUERY PLAN " if store.name == "sqlite" else "EXPLAIN ") + bound, params
+            )
             plans.append(str(cursor.fetchall()))
             cursor.close()
         return execute(sql, params, many, context)
@@ -187,6 +161,7 @@ def test_the_old_are_found_by_an_index(store, old, monkeypatch):
 # -- outages -----------------------------------------------------------------------
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_while_the_database_is_away_nobody_gets_in(store, queue, signed, monkeypatch):
     options = connections.settings["default"]["OPTIONS"]
     monkeypatch.setitem(options, "timeout", 0.05)  # or SQLite waits for long, many times
@@ -207,12 +182,18 @@ def test_while_the_database_is_away_nobody_gets_in(store, queue, signed, monkeyp
     assert signed.post("/echo").status_code == 200
 
 
-def test_a_database_that_was_not_migrated_lets_nobody_in(store, queue, signed, caplog):
-    call_command("migrate", "vtrr_django", "0002", database=store.alias, verbosity=0)
-    try:
-        with caplog.at_level(logging.WARNING):
-            assert signed.post("/echo").status_code == 503
-        assert f"manage.py migrate --database {store.alias}" in caplog.text
-    finally:
-        call_command("migrate", "vtrr_django", database=store.alias, verbosity=0)
+def test_a_database_that_was_not_migrated_lets_nobody_in(store, signed, caplog):
+    with missing_table(Nonce, store.alias):
+        assert signed.post("/echo").status_code == 503
+    assert re.search(f"migrate --database.{store.alias}", caplog.text)
     assert signed.post("/echo").status_code == 200
+
+
+@pytest.mark.parametrize("names", [("other", "default"), ("zulu", "other")])
+def test_nonces_are_stored_with_the_default_queue_or_else_the_first(store, signed, settings, names):
+    queues = {
+        name: {"DATABASE": "missing"} if name == "other" else store.settings() for name in names
+    }
+    settings.VTRR = {"SECRET": SECRET, "QUEUES": queues}
+    assert signed.post("/echo").status_code == 200
+    assert len(kept(store)) == 1

@@ -14,9 +14,12 @@ from tests import services
 from vtrr_django.api import urls
 from vtrr_django.api.openapi import document
 from vtrr_django.api.operations import OPERATIONS
-from vtrr_django.domain.values import MAX_DUE_YEAR, MIN_DUE_YEAR
 
-jsonschema_rs = services.need_package("jsonschema_rs")
+
+@pytest.fixture
+def jsonschema_rs():
+    return services.need_package("jsonschema_rs")
+
 
 DOCUMENT = document()
 
@@ -40,7 +43,7 @@ def test_what_is_described_is_what_is_done(operation):
     assert set(operation.required) <= set(operation.query)
     described = DOCUMENT["paths"][operation.path][operation.method.lower()]
     assert described["operationId"] == operation.name
-    optional = [{}, *document()["paths"]["/queues"]["get"]["security"]]
+    optional = [{}, *DOCUMENT["paths"]["/queues"]["get"]["security"]]
     assert (described["security"] == optional) == (not operation.endpoint.auth)
     assert str(operation.status) in described["responses"]
     assert all(one["description"] for one in described["responses"].values())
@@ -52,7 +55,7 @@ def test_names_are_given_once():
     assert len(names) == len(set(names))
 
 
-def test_every_schema_is_one_and_every_reference_leads_to_one():
+def test_every_schema_is_one_and_every_reference_leads_to_one(jsonschema_rs):
     schemas = DOCUMENT["components"]["schemas"]
     for schema in schemas.values():
         jsonschema_rs.meta.validate(schema)
@@ -77,14 +80,14 @@ def test_every_schema_is_one_and_every_reference_leads_to_one():
                 {"task": "t", "scheduled_at": f"{good}-06-01T00:00:00Z"},
                 {"task": "t", "scheduled_at": f"{bad}-06-01T00:00:00Z"},
             )
-            for good, bad in ((MIN_DUE_YEAR, MIN_DUE_YEAR - 1), (MAX_DUE_YEAR, MAX_DUE_YEAR + 1))
+            for good, bad in ((1970, 1969), (2199, 2200))
         ),
         ("Job", {"task": "t", "kwargs": {"": {}}}, {"task": "t", "kwargs": {"\x00": 1}}),
         ("Requeue", {"ids": ["a"], "limit": None}, {"ids": ["a"], "limit": 1}),
         ("Change", {"action": "release", "token": "x"}, {"action": "ack", "token": "x"}),
     ],
 )
-def test_schemas_say_what_the_api_does(name, good, bad):
+def test_schemas_say_what_the_api_does(jsonschema_rs, name, good, bad):
     whole = {"$ref": f"#/components/schemas/{name}", "components": DOCUMENT["components"]}
     validator = jsonschema_rs.validator_for(whole)
     assert validator.is_valid(good)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 from django.test import Client
 
@@ -11,7 +13,7 @@ from vtrr_django.api.operations import OPERATIONS
 pytestmark = pytest.mark.django_db
 
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "BREW")
-PATHS = sorted({one.path for one in OPERATIONS if one.endpoint.auth})
+PATHS = sorted({one.path for one in OPERATIONS} - {"/health"})
 PUBLIC = ["/health", "/openapi.json", "/"]
 
 
@@ -31,33 +33,30 @@ def addresses(path: str) -> list[str]:
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_a_stranger_is_told_401_whatever_the_method_and_whatever_there_is(known, path):
-    told = set()
-    for address in addresses(path):
-        for method in METHODS:
-            for body, kind in [(b"{}", "application/json"), (b"no JSON", "text/plain"), (b"", "")]:
-                if not body and method in {"POST", "PUT", "PATCH"}:
-                    continue
-                answer = Client().generic(method, address.replace("\x00", "%00"), body, kind)
-                text = "" if method == "HEAD" else answer.content.decode()
-                told.add((answer.status_code, text, answer.headers.get("Allow")))
-            answer = Client().generic(method, f"/%ff{address}?%ff=%ff&%ff=1")
-            assert answer.status_code in {401, 404}  # the shape of some is no longer known
-    empty = {one for one in told if not one[1]}
-    assert told - empty == {(401, '{"error":"unauthorized"}', None)}
-    assert empty == {(401, "", None)}
+def test_every_unauthenticated_request_gets_the_same_401(known, path):
+    client = Client()
+    expected = client.get("/queues").content
+    existing, *others = addresses(path)
+    requests = [(method, existing, b"{}", "application/json") for method in METHODS]
+    for method in {one.method for one in OPERATIONS if one.path == path}:
+        body = b"{}" if method in {"POST", "PATCH"} else b""
+        requests += [(method, url, body, "application/json") for url in (existing, *others)]
+        requests += [(method, f"{existing}?%ff=%ff&%ff=1", b"no JSON", "text/plain")]
+    for method, url, body, kind in requests:
+        response = client.generic(method, url.replace("\x00", "%00"), body, kind)
+        assert (response.status_code, response.headers.get("Allow")) == (401, None), (method, url)
+        assert response.content == (b"" if method == "HEAD" else expected)
 
 
 @pytest.mark.parametrize("path", PATHS)
 def test_who_is_known_is_told_what_is_wrong(known, path):
     here = {one.method for one in OPERATIONS if one.path == path}
     here |= {"HEAD"} if "GET" in here else set()
-    for address in addresses(path)[:2]:
-        for method in set(METHODS) - here:
-            for body in (b"{}", None):  # without one, its length is not said
-                answer = known.request(method, address, body)
-                assert answer.status_code == 405, method
-                assert set(answer.headers["Allow"].split(", ")) == here
+    variants = itertools.cycle(itertools.product(addresses(path)[:2], (b"{}", None)))
+    for method in sorted(set(METHODS) - here):
+        answer = known.request(method, *next(variants))
+        assert answer.status_code == 405, method
+        assert set(answer.headers["Allow"].split(", ")) == here
 
 
 @pytest.mark.parametrize("path", PUBLIC)

@@ -16,19 +16,16 @@ from urllib.parse import quote, urlencode
 
 import httpx
 import pytest
-from django.contrib.auth.models import Permission, User
-from django.test import Client
 
 from tests import services
-from tests.api.signing import SECRET, encoded, headers
-from tests.api.test_serve import serve
+from tests.api.server import JOB, JSON, running_server
+from tests.api.signing import SECRET, encoded, headers, staff
 from tests.ports import claim_port
+from tests.races.threads import Background
 from tests.races.waiting import PATIENCE, until
 from tests.test_readme import section
 from vtrr_django.client import RemoteQueue
-from vtrr_django.models import Job
-
-__all__ = ["serve"]
+from vtrr_django.models import Job, Nonce
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -38,8 +35,6 @@ VTRR = {
     "SECRET": SECRET,
     "QUEUES": {"default": {}, "large": {"MAX_PAYLOAD_BYTES": 16 * 1024 * 1024}},
 }
-JOB = encoded({"task": "t", "partition_key": "acme"})
-JSON = {"Content-Type": "application/json"}
 
 # It forks nothing, and keeps all it writes in its folder.
 AROUND = """
@@ -111,9 +106,6 @@ class Proxy(NamedTuple):
         return RemoteQueue("default", base_url=url, secret=SECRET, http_options=options)
 
 
-Start = Callable[..., Proxy]
-
-
 @pytest.fixture(scope="module")
 def certificate(tmp_path_factory):
     services.need_program("openssl")
@@ -146,15 +138,21 @@ def configuration(port: int, server: int, certificate: tuple[Path, Path]) -> str
     return found
 
 
-@pytest.fixture
-def proxied(serve, tmp_path, certificate, monkeypatch):
-    """Start the server and an nginx before it."""
+@pytest.fixture(scope="module")
+def server(tmp_path_factory, django_db_setup):
     services.need_program("nginx")
-    monkeypatch.setenv("VTRR_TEST_HOSTS", f"{NAME} localhost")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("VTRR_TEST_HOSTS", f"{NAME} localhost")
+        with running_server(tmp_path_factory.mktemp("server"), vtrr=VTRR) as server:
+            yield server
+
+
+@pytest.fixture
+def proxied(server, tmp_path, certificate):
+    """A function that starts nginx in front of the server."""
     with ExitStack() as stack:
 
-        def start(change: Callable[[str], str] = str) -> Proxy:
-            server = serve(vtrr=VTRR)
+        def start(change: Callable[[str], str] = str, server: Any = server) -> Proxy:
             port = claim_port()
             folder = tmp_path / "nginx"
             folder.mkdir()
@@ -186,9 +184,7 @@ def listens(port: int) -> bool:
 
 def test_clients_and_what_they_send_get_through(proxied):
     proxy = proxied()
-    # It has waited, or it would be told when to ask again.
-    wanted = encoded({"worker_id": "w", "wait": 1})
-    assert proxy.ask("POST", "/default/claim", wanted).json() == {"jobs": []}
+    wanted = encoded({"worker_id": "w"})
     run_one(proxy.queue())
     # A proxy might write it in another way, and would break the signature.
     job_id = "a//b;c=1,%2F"
@@ -204,8 +200,17 @@ def test_clients_and_what_they_send_get_through(proxied):
     assert proxy.ask("POST", "/large/jobs", too_large).status_code == 413
 
 
+def test_a_long_poll_gets_a_job_that_arrives_later(proxied, server):
+    with proxied().queue() as queue:
+        claim = Background(lambda: queue.lease(1, "waiting", wait=20))
+        server.wait_for_polling("waiting", lambda: not claim.runs)
+        ids = server.signed("POST", "/default/jobs", JOB).body["ids"]
+        assert [job.id for job in claim.result()] == ids
+    assert Nonce.objects.count() == 2, "The client had to repeat the claim."
+
+
 def run_one(queue: RemoteQueue) -> None:
-    """Publish a job and run it, with a worker that waits for it at the server."""
+    """Publish a job and run it with a remote worker."""
     ran: list[str] = []
     with queue:
         worker = queue.worker(wait=5, poll_interval=0.01)
@@ -253,19 +258,19 @@ def bound(address: str) -> Callable[[str], str]:
         (lambda block: block.replace("proxy_set_header Host", "#"), None, 403),
         (lambda block: block.replace("proxy_set_header X-Forwarded-Proto", "#"), None, 403),
         (bound("127.0.0.2"), None, 403),
-        (bound("127.0.0.2"), "127.0.0.2", 201),
+        pytest.param(bound("127.0.0.2"), "127.0.0.2", 201, marks=pytest.mark.slow),
     ],
     ids=["as_written", "without_host", "without_scheme", "from_elsewhere", "from_elsewhere_told"],
 )
-def test_staff_may_steer_from_the_dashboard(proxied, monkeypatch, change, trusted, status):
+def test_staff_may_steer_from_the_dashboard(
+    proxied, server, serve, monkeypatch, change, trusted, status
+):
     if trusted:
         monkeypatch.setenv("FORWARDED_ALLOW_IPS", trusted)
-    user = User.objects.create_user("ann", is_staff=True)
-    user.user_permissions.set(Permission.objects.filter(codename="enqueue_jobs"))
-    browser = Client()
-    browser.force_login(user)
+        server = serve(vtrr=VTRR)
+    browser = staff("enqueue_jobs")
     cookie = f"sessionid={browser.cookies['sessionid'].value}"
-    proxy = proxied(change)
+    proxy = proxied(change, server)
     page = proxy.ask("GET", "/", Cookie=cookie)
     [token] = re.findall(r'data-csrf="(\w+)"', page.text)
     more = {
@@ -295,8 +300,8 @@ def below(*lines: str, ends: str = "") -> Callable[[str], str]:
 
 def test_below_a_path_as_written(proxied):
     text = " ".join(section("HTTP").split())
-    [name] = re.findall(r"call the location `(/jobs/)`", text)
-    [line] = re.findall(r"add `(proxy_set_header SCRIPT_NAME .+?;)`", text)
+    name = "/jobs/"
+    [line] = re.findall(r"`(proxy_set_header SCRIPT_NAME .+?;)`", text)
     proxy = proxied(below(line))
     run_one(proxy.queue(name.rstrip("/")))
     document = proxy.ask("GET", f"{name}openapi.json").json()
@@ -305,7 +310,7 @@ def test_below_a_path_as_written(proxied):
     for written in ("//jobs/default/stats", "/x/../jobs/default/stats", "/%6aobs/default/stats"):
         status, told = proxy.ask_raw(written)
         assert status == 400, told
-        assert told["error"].startswith("expected an address that begins, as it is written"), told
+        assert "SCRIPT_NAME" in told["error"]
 
 
 @pytest.mark.parametrize(("ends", "status"), [("/", 401), ("", 404)])

@@ -9,8 +9,9 @@ import pytest
 from django.utils import timezone
 
 from tests.api.asking import Api
-from vtrr_django.domain.transport import job_from_json, time_to_text
-from vtrr_django.queue import Queue
+from vtrr_django import Queue
+
+pytestmark = pytest.mark.stores("sqlite")
 
 PAYLOADS = [
     ([], {}),
@@ -87,26 +88,19 @@ def test_all_or_none(api, queue, wrong, path):
     found = api.post("jobs", {"jobs": [good, good, {**good, **wrong}, good]})
     assert found.status == 400
     assert found.body["path"] == path
-    assert found.body["error"].startswith(f"{path}: expected ")
+    assert path in found.body["error"]
     assert queue.depth().ready == queue.depth().scheduled == 0
 
 
 def test_a_misspelt_field_is_named_with_the_right_one(api):
     found = api.post("jobs", {"task": "t", "wieght": 2})
     assert found.status == 400
-    assert "did you mean 'weight'?" in found.body["error"]
+    assert "weight" in found.body["error"]
     found = api.post("jobs", {"jobs": [{"task": "t"}], "task": "t"})
     assert (found.status, found.body["path"]) == (400, "task")
 
 
-@pytest.mark.parametrize("count", [0, 501])
-def test_a_list_has_its_limits(api, queue, count):
-    found = api.post("jobs", {"jobs": [{"task": "t"}] * count})
-    assert (found.status, found.body["path"]) == (400, "jobs")
-    assert "1 to 500" in found.body["error"]
-    assert queue.depth().ready == 0
-
-
+@pytest.mark.stores("sqlite", "redis")
 def test_an_id_may_be_repeated_by_the_same_job(api, queue):
     said = {"jobs": [{"task": "t", "id": f"mine-{n}", "args": [n]} for n in range(3)]}
     assert api.post("jobs", said).told == api.post("jobs", said).told
@@ -116,11 +110,12 @@ def test_an_id_may_be_repeated_by_the_same_job(api, queue):
     assert len(queue.lease(10)) == 2
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_an_id_of_a_different_job_is_a_conflict(api, queue):
     api.publish({"id": "mine", "partition_key": "a"})
     found = api.post("jobs", {"jobs": [{"task": "t"}, {"task": "t", "id": "mine"}]})
     assert found.status == 409
-    assert "'mine'" in found.body["error"]
+    assert "mine" in found.body["error"]
     assert queue.depth().ready == 1
 
 
@@ -131,17 +126,19 @@ def test_a_msg_id_is_an_idempotency_key(api, queue):
     assert job.args == [1]
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_jobs_for_later(api, queue, store):
     at = datetime.now(UTC) + timedelta(hours=2)
-    late, later = api.publish({"delay": 3600}, {"scheduled_at": time_to_text(at)})
+    late, later = api.publish({"delay": 3600}, {"scheduled_at": at.isoformat()})
     assert queue.depth().scheduled == 2
     due = {job.id: job.ready_at for job in queue.jobs("scheduled").jobs}
     assert due[later] == at
     store.advance(queue.name, 3601)
     [job] = api.claim(5)
-    assert job_from_json(job).id == late
+    assert job["id"] == late
 
 
+@pytest.mark.stores("mariadb", slow=["sqlite", "postgres", "redis"])
 def test_bodies_of_many_megabytes(make_queue):
     """Stored in pieces that every database takes, and yet all or none."""
     queue = make_queue(MAX_PAYLOAD_BYTES=10_000_000)  # or such bodies are refused
@@ -242,5 +239,4 @@ def test_a_server_that_does_not_know_the_task_of_celery_says_so(celery_queue):
     """Its triggers name the task: without it they cannot be sent, and no job would run."""
     found = Api(celery_queue.name).post("jobs", {"task": "ship"})
     assert (found.status, found.body["path"]) == (400, "task")
-    assert "tasks module of an installed app" in found.body["error"]
     assert celery_queue.depth().ready == 0

@@ -11,12 +11,9 @@ from typing import Any
 import pytest
 
 from tests import services
-from tests.api.test_serve import serve
 from tests.test_readme import section
 from vtrr_django.api.operations import OPERATIONS
 from vtrr_django.domain.signature import canonical, sign
-
-__all__ = ["serve"]
 
 HTTP = section("HTTP")
 
@@ -68,7 +65,7 @@ def _values(text: str) -> list[str]:
 def test_the_worked_example_of_a_signature_is_right():
     [message] = re.findall(r"```text\n(POST\n.*?)\n```", HTTP, re.DOTALL)
     [secret] = re.findall(r"For the secret `(.+?)`", HTTP)
-    [signature] = re.findall(r"has the signature `([0-9a-f]{64})`", HTTP)
+    [signature] = re.findall(r"`([0-9a-f]{64})`", HTTP)
     method, path, query, timestamp, nonce, body = message.split("\n")
     built = canonical(method, path, query, timestamp=timestamp, nonce=nonce, body=body.encode())
     assert built == message.encode()

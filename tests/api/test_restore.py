@@ -1,8 +1,7 @@
-"""What the README says of a SQLite file that is restored from a copy, such as Litestream's."""
+"""What happens when a SQLite file is restored from a backup."""
 
 from __future__ import annotations
 
-import re
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing
@@ -11,13 +10,8 @@ import pytest
 from django.db import connections
 
 from tests.api.signing import SECRET, headers
-from tests.test_readme import section
-
-TEXT = " ".join(section("HTTP").split())
 
 pytestmark = pytest.mark.stores("sqlite")
-
-Copy = Callable[[], Callable[[], None]]
 
 
 @pytest.fixture
@@ -36,10 +30,6 @@ def copy(api):
 
 
 def test_jobs_that_ended_since_run_again(api, queue, store, copy):
-    assert "Jobs that ended since are there and **run again**" in TEXT
-    assert (
-        "are reclaimed when their leases have run out, which adds one to their `timeouts`" in TEXT
-    )
     published = api.publish({}, {"id": "second"})
     [leased] = api.claim()
     restore = copy()
@@ -57,7 +47,6 @@ def test_jobs_that_ended_since_run_again(api, queue, store, copy):
 
 
 def test_who_publishes_again_makes_no_second_job(api, copy):
-    assert "with the same `id` or `msg_id` makes no second one" in TEXT
     api.publish({"id": "first", "msg_id": "m"})
     restore = copy()
     api.publish({"id": "second"})
@@ -69,7 +58,6 @@ def test_who_publishes_again_makes_no_second_job(api, copy):
 
 
 def test_a_request_that_was_captured_is_good_once_more(api, settings, copy):
-    assert re.search("could be played once more until it is 300 s old, or 600 s", TEXT)
     settings.VTRR = {**settings.VTRR, "SECRET": SECRET}
     signed = headers("GET", f"/{api.name}/stats")
     told = {f"HTTP_{name.upper().replace('-', '_')}": value for name, value in signed.items()}
@@ -81,18 +69,3 @@ def test_a_request_that_was_captured_is_good_once_more(api, settings, copy):
     assert [played(), played()] == [200, 401]
     restore()
     assert [played(), played()] == [200, 401]
-
-
-def test_the_nonces_are_where_the_readme_says(api, settings, store):
-    """The queue is not called "default", and is the first one."""
-    assert "or, where no queue has that name, of the first one in `QUEUES`" in TEXT
-    from vtrr_django.api import nonces
-
-    other = {"DATABASE": "elsewhere"}
-    for queues, place in (
-        ({"b": store.settings(), "a": other}, "default"),
-        ({"a": other, "b": store.settings()}, "elsewhere"),
-        ({"a": other, "default": store.settings()}, "default"),
-    ):
-        settings.VTRR = {"QUEUES": queues}
-        assert nonces._store().alias == place

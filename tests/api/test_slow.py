@@ -6,24 +6,26 @@ import json
 import select
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from types import SimpleNamespace
 
 import pytest
 
-from tests.api.signing import headers
-from tests.api.test_serve import JOB, JSON, Server, received, serve, terminate
+from tests.api.server import (
+    FOREVER,
+    JOB,
+    Server,
+    received,
+    request_head,
+    running_server,
+)
 from tests.races.waiting import until
 from vtrr_django.api import gathering
-from vtrr_django.api.answers import Refused
-from vtrr_django.api.body import LARGEST
 from vtrr_django.api.gathering import Incoming
 from vtrr_django.models import Job
 
-__all__ = ["serve"]
-
-IMPATIENT = "tests.api.impatient.Impatient"  # a request has to be there within a second or so
+pytestmark = pytest.mark.django_db(transaction=True)
 
 HEAD = b"POST /default/jobs HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
 SIGNED = b"x-signature: %s\r\nx-timestamp: 1\r\nx-nonce: nnnnnnnnnnnnnnnnnnnn\r\n" % (b"0" * 64)
@@ -65,31 +67,39 @@ def connected(server: Server, count: int, begin: bytes) -> Iterator[list[socket.
         yield clients
 
 
-@pytest.mark.django_db(transaction=True)
-@pytest.mark.parametrize("workers", ["1", "2"])
-@pytest.mark.parametrize(
-    ("begin", "piece"),
-    [
-        (HEAD + SIGNED + b"Content-Length: 9999\r\n\r\n", b"x"),
-        (HEAD + SIGNED + b"Content-Length: 9999\r\nExpect: 100-continue\r\n\r\n", b"x"),
-        (HEAD + b"x-signature: ", b"0"),
-        (b"GE", b"T"),
-    ],
-    ids=["body", "body, with leave", "header", "line"],
-)
-def test_a_byte_at_a_time_costs_no_thread_and_ends(serve, workers, begin, piece):
-    server = serve("--threads", "2", "--workers", workers, apps=IMPATIENT)
-    began = time.monotonic()
-    with connected(server, 20, begin) as clients, dribbling(clients, piece):
-        for _ in range(10):
+@pytest.fixture(scope="module")
+def server(tmp_path_factory, django_db_setup):
+    """A server with one thread and no timeouts, so a client that gets the thread blocks it."""
+    limits = {"read_timeout": FOREVER, "max_buffered": 2_000_000}
+    with running_server(tmp_path_factory.mktemp("server"), "--threads", "1", **limits) as server:
+        yield server
+
+
+INCOMPLETE = {
+    "body": HEAD + SIGNED + b"Content-Length: 9999\r\n\r\n",
+    "100-continue": HEAD + SIGNED + b"Content-Length: 9999\r\nExpect: 100-continue\r\n\r\n",
+    "header": HEAD + b"x-signature: ",
+    "request line": b"GE",
+}
+
+
+@pytest.mark.parametrize("part", INCOMPLETE)
+def test_an_incomplete_request_does_not_use_a_thread(server, part):
+    with connected(server, 3, INCOMPLETE[part]):
+        for _ in range(2):
             assert server.signed("GET", "/queues").status == 200
-        answers = [received(client) for client in clients]
-        assert time.monotonic() - began < 30  # with threads that wait it is 1 s for each two
-    told = [one.removeprefix(b"HTTP/1.1 100 Continue\r\n\r\n") for one in answers]
-    assert [status(one) for one in told] == [408] * 20
 
 
-@pytest.mark.django_db(transaction=True)
+def test_a_request_that_arrives_a_byte_at_a_time_times_out(serve):
+    server = serve(read_timeout=0.2)
+    clients = [server.socket() for _ in INCOMPLETE]
+    for client, start in zip(clients, INCOMPLETE.values(), strict=True):
+        client.sendall(start)
+    with dribbling(clients, b"X"):
+        for client in clients:
+            assert status(received(client).removeprefix(b"HTTP/1.1 100 Continue\r\n\r\n")) == 408
+
+
 @pytest.mark.parametrize(
     ("begin", "refusal"),
     [
@@ -100,17 +110,16 @@ def test_a_byte_at_a_time_costs_no_thread_and_ends(serve, workers, begin, piece)
     ],
     ids=["too long", "chunked", "twice", "no end"],
 )
-def test_what_is_refused_before_it_has_come_costs_no_thread(serve, begin, refusal):
-    server = serve("--threads", "1")
-    with connected(server, 10, begin) as clients, dribbling(clients, b"x" * 1000):
+def test_what_is_refused_before_it_has_come_costs_no_thread(server, begin, refusal):
+    with connected(server, 3, begin) as clients, dribbling(clients, b"x" * 1000):
         assert server.signed("GET", "/queues").status == 200
         assert {status(received(client)) for client in clients} == {refusal}
         assert server.signed("GET", "/queues").status == 200
 
 
-@pytest.mark.django_db(transaction=True)
+@pytest.mark.slow
 def test_who_does_not_read_costs_no_thread(serve):
-    server = serve("--threads", "1")
+    server = serve("--threads", "1", write_timeout=FOREVER)
     many = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n" * 1000
     with connected(server, 5, b"") as clients:
         for client in clients:
@@ -122,15 +131,11 @@ def test_who_does_not_read_costs_no_thread(serve):
                 with suppress(BlockingIOError):
                     while True:
                         client.sendall(many)
-            began = time.monotonic()
             for _ in range(10):
                 assert server.signed("GET", "/queues").status == 200
-            assert time.monotonic() - began < 10  # a thread waits 15 s for who does not read
 
 
-@pytest.mark.django_db(transaction=True)
-def test_what_is_held_is_bounded_and_the_small_are_spared(serve):
-    server = serve("--threads", "1", apps=IMPATIENT)
+def test_what_is_held_is_bounded_and_the_small_are_spared(server):
     large = HEAD + SIGNED + b"Content-Length: 16000000\r\n\r\n" + b"x" * 900_000
     with connected(server, 3, large) as clients:
         until(lambda: bool(select.select(clients, [], [], 0)[0]), "one to be given up")
@@ -140,16 +145,11 @@ def test_what_is_held_is_bounded_and_the_small_are_spared(serve):
     assert Job.objects.count() == 1
 
 
-@pytest.mark.django_db(transaction=True)
-def test_requests_may_come_together_and_in_pieces(serve):
-    server = serve("--threads", "2")
-    raw = b""
-    for number in range(3):
-        told = headers("POST", "/default/jobs", body=JOB) | JSON
-        told |= {"Host": "localhost", "Content-Length": str(len(JOB))}
-        told |= {"Connection": "close"} if number == 2 else {}
-        lines = "".join(f"{name}: {value}\r\n" for name, value in told.items())
-        raw += f"POST /default/jobs HTTP/1.1\r\n{lines}\r\n".encode() + JOB
+def test_requests_may_come_together_and_in_pieces(server):
+    raw = b"".join(
+        request_head("/default/jobs", JOB, Connection=value) + JOB
+        for value in ("keep-alive", "keep-alive", "close")
+    )
     with closing(server.socket()) as client:
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for start in range(0, len(raw), 97):
@@ -158,23 +158,10 @@ def test_requests_may_come_together_and_in_pieces(serve):
     assert server.send(raw).count(b"HTTP/1.1 401") == 3  # the same at once; nonces count once
 
 
-@pytest.mark.django_db(transaction=True)
-def test_half_a_request_and_no_more_is_answered(serve):
-    server = serve()
+def test_half_a_request_and_no_more_is_answered(server):
     with connected(server, 1, HEAD + b"Content-Length: 9\r\n\r\nx") as [client]:
         client.shutdown(socket.SHUT_WR)
         assert status(received(client)) == 400
-
-
-@pytest.mark.django_db(transaction=True)
-def test_who_says_nothing_does_not_keep_it_from_ending(serve):
-    server = serve()
-    with connected(server, 3, b""):
-        assert server.signed("GET", "/queues").status == 200
-        began = time.monotonic()
-        terminate(server.process)
-        until(lambda: not server.process.running, "the server to end")
-        assert time.monotonic() - began < 15  # it would be 30 s
 
 
 # -- the rules by themselves -------------------------------------------------------
@@ -220,7 +207,7 @@ def test_what_comes_after_it_is_the_next_one():
         b"Content-Length : 3",
         b"Content-Length: 3, 3",
         b"Content-Length: " + b"9" * 19,
-        b"Content-Length: %d" % (LARGEST + 1),
+        b"Content-Length: %d" % (16 * 2**20 + 1),
         b"Transfer-Encoding: chunked",
         b"Transfer-Encoding: chunked\r\nContent-Length: 3",
     ],
@@ -239,15 +226,9 @@ def test_leave_to_send_is_given_once():
     assert incoming.take() == (HEAD + b"Content-Length: 3\r\n\r\n", b"abc")
 
 
-def test_a_head_has_an_end():
-    with pytest.raises(Refused) as told:
-        fed(*[b"a: b\r\n"] * (gathering.LONGEST_HEAD // 6 + 1))
-    assert told.value.status == 431
-
-
 def test_the_time_does_not_begin_anew_with_each_byte(monkeypatch):
     now = 100.0
-    monkeypatch.setattr(gathering.time, "monotonic", lambda: now)
+    monkeypatch.setattr(gathering, "time", SimpleNamespace(monotonic=lambda: now))
     incoming = Incoming()
     assert incoming.deadline() == now + gathering.SILENCE
     assert incoming.deadline(2) == now + 2

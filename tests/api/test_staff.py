@@ -6,12 +6,10 @@ import json
 from typing import Any
 
 import pytest
-from django.contrib.auth.models import Permission, User
 from django.test import Client
 
-from tests.contract.jobs import put
+from tests.api.signing import staff
 from vtrr_django import get_queue
-from vtrr_django.api.looking import HIDDEN
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -24,15 +22,6 @@ def _site(settings):
     settings.VTRR = {"QUEUES": {"default": {}}, "SECRET": "secret"}
 
 
-def staff(*permissions: str) -> Client:
-    person = User.objects.create_user(f"p{User.objects.count()}", is_staff=True)
-    ours = Permission.objects.filter(content_type__app_label="vtrr_django")
-    person.user_permissions.set(ours.filter(codename__in=permissions))
-    client = Client()
-    client.force_login(person)
-    return client
-
-
 def post(client: Client, path: str, body: Any) -> int:
     return client.post(path, json.dumps(body), content_type="application/json").status_code
 
@@ -42,7 +31,7 @@ ALL = ("view_queuestate", "see_payloads", "steer_queues", "requeue_jobs", "purge
 
 def test_what_workers_do_is_no_business_of_theirs():
     """A claim shows arguments and an ack makes a job gone: no permission of the admin says so."""
-    put(get_queue().engine, "acme")
+    get_queue().put_all([{"task": "t"}])
     client = staff(*ALL, "enqueue_jobs")
     lease = {"id": "x", "token": "y"}
     assert post(client, "/default/claim", {"worker_id": "me"}) == 403
@@ -53,23 +42,30 @@ def test_what_workers_do_is_no_business_of_theirs():
     assert get_queue().depth().ready == 1
 
 
-def test_enqueueing_has_a_permission_of_its_own():
-    job = {"task": "t", "partition_key": "acme"}
-    assert post(staff(*ALL), "/default/jobs", job) == 403
+@pytest.mark.parametrize(
+    ("path", "body", "permission", "status"),
+    [
+        ("jobs", {"task": "t"}, "enqueue_jobs", 201),
+        ("pause", {}, "steer_queues", 200),
+        ("resume", {}, "steer_queues", 200),
+        ("requeue", {"limit": 1}, "requeue_jobs", 200),
+    ],
+)
+def test_each_write_needs_its_own_permission(path, body, permission, status):
+    others = {*ALL, "enqueue_jobs"} - {permission}
+    assert post(staff(*others), f"/default/{path}", body) == 403
     assert get_queue().depth().ready == 0
-    assert post(staff("enqueue_jobs"), "/default/jobs", job) == 201
+    assert post(staff(permission), f"/default/{path}", body) == status
 
 
 def test_error_texts_need_the_permission_that_they_need_in_the_admin():
     queue = get_queue()
-    put(queue.engine, "acme")
+    queue.put_all([{"task": "t"}])
     [job] = queue.lease()
     queue.fail(job, CANARY)
 
-    for client, told in (
-        (staff("view_queuestate"), HIDDEN),
-        (staff("view_queuestate", "see_payloads"), CANARY),
-    ):
-        answer = client.get("/default/stats")
-        assert answer.json()["recent_failures"][0]["reason"] == told
-        assert (CANARY in answer.content.decode()) == (told == CANARY)
+    hidden = staff("view_queuestate").get("/default/stats")
+    assert hidden.json()["recent_failures"][0]["id"] == job.id
+    assert CANARY not in hidden.content.decode()
+    shown = staff("view_queuestate", "see_payloads").get("/default/stats")
+    assert shown.json()["recent_failures"][0]["reason"] == CANARY

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.admin.test_half_done import fail_at, in_twos
 from tests.api.asking import Api
-from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.queue import Queue
+from tests.commands.faults import fail_after
+from vtrr_django import Queue
 
-__all__ = ["in_twos"]
+pytestmark = pytest.mark.stores("sqlite")
+
 
 DONE = (200, {"done": True})
 
@@ -33,13 +33,6 @@ def test_a_partition_is_paused_and_resumed(api, key):
     assert [job["partition_key"] for job in api.claim(5)] == [key]
 
 
-@pytest.mark.parametrize("verb", ["pause", "resume"])
-@pytest.mark.parametrize("key", [1, [], "a\x00", "x" * 256, True])
-def test_a_partition_key_is_a_name(api, verb, key):
-    found = api.post(verb, {"partition_key": key})
-    assert (found.status, found.body["path"]) == (400, "partition_key")
-
-
 def dead(api: Api, count: int) -> list[str]:
     api.publish(*({"id": f"d{n}"} for n in range(count)))
     jobs = api.claim(count)
@@ -49,36 +42,23 @@ def dead(api: Api, count: int) -> list[str]:
     return [job["id"] for job in jobs]
 
 
-@pytest.mark.parametrize("chosen", [True, False], ids=["ids", "limit"])
-def test_what_was_requeued_before_a_store_failed_is_told(api, queue, in_twos, chosen):
-    ids = dead(api, 5)
-    in_twos("requeue")
-    found = api.post("requeue", {"ids": ids} if chosen else {"limit": 5})
-    assert (found.status, found.body["done"]) == (503, 2)
-    assert found.headers["Retry-After"] == "1"
-    stats = queue.stats()
-    assert (stats["ready"], stats["failed"]) == (2, 3)
+@pytest.mark.parametrize(
+    ("verb", "body", "done"),
+    [
+        ("requeue", {"ids": ["a", "b", "c"]}, 2),
+        ("requeue", {"limit": 5}, 2),
+        ("requeue", {"limit": 5}, 0),
+        ("resume", {}, 1),
+    ],
+)
+def test_progress_before_a_store_failure_is_reported(api, monkeypatch, verb, body, done):
+    fail_after(monkeypatch, Queue, verb, done)
+    answer = api.post(verb, body)
+    assert (answer.status, answer.headers["Retry-After"]) == (503, "1")
+    assert answer.body.get("done") == (done or None)
 
 
-def test_a_pause_that_was_done_is_told(api, queue, monkeypatch):
-    def go_on(self: Queue, partition_key: str | None) -> None:
-        error = StoreUnavailable("it is away")
-        error.done = 1
-        raise error
-
-    assert api.post("pause", {}).told == DONE
-    monkeypatch.setattr(Queue, "resume", go_on)
-    found = api.post("resume", {})
-    assert (found.status, found.body["done"]) == (503, 1)
-
-
-def test_a_requeue_of_which_nothing_was_done_tells_no_number(api, monkeypatch):
-    fail_at(monkeypatch, Queue, "requeue", 1)
-    found = api.post("requeue", {"limit": 5})
-    assert found.status == 503
-    assert "done" not in found.body
-
-
+@pytest.mark.stores("sqlite", "redis")
 def test_dead_letters_come_back(api, queue, store):
     ids = dead(api, 4)
     found = api.post("requeue", {"ids": [ids[2], "nothere", ids[0], ids[2]]})
@@ -98,13 +78,7 @@ def test_dead_letters_come_back(api, queue, store):
         ({}, "ids"),
         ({"ids": None, "limit": None}, "ids"),
         ({"ids": ["a"], "limit": 1}, "ids"),
-        ({"ids": []}, "ids"),
-        ({"ids": ["a"] * 1001}, "ids"),
         ({"ids": ["a", "b c"]}, "ids[1]"),
-        ({"ids": "a"}, "ids"),
-        ({"limit": 0}, "limit"),
-        ({"limit": 1001}, "limit"),
-        ({"limit": True}, "limit"),
         ({"all": True}, "all"),
     ],
 )

@@ -2,39 +2,17 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-from typing import Any
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from vtrr_django.api.tokens import LONGEST, WireToken, from_wire, to_wire
-from vtrr_django.domain.job import LeasedJob
-
-NOW = datetime(2026, 11, 30, tzinfo=UTC)
 
 
-def leased(**more: Any) -> LeasedJob:
-    fields: dict[str, Any] = {
-        "id": "j",
-        "queue": "q",
-        "task_name": "t",
-        "args": [],
-        "kwargs": {},
-        "partition_key": "acme",
-        "weight": 1,
-        "priority": 0,
-        "token": "abc-17",
-        "delivery_count": 0,
-        "timeouts": 0,
-        "enqueued_at": NOW,
-        "lease_expires_at": NOW,
-        "ready_at": NOW,
-        "parent_id": None,
-        "msg_id": None,
-    }
-    return LeasedJob(**fields | more)
+def leased(token="abc-17", partition_key="acme"):
+    return SimpleNamespace(token=token, partition_key=partition_key)
 
 
 def test_a_token_says_when_and_whose():

@@ -12,12 +12,14 @@ import pytest
 from tests.api.asking import Api
 from tests.clock import Clock
 from tests.races.waiting import until
+from vtrr_django import Queue
 from vtrr_django.api import upkeep
 from vtrr_django.api.upkeep import Upkeep
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob
-from vtrr_django.queue import Queue
 from vtrr_django.worker import logs
+
+pytestmark = pytest.mark.stores("sqlite")
 
 
 @pytest.fixture
@@ -27,6 +29,7 @@ def soon(monkeypatch):
     monkeypatch.setattr(upkeep, "FIRST_PRUNE", 0.0)
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_leases_that_ran_out_come_back(make_queue, store):
     queue = make_queue(RECLAIM_INTERVAL=0.1)
     api = Api(queue.name)
@@ -36,6 +39,7 @@ def test_leases_that_ran_out_come_back(make_queue, store):
     until(lambda: api.get("stats").body["ready"] == 1, "the job to be ready again")
 
 
+@pytest.mark.stores("redis")
 def test_the_history_is_written(api, queue):
     """Of Redis it lies on an outbox until somebody takes it from there."""
     api.publish({})
@@ -124,13 +128,9 @@ def clock(monkeypatch):
     return clock
 
 
-def made(queue: Fake) -> Upkeep:
-    return Upkeep(queue)  # type: ignore[arg-type]
-
-
 def test_each_chore_is_done_as_often_as_a_worker_does_it(clock):
     queue = Fake()
-    care = made(queue)
+    care = Upkeep(queue)
     for _ in range(1000):
         care.tend()
         clock.now += 0.1
@@ -144,7 +144,7 @@ def test_each_chore_is_done_as_often_as_a_worker_does_it(clock):
 
 def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, caplog):
     queue = Fake()
-    care = made(queue)
+    care = Upkeep(queue)
     queue.away = True
     with caplog.at_level(logging.INFO):
         for _ in range(600):
@@ -155,19 +155,19 @@ def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, cap
         assert len(queue.done) < 20
         [said] = caplog.records
         assert said.levelno == logging.WARNING
-        assert "queue fake" in said.getMessage()
+        assert said.queue == "fake"
         assert said.exc_info is None
         queue.away = False
         clock.now += 60
         care.tend()
-        assert "works again" in caplog.messages[-1]
+        assert [one.queue for one in caplog.records] == ["fake", "fake"]  # The recovery too.
         assert {"archive", "reclaim", "measure"} <= set(queue.done)
 
 
 def test_a_bug_does_not_fail_the_request(clock, caplog):
     queue = Fake()
-    queue.archive = None  # type: ignore[assignment]
-    care = made(queue)
+    queue.archive = None
+    care = Upkeep(queue)
     care.tend()
     [said] = caplog.records
     assert said.exc_info
@@ -181,8 +181,8 @@ def test_one_thread_does_it_and_the_others_go_on():
         assert go_on.wait(60)
         queue.done.append("archive")
 
-    queue.archive = archive  # type: ignore[method-assign]
-    care = made(queue)
+    queue.archive = archive
+    care = Upkeep(queue)
     with ThreadPoolExecutor(1) as pool:
         first = pool.submit(care.tend)
         assert began.wait(60)
@@ -202,4 +202,4 @@ def test_a_request_is_answered_though_upkeep_fails(api, monkeypatch, caplog):
     monkeypatch.setattr(Queue, "prune", prune)
     for _ in range(3):
         assert api.get("stats").status == 200
-    assert len([one for one in caplog.messages if "pruning" in one]) == 1
+    assert len([one for one in caplog.messages if "no room" in one]) == 1

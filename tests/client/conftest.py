@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.api.server import (
+    closed_port,
+)
 from tests.client.fakes import FakeApi
 from tests.client.processes import Server
 from vtrr_django.client import transport
@@ -30,3 +33,10 @@ def start_server(tmp_path, settings):
     yield start
     for server in servers:
         server.close()
+
+
+@pytest.fixture
+def closed_url():
+    """A URL that refuses connections."""
+    with closed_port() as port:
+        yield f"http://127.0.0.1:{port}"

@@ -11,7 +11,7 @@ from urllib.parse import unquote
 
 import httpx
 
-from vtrr_django.client.remote import RemoteQueue
+from vtrr_django.client import RemoteQueue
 from vtrr_django.domain import signature
 
 SECRET = "open sesame"

@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
+from tests.api.server import announced_url
 from tests.commands.manage import ROOT, Process
 from tests.ports import claim_port, give_back
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import PATIENCE
 
 SECRET = "of the tests: 1d9f 40b6 e27c 83a5 c6f2"
-
-_ADDRESS = re.compile(r"listening on (http://\S+:[0-9]+)\n")
 
 
 class Server:
@@ -34,14 +32,7 @@ class Server:
         """Return when it answers."""
         arguments = ("vtrr_serve", "--port", str(self._port))
         self._process = process = Process(self._folder, arguments, self._env)
-        told = self._folder / "stdout"
-        until(
-            lambda: _ADDRESS.search(told.read_text()) or not process.running,
-            lambda: f"the server to answer: {process.err}",
-        )
-        found = _ADDRESS.search(told.read_text())
-        assert found, process.err
-        self.url = found[1]
+        self.url = announced_url(process)
 
     def stop(self) -> None:
         """SIGTERM it: requests end."""

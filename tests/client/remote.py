@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.races.journal import Journal
+from tests.races.waiting import until
 from vtrr_django.client import RemoteQueue
 
 JOB_SECONDS = 0.03
@@ -41,6 +42,7 @@ def main(plan: dict[str, Any]) -> None:
     @queue.handler
     def upload(message: Upload) -> None:
         journal.say("start", message.tenant, message.number, plan["worker_id"])
+        until(Path(plan["journal"]).with_name("go").exists, "all workers to have a job")
         busy.wait(JOB_SECONDS)
 
     worker = queue.worker(worker_id=plan["worker_id"], poll_interval=0.1, backoff_interval=0.2)

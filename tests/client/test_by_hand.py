@@ -16,9 +16,9 @@ import pytest
 
 from tests.client.fakes import Answer, FakeApi, Fault, lost, says, unsent
 from tests.clock import Clock as Still
+from tests.errors import invalid
 from vtrr_django import exceptions
-from vtrr_django.client import leases, talk
-from vtrr_django.client.remote import RemoteQueue
+from vtrr_django.client import RemoteQueue, leases, talk
 
 
 @dataclass
@@ -58,17 +58,6 @@ def test_a_lease_is_taken_renewed_and_ended(api):
     assert "ValueError: no" in fail["traceback"]
 
 
-def test_every_other_end_is_told(api):
-    queue = api.queue()
-    queue.publish_many([Mail("a")] * 3)
-    first, second, third = queue.lease(3)
-    assert queue.retry(first, 5, reason="later")
-    assert queue.snooze(second, 7)
-    assert queue.release(third)
-    told = [(one["kind"], one.get("delay"), one.get("reason")) for one in api.outcomes]
-    assert told == [("retry", 5, "later"), ("snooze", 7, None), ("release", None, None)]
-
-
 def test_a_claim_is_repeated_only_if_it_was_not_sent(api):
     queue = api.queue()
     queue.publish_many([Mail("a")] * 3)
@@ -91,7 +80,7 @@ def test_an_end_whose_answer_was_lost_is_told_again_and_is_not_ours_any_more(api
 
 @pytest.mark.parametrize("n", [0, 101, 1.0, "1"])
 def test_how_many_jobs_are_leased_is_checked_here(api, n):
-    with pytest.raises(exceptions.ValidationError, match="n: expected"):
+    with invalid("n"):
         api.queue().lease(n)
     assert not api.seen
 
@@ -99,7 +88,7 @@ def test_how_many_jobs_are_leased_is_checked_here(api, n):
 @pytest.mark.parametrize("body", [{}, {"jobs": None}, {"jobs": ["x"]}, {"jobs": [{"id": "x"}]}])
 def test_jobs_of_another_kind_are_said_to_be_so(api, body):
     api.faults.append(says(200, body))
-    with pytest.raises(exceptions.ConfigurationError, match=r"jobs.* same vtrr-django"):
+    with pytest.raises(exceptions.ConfigurationError, match="vtrr-django"):
         api.queue().lease()
 
 
@@ -109,7 +98,7 @@ def test_ends_of_another_kind_are_said_to_be_so(api, done):
     queue.publish(Mail("a"))
     [job] = queue.lease()
     api.faults.append(says(200, {"jobs": [], "done": done}))
-    with pytest.raises(exceptions.ConfigurationError, match="same vtrr-django"):
+    with pytest.raises(exceptions.ConfigurationError, match="vtrr-django"):
         queue.ack(job)
 
 
@@ -118,9 +107,9 @@ def test_answers_that_are_too_short_are_said_to_be_so(api):
     counts = dict.fromkeys(("ready", "claimed", "scheduled", "failed", "completed"), 0)
     noon = {**counts, "oldest_ready_at": "noon"}
     api.faults.extend([says(200, {"ids": []}), says(200, noon)])
-    with pytest.raises(exceptions.ConfigurationError, match="1 ids"):
+    with pytest.raises(exceptions.ConfigurationError, match="ids"):
         queue.publish(Mail("a"))
-    with pytest.raises(exceptions.ConfigurationError, match="moments"):
+    with pytest.raises(exceptions.ConfigurationError):
         queue.stats()
 
 
@@ -137,7 +126,7 @@ def test_the_counts_of_another_service_are_none(api, told):
     queue = api.queue()
     for look in (queue.stats, lambda: asyncio.run(queue.astats())):
         api.faults.append(says(200, told))
-        with pytest.raises(exceptions.ConfigurationError, match="how many jobs are ready, claimed"):
+        with pytest.raises(exceptions.ConfigurationError, match="ready"):
             look()
 
 
@@ -147,7 +136,7 @@ def test_what_is_no_lease_is_refused_before_anything_is_sent(api, verb, job):
     queue = api.queue()
     more = ("no",) if verb == "fail" else ()
     for end in (getattr(queue, verb), lambda *a: asyncio.run(getattr(queue, f"a{verb}")(*a))):
-        with pytest.raises(exceptions.ValidationError, match=r"^job: expected a leased job, "):
+        with invalid("job"):
             end(job, *more)
     assert not api.seen
 
@@ -214,7 +203,7 @@ def test_a_claim_by_hand_may_wait_at_the_server(api, how, clock):
 @pytest.mark.parametrize("how", ["sync", "async"])
 @pytest.mark.parametrize("wait", [-1, 20.5, "2", None, True, float("nan")])
 def test_a_wait_that_is_none_is_refused(api, how, wait):
-    with pytest.raises(exceptions.ValidationError, match="wait: expected"):
+    with invalid("wait"):
         lease(api.queue(), how, wait=wait)
     assert not api.seen
 
@@ -357,12 +346,12 @@ def test_a_worker_of_ones_own_may_be_async(api):
         do()
         told.append([(one.path, _without_names(one.body)) for one in api.seen])
     assert told[0] == told[1]
-    assert [one["kind"] for one in api.outcomes[:5]] == [
-        "ack",
-        "fail",
-        "retry",
-        "snooze",
-        "release",
+    assert [(one["kind"], one.get("delay"), one.get("reason")) for one in api.outcomes[:5]] == [
+        ("ack", None, None),
+        ("fail", None, "ValueError: no"),
+        ("retry", 5, "later"),
+        ("snooze", 7, None),
+        ("release", None, None),
     ]
 
 

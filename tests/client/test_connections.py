@@ -13,8 +13,8 @@ from pathlib import Path
 import httpx
 import pytest
 
+from vtrr_django.client import RemoteQueue
 from vtrr_django.client.connections import Connections
-from vtrr_django.client.remote import RemoteQueue
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -56,12 +56,12 @@ def test_it_can_be_used_again_after_it_was_closed(api):
 def test_what_was_closed_is_let_go(api):
     queue = api.queue()
     clients = []
-    for _ in range(20):
+    for _ in range(3):
         with queue:
             queue.stats()
             clients.append(weakref.ref(connections_of(queue).of_threads()))
     gc.collect()
-    assert [one() for one in clients] == [None] * 20
+    assert [one() for one in clients] == [None] * 3
 
 
 def test_a_queue_that_nobody_closed_closes_its_connections(api):

@@ -11,7 +11,8 @@ import pytest
 from django.test import override_settings
 
 from tests.client.fakes import SECRET, no_thread, silent
-from vtrr_django import ConfigurationError, StoreUnavailable, ValidationError, get_queue
+from tests.errors import invalid
+from vtrr_django import ConfigurationError, StoreUnavailable, get_queue
 from vtrr_django.client import Liteworks, RemoteQueue
 
 VTRR = {"MAX_PAYLOAD_BYTES": 500, "QUEUES": {"declared": {"LEASE_SECONDS": 7}}}
@@ -66,10 +67,10 @@ def test_a_local_queue_publishes_and_runs(name):
         asyncio.run(works.apublish_many(Parcel("e") for _ in range(1) if works.stats()))
         note.enqueue("f", partition_key="acme")
         note_more.enqueue("g", partition_key="acme")
-        with pytest.raises(ValidationError, match=r"^messages\[1\].weight: "):
+        with invalid("messages[1].weight"):
             works.publish_many([Parcel("x"), (Parcel("y"), {"weight": 0})])
-        for wrong in (Parcel(7), "no message"):  # type: ignore[arg-type]
-            with pytest.raises(ValidationError, match=r"^messages\[1\](\.\w+)?: expected a "):
+        for wrong, path in [(Parcel(7), "messages[1].to"), ("no message", "messages[1]")]:
+            with invalid(path):
                 works.publish_many([Parcel("x"), wrong])
         assert works.worker().run_burst().succeeded == 6
         assert sorted(sent) == ["a", "c", "d", "e", "f", "g"]
@@ -91,7 +92,7 @@ def test_with_a_base_url_it_is_a_remote_queue(api, monkeypatch):
     )
     assert isinstance(works.queue, RemoteQueue)
     assert (works.queue.config.lease_seconds, works.queue.config.retry) == (12, None)
-    assert repr(works) == "<Liteworks on <RemoteQueue 'mails' at http://jobs.test>>"
+    assert "http://jobs.test" in repr(works)
     sent = []
 
     @works.handler
@@ -126,7 +127,7 @@ def test_with_a_base_url_it_is_a_remote_queue(api, monkeypatch):
 )
 def test_what_is_about_requests_needs_a_base_url(option):
     [name] = option
-    with pytest.raises(ConfigurationError, match=f"^{name}: expected it with a base_url"):
+    with pytest.raises(ConfigurationError, match=name):
         Liteworks(**option)
 
 
@@ -140,5 +141,8 @@ def test_an_argument_that_there_is_not_is_refused(base_url, name):
 @pytest.mark.parametrize("base_url", [None, "https://jobs.test"])
 @pytest.mark.parametrize("wrong", [{"queue": "no name"}, {"visibility_timeout": 0}])
 def test_wrong_arguments_are_refused(base_url, wrong):
-    with override_settings(VTRR=VTRR), pytest.raises(ConfigurationError, match="expected"):
+    with (
+        override_settings(VTRR=VTRR),
+        pytest.raises(ConfigurationError, match=r"(?i)name|visibility_timeout|lease_seconds"),
+    ):
         Liteworks(**{"queue": "other", "base_url": base_url, **wrong})

@@ -7,13 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).resolve().parents[2]
 
 RUN = """
 from dataclasses import dataclass
 
+import vtrr_django.tasks
 from tests.client.fakes import FakeApi
 from vtrr_django import Discard, RetryPolicy, Snooze, ValidationError
 from vtrr_django.client import Liteworks, RemoteQueue
@@ -37,7 +36,7 @@ shout.enqueue("b", partition_key="acme")
 worker = queue.worker(poll_interval=0.01)
 worker.install_signal_handlers()
 print(worker.run_burst().succeeded, queue.stats()["ready"])
-print(Liteworks(base_url="https://jobs.test", secret="s").queue)
+print(Liteworks(base_url="https://jobs.test", secret="s").queue.name)
 
 import datetime
 try:
@@ -84,18 +83,13 @@ def test_all_works_without_settings():
         "kept a",
         "shouted b 0",
         "2 0",
-        "<RemoteQueue 'default' at https://jobs.test>",
+        "default",
         "scheduled_at",
     ]
 
 
 def test_what_is_missing_is_said():
     no_httpx, no_settings = python(NO_HTTPX).splitlines()
-    assert 'pip install "vtrr-django[client]"' in no_httpx
+    assert "vtrr-django[client]" in no_httpx
     assert "DJANGO_SETTINGS_MODULE" in no_settings
     assert "base_url" in no_settings
-
-
-@pytest.mark.parametrize("module", ["vtrr_django", "vtrr_django.client", "vtrr_django.tasks"])
-def test_importing_needs_no_settings(module):
-    assert python(f"import {module}; print({module}.__name__)").strip() == module

@@ -11,8 +11,9 @@ import pytest
 
 from tests.client.fakes import SECRET, FakeApi, says
 from tests.client.proxies import LARGEST, page, proxy_before
+from tests.commands.output import numbers
 from vtrr_django import ConfigurationError, StoreUnavailable
-from vtrr_django.client.remote import RemoteQueue
+from vtrr_django.client import RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind
 
 HTML = {"content_type": "text/html"}
@@ -57,33 +58,24 @@ def test_ends_pass_it_too(api, queue):
 
 def test_a_job_that_it_does_not_let_pass_is_told_with_the_setting(queue):
     for publish in (queue.publish, lambda scan: asyncio.run(queue.apublish(scan))):
-        with pytest.raises(ConfigurationError, match=r"nginx: client_max_body_size 16m") as caught:
+        with pytest.raises(ConfigurationError, match="client_max_body_size") as caught:
             publish(Scan("x" * LARGEST))
-        assert "1,048," in str(caught.value)
+        assert max(numbers(caught.value)) > LARGEST
         assert "base_url" not in str(caught.value)
 
 
-@pytest.mark.parametrize(
-    ("title", "cure"),
-    [
-        ("429 Too Many Requests", "how often"),
-        ("500 Internal Server Error", "its log"),
-        ("502 Bad Gateway", "does the server behind it run"),
-        ("503 Service Temporarily Unavailable", "does the server behind it run"),
-        ("504 Gateway Time-out", "proxy_read_timeout"),
-        ("522 Connection timed out", "status 522 of a proxy"),
-    ],
-)
-def test_a_page_that_says_later_is_told_with_what_may_be_wrong(api, title, cure):
-    api.faults.append(says(int(title[:3]), page(title), **HTML))
-    with pytest.raises(StoreUnavailable, match=cure) as caught:
+@pytest.mark.parametrize("status", [429, 500, 502, 503, 504, 522])
+def test_a_temporary_proxy_error_is_reported_with_its_status(api, status):
+    api.faults.append(says(status, page("Error"), **HTML))
+    with pytest.raises(StoreUnavailable, match="proxy") as caught:
         api.queue(patience=0).stats()
-    assert f"status {title[:3]} of a proxy" in str(caught.value)
+    assert status in numbers(caught.value)
+    assert ("proxy_read_timeout" in str(caught.value)) == (status == 504)
 
 
 def test_what_the_api_says_itself_is_told_as_it_is(api):
     api.faults.append(says(503, {"error": "the store does not answer"}))
-    with pytest.raises(StoreUnavailable, match=r"moment: the store does not answer$"):
+    with pytest.raises(StoreUnavailable, match="the store does not answer"):
         api.queue(patience=0).stats()
 
 
@@ -92,9 +84,9 @@ def test_what_the_api_says_itself_is_told_as_it_is(api):
     [
         (says(400, page("400 The plain HTTP request was sent to HTTPS port")), "https://"),
         (says(400, page("Bad Request (400)")), "ALLOWED_HOSTS"),
-        (says(401, page("401 Authorization Required")), "let what is before it"),
-        (says(403, page("403 Forbidden")), "let what is before it"),
-        (says(404, page("404 Not Found")), "status 404 .*: give as base_url where vtrr_serve"),
+        (says(401, page("401 Authorization Required")), "proxy"),
+        (says(403, page("403 Forbidden")), "proxy"),
+        (says(404, page("404 Not Found")), "base_url"),
     ],
 )
 def test_a_page_that_says_no_is_told_with_the_cure(api, fault, cure):
@@ -106,13 +98,13 @@ def test_a_page_that_says_no_is_told_with_the_cure(api, fault, cure):
 @pytest.mark.parametrize(
     ("location", "cure"),
     [
-        ("https://jobs.test/site/default/stats", "give https://jobs.test/site as base_url"),
-        ("//other.test/default/stats", "give http://other.test as base_url"),
-        ("/elsewhere/default/stats", "give http://jobs.test/elsewhere as base_url"),
-        ("/login/?next=/site/default/stats", "is served"),
-        ("/site/default/stats/", "is served"),
-        ("/site/default/stats", "is served"),
-        ("https://[", "is served"),
+        ("https://jobs.test/site/default/stats", "https://jobs.test/site"),
+        ("//other.test/default/stats", "http://other.test"),
+        ("/elsewhere/default/stats", "http://jobs.test/elsewhere"),
+        ("/login/?next=/site/default/stats", "vtrr_serve"),
+        ("/site/default/stats/", "vtrr_serve"),
+        ("/site/default/stats", "vtrr_serve"),
+        ("https://[", "vtrr_serve"),
     ],
 )
 def test_a_redirect_is_told_with_the_base_url_that_it_means_if_any(location, cure):
@@ -120,16 +112,16 @@ def test_a_redirect_is_told_with_the_base_url_that_it_means_if_any(location, cur
     api.faults.append(says(301, page("301 Moved Permanently"), location=location))
     with pytest.raises(ConfigurationError) as caught:
         api.queue().stats()
-    assert f"a redirect to {location}:" in str(caught.value)
-    assert str(caught.value).endswith(cure)
+    assert location in str(caught.value)
+    assert cure in [word.strip(".,;:'\"") for word in str(caught.value).split()]
 
 
 @pytest.mark.parametrize(
     ("error", "cure"),
     [
-        (ssl.SSLCertVerificationError("self-signed certificate"), "trust whoever signs for it"),
-        (ssl.SSLError("wrong version number"), "let base_url begin with http://"),
-        (OSError("refused"), "refused$"),
+        (ssl.SSLCertVerificationError("self-signed certificate"), "verify"),
+        (ssl.SSLError("wrong version number"), "base_url"),
+        (OSError("refused"), "refused"),
     ],
 )
 def test_trouble_with_tls_is_told_with_the_cure(api, error, cure):

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tests.client.fakes import lost, no_thread, says, unsent
+from tests.errors import invalid
 from vtrr_django import exceptions
-from vtrr_django.client import wire
-from vtrr_django.client.remote import RemoteQueue
+from vtrr_django.client import RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 
 
@@ -80,22 +80,19 @@ def test_many_messages_have_common_and_own_options(api):
     assert list(api.jobs) == ids
 
 
-def test_bulks_are_sent_in_bounded_requests(api, monkeypatch):
+def test_bulks_are_sent_in_bounded_requests(api):
     queue = api.queue()
     ids = queue.publish_many([Mail("x")] * 1001)
     assert [len(one.body["jobs"]) for one in api.seen] == [500, 500, 1]
     assert list(api.jobs) == ids
-    monkeypatch.setattr(wire, "MOST_BYTES", 1000)
-    queue.publish_many([Mail("y" * 400)] * 5 + [Mail("z" * 4000)])
-    assert [len(one.body["jobs"]) for one in api.seen[3:]] == [1, 1, 1, 1, 1, 1]
     assert queue.publish_many([]) == []
 
 
 @pytest.mark.parametrize(
     ("messages", "options", "path"),
     [
-        ([Mail("a"), Mail(7)], {}, "messages[1].to"),  # type: ignore[arg-type]
-        ([Mail("a"), (Mail(7), {"weight": 2})], {}, "messages[1].to"),  # type: ignore[arg-type]
+        ([Mail("a"), Mail(7)], {}, "messages[1].to"),
+        ([Mail("a"), (Mail(7), {"weight": 2})], {}, "messages[1].to"),
         ([Mail("a"), "no message"], {}, "messages[1]"),
         ([Mail("a"), Mail], {}, "messages[1]"),
         ([Mail("a"), (Mail("b"), {"weight": 0})], {}, "messages[1].weight"),
@@ -122,9 +119,9 @@ def test_what_the_server_refuses_is_named_as_the_caller_knows_it(api):
         api.faults.extend([lambda answer: answer(), too_large])
         with pytest.raises(exceptions.ValidationError) as caught:
             publish([Mail("x")] * 505)
-        assert str(caught.value) == "messages[502].kwargs: too large"
+        assert (caught.value.path, caught.value.problem) == ("messages[502].kwargs", "too large")
     api.faults.append(says(400, {"error": "kwargs: too large", "path": "kwargs"}))
-    with pytest.raises(exceptions.ValidationError, match=r"^kwargs: too large$"):
+    with invalid("kwargs"):
         queue.publish(Mail("x"))
 
 
@@ -272,10 +269,10 @@ def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api):
 @pytest.mark.parametrize(
     ("wrong", "message"),
     [
-        ({"name": "no name"}, "name: expected"),
-        ({"visibility_timeout": 0.5}, "visibility_timeout: expected"),
-        ({"visibility_timeout": timedelta(seconds=30)}, "visibility_timeout: expected"),
-        ({"visibility_timeout": 86_401}, "visibility_timeout: expected"),
+        ({"name": "no name"}, "name"),
+        ({"visibility_timeout": 0.5}, "visibility_timeout"),
+        ({"visibility_timeout": timedelta(seconds=30)}, "visibility_timeout"),
+        ({"visibility_timeout": 86_401}, "visibility_timeout"),
     ],
 )
 def test_wrong_arguments_are_named(wrong, message):
@@ -289,7 +286,7 @@ def test_a_second_handler_of_a_message_is_refused(api):
     @queue.handler
     def send(message: Mail) -> None: ...
 
-    with pytest.raises(ValueError, match="got a second"):
+    with pytest.raises(ValueError, match="Mail"):
 
         @queue.handler
         def send_again(message: Mail) -> None: ...

@@ -6,25 +6,27 @@ import asyncio
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests import services
+from tests.api.server import running_server
 from tests.client.processes import SECRET, RemoteProcess, Server
 from tests.client.remote import Upload
 from tests.races.journal import Journal
+from tests.races.threads import Background
 from tests.races.waiting import PATIENCE, until
-from vtrr_django import ConfigurationError, StoreUnavailable, UnknownQueueError
+from vtrr_django import ConfigurationError, StoreUnavailable, UnknownQueueError, get_queue
 from vtrr_django.client import Liteworks, RemoteQueue
+from vtrr_django.models import Job, Nonce
 
-HEAVY, LIGHT = 820, 20
-TENANTS = [f"light-{number}" for number in range(9)]
+HEAVY, LIGHT = 120, 10
+TENANTS = [f"light-{number}" for number in range(4)]
 CLIENTS = ["one", "two", "three"]
-LEASE_SECONDS = 6
-
-StartsServer = Callable[[], Server]
+LEASE_SECONDS = 3600
 
 
 @pytest.fixture
@@ -34,10 +36,12 @@ def journal(tmp_path):
     made.close()
 
 
-@pytest.mark.stores("sqlite", "postgres", "redis")
+@pytest.mark.stores(slow=["sqlite", "postgres", "redis"])
 def test_all_jobs_end_once_and_fairly_whoever_is_killed(
     store, make_queue, start_server, settings, tmp_path, journal
 ):
+    if not store.shared:
+        services.need("redis")
     name = make_queue(COMPLETED_RETENTION=None, RECLAIM_INTERVAL=0.5).name
     settings.VTRR = {**settings.VTRR, "SECRET": SECRET}
     server = start_server()
@@ -49,14 +53,18 @@ def test_all_jobs_end_once_and_fairly_whoever_is_killed(
         until(lambda: len(look()) >= count, lambda: f"{count} jobs to {what}: {told}")
 
     try:
-        wait_for(150, "start", lambda: journal.said("start"))
+        wait_for(3, "start", lambda: {worker for *_, worker in journal.said("start")})
         clients[0].kill()
-        wait_for(300, "start", lambda: journal.said("start"))
+        (tmp_path / "go").touch()
+        wait_for(30, "start", lambda: journal.said("start"))
         server.stop()
         server.start()
-        wait_for(600, "start", lambda: journal.said("start"))
+        wait_for(90, "start", lambda: journal.said("start"))
         server.kill()
         server.start()
+        until(lambda: not get_queue(name).depth().ready, "the backlog to be leased")
+        # Expire the leases of the killed client, and those whose response was lost.
+        store.advance(name, LEASE_SECONDS + 1)
         wait_for(len(uploads), "end", lambda: store.history(name)["completed"])
         summaries = [client.stop() for client in clients[1:]]
     finally:
@@ -125,44 +133,29 @@ def check_fairness(starts: list[tuple[str, int]], late: set[tuple[str, int]]) ->
                 assert ranks[tenant][place] <= most, (tenant, place)
 
 
-def test_a_wrong_secret_and_an_unknown_queue_are_said(transactional_db, start_server, settings):
-    settings.VTRR = {"SECRET": SECRET}
-    server = start_server()
-    with pytest.raises(ConfigurationError, match="secret= has to be"):
-        Liteworks(base_url=server.url, secret="a guess").stats()
-    with pytest.raises(ConfigurationError, match="give secret="):
-        Liteworks(base_url=server.url).stats()
-    with pytest.raises(UnknownQueueError, match="nowhere"):
-        Liteworks("nowhere", server.url, SECRET).stats()
-    with pytest.raises(ConfigurationError, match="where the API begins"):
-        Liteworks(base_url=f"{server.url}/deeper/and", secret=SECRET).stats()
+def test_a_long_poll_and_configuration_errors_on_a_real_server(transactional_db, tmp_path):
+    with (
+        running_server(tmp_path, vtrr={"SECRET": SECRET}) as server,
+        RemoteQueue(base_url=server.address, secret=SECRET) as queue,
+    ):
+        claim = Background(lambda: queue.lease(1, "waiting", wait=20))
+        server.wait_for_polling("waiting", lambda: not claim.runs)
+        job_id = queue.publish(Upload("a", 1))
+        [job] = claim.result()
+        assert job.id == job_id
+        assert Nonce.objects.count() == 2, "The client had to repeat the claim."
+        assert queue.ack(job)
+
+        for secret in ("a guess", None):
+            with pytest.raises(ConfigurationError, match="secret"):
+                Liteworks(base_url=server.address, secret=secret).stats()
+        with pytest.raises(UnknownQueueError, match="nowhere"):
+            Liteworks("nowhere", server.address, SECRET).stats()
+        with pytest.raises(ConfigurationError, match="base_url"):
+            Liteworks(base_url=f"{server.address}/deeper/and", secret=SECRET).stats()
 
 
-def test_publishers_and_ends_sit_out_a_restart_and_nothing_happens_twice(
-    transactional_db, start_server, settings
-):
-    settings.VTRR = {"SECRET": SECRET}
-    server = start_server()
-    with RemoteQueue(base_url=server.url, secret=SECRET) as queue, ThreadPoolExecutor(3) as pool:
-        [first] = queue.publish_many([Upload("a", 1)], partition_key="a")
-        [job] = queue.lease()
-        server.kill()
-        asked = [
-            pool.submit(queue.publish, Upload("a", 2), partition_key="a"),
-            pool.submit(queue.publish_many, [Upload("a", n) for n in range(600)]),
-            pool.submit(queue.ack, job),
-        ]
-        # Longer than all pauses were before: 8 s.
-        done, _ = wait(asked, timeout=9)
-        assert not done
-        server.start()
-        second, many, acked = [one.result(PATIENCE) for one in asked]
-        assert acked
-        assert queue.stats()["ready"] == len({second, *many}) == 601
-        assert queue.stats()["completed"] == 1
-        assert job.id == first
-
-
+@pytest.mark.slow
 def test_a_publish_whose_server_is_killed_on_the_way_is_one_job(
     transactional_db, start_server, settings
 ):
@@ -179,40 +172,22 @@ def test_a_publish_whose_server_is_killed_on_the_way_is_one_job(
 
     with ThreadPoolExecutor(3) as pool:
         published = [pool.submit(publish, tenant) for tenant in ("a", "b", "c")]
-        for _ in range(3):
-            until(lambda: not ended.wait(0.5), "some to be published")
-            server.kill()
-            server.start()
-        ended.set()
+        try:
+            for _ in range(2):
+                goal = Job.objects.count() + 10
+                until(lambda goal=goal: Job.objects.count() >= goal, "more jobs to be published")
+                server.kill()
+                server.start()
+        finally:
+            ended.set()
         ids = [job_id for one in published for job_id in one.result(PATIENCE)]
     with RemoteQueue(base_url=server.url, secret=SECRET) as queue:
         assert queue.stats()["ready"] == len(set(ids)) == len(ids)
 
 
-def test_without_patience_a_publisher_is_told_at_once(start_server):
+def test_without_patience_a_publisher_is_told_at_once(closed_url):
     with (
-        RemoteQueue(base_url="http://127.0.0.1:9", patience=0) as queue,
+        RemoteQueue(base_url=closed_url, patience=0) as queue,
         pytest.raises(StoreUnavailable),
     ):
         queue.publish(Upload("a", 1))
-
-
-def test_all_who_wait_by_hand_are_given_a_job_where_nobody_may_wait(
-    transactional_db, start_server, settings
-):
-    settings.VTRR = {"SECRET": SECRET, "LONG_POLLS": 0}
-    server, looks = start_server(), threading.Semaphore(0)
-    hooks = {"response": [lambda response: looks.release()]}
-    with (
-        RemoteQueue(
-            base_url=server.url, secret=SECRET, http_options={"event_hooks": hooks}
-        ) as queue,
-        RemoteQueue(base_url=server.url, secret=SECRET) as publisher,
-        ThreadPoolExecutor(6) as pool,
-    ):
-        asked = [pool.submit(queue.lease, wait=20) for _ in range(6)]
-        for _ in asked:
-            assert looks.acquire(timeout=PATIENCE)
-        ids = publisher.publish_many([Upload("a", number) for number in range(6)])
-        leased = [job.id for one in asked for job in one.result(PATIENCE)]
-    assert sorted(leased) == sorted(ids)

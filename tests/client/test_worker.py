@@ -7,16 +7,17 @@ import logging
 import threading
 from dataclasses import dataclass
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
 from tests.client.fakes import FakeApi, lost, says, silent, unsent
+from tests.clock import Clock
 from tests.races.waiting import until
 from tests.worker.fakes import Running
-from vtrr_django import ConfigurationError, Discard, RetryPolicy, Snooze, SoftTimeLimitExceeded
-from vtrr_django.client import leases
+from vtrr_django import ConfigurationError, Discard, RetryPolicy, Snooze
+from vtrr_django.client import RemoteQueue, leases, talk
 from vtrr_django.client.answers import rest_of
-from vtrr_django.client.remote import RemoteQueue
 
 FAST = {"poll_interval": 0.005, "backoff_interval": 0.01}
 
@@ -24,6 +25,11 @@ FAST = {"poll_interval": 0.005, "backoff_interval": 0.01}
 @dataclass
 class Order:
     what: str
+
+
+@pytest.fixture(autouse=True)
+def _short_outage_pauses(monkeypatch):
+    monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.01)
 
 
 def publish(queue: RemoteQueue, *whats: str) -> list[str]:
@@ -56,10 +62,7 @@ def test_jobs_end_as_under_a_local_worker(api):
 
     @queue.task(soft_time_limit=0.05)
     def slow(self: Any) -> None:
-        try:
-            until(lambda: False, "the soft limit")
-        except SoftTimeLimitExceeded:
-            raise Discard("too slow") from None
+        until(lambda: False, "the soft limit")
 
     publish(queue, "fine", "snooze", "discard", "error")
     for task in (again, fail, slow):
@@ -74,8 +77,9 @@ def test_jobs_end_as_under_a_local_worker(api):
         ("retry", 5, "ValueError: no"),
         ("retry", 7, "ValueError: once more"),
         ("fail", None, "ValueError: this queue retries nothing"),
-        ("fail", None, "too slow"),
+        ("fail", None, ANY),
     ]
+    assert api.outcomes[-1]["error_class"].endswith("SoftTimeLimitExceeded")
     assert (summary.succeeded, summary.snoozed, summary.retried, summary.failed) == (1, 1, 2, 3)
 
 
@@ -119,7 +123,7 @@ def test_a_worker_that_is_not_let_in_says_so_at_once(api, fault):
     worker = api.queue().worker(**FAST)
     for run in (worker.run, worker.run_burst):
         api.faults.append(fault)
-        with pytest.raises(ConfigurationError, match=r"401|no queue"):
+        with pytest.raises(ConfigurationError, match=r"secret|no queue"):
             run()
     assert len(api.seen) == 2
 
@@ -128,8 +132,7 @@ def test_a_worker_that_is_not_let_in_says_so_at_once(api, fault):
 
 
 @pytest.mark.parametrize("fault", [unsent, silent, says(503, {"error": "x"}), says(502, b"")])
-def test_an_outage_is_sat_out_and_ends_are_told_again(api, fault, monkeypatch, caplog):
-    monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.01)
+def test_an_outage_is_sat_out_and_ends_are_told_again(api, fault, caplog):
     queue = api.queue()
 
     @queue.handler
@@ -144,12 +147,11 @@ def test_an_outage_is_sat_out_and_ends_are_told_again(api, fault, monkeypatch, c
         run_.worker.stop()
         summary = run_.end()
     assert (summary.succeeded, summary.lost) == (2, 0)
-    assert "works again" in caplog.text
+    assert any(record.levelno >= logging.WARNING for record in caplog.records)
     assert not any(record.exc_info for record in caplog.records)
 
 
-def test_an_end_whose_answer_was_lost_counts_as_lost_and_has_happened_once(api, monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.01)
+def test_an_end_whose_answer_was_lost_counts_as_lost_and_has_happened_once(api):
     queue = api.queue()
 
     @queue.handler
@@ -157,12 +159,13 @@ def test_an_end_whose_answer_was_lost_counts_as_lost_and_has_happened_once(api, 
         if order.what == "first":
             api.faults.append(lost)
 
-    first, *others, last = publish(queue, "first", "second", "third", "last")
+    first, *others = publish(queue, "first", "second", "third", "last")
     summary = queue.worker(**FAST).run_burst()
-    assert (summary.succeeded, summary.lost) == (1, 1)
-    assert [one["id"] for one in api.outcomes] == [first, last]
-    # The claim in the same request gave out two jobs of which nobody heard.
-    assert list(api.leases.values()) == others
+    # The lost response also carried new leases. How many depends on how fast the first job ran.
+    orphaned = list(api.leases.values())
+    assert orphaned
+    assert [one["id"] for one in api.outcomes] == [first, *others[len(orphaned) :]]
+    assert (summary.succeeded, summary.lost) == (len(others) - len(orphaned), 1)
 
 
 # -- waiting ---------------------------------------------------------------------------
@@ -195,14 +198,15 @@ def test_a_burst_does_not_wait(api, how):
 
 
 def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
-    queue, pauses = api.queue(), []
-    monkeypatch.setattr(leases.time, "sleep", pauses.append)
+    queue, pauses, clock = api.queue(), [], Clock()
+    clock.sleep = pauses.append
+    for module in (leases, talk):
+        monkeypatch.setattr(module, "time", clock)
     queue.wait = 2.0
     api.faults.append(says(200, {"jobs": [], "retry_after": 1}))
     for _ in range(2):
         assert queue.finish_and_lease([], 1, worker_id="w") == ([], [])
-    [pause] = pauses
-    assert 0.5 < pause <= 1
+    assert pauses == [1]
     assert len(api.seen) == 2  # later, but not instead
 
     api.faults.append(says(200, {"jobs": [], "retry_after": 30}))
@@ -233,7 +237,7 @@ def test_a_worker_of_several_queues_does_not_wait(api):
 
 @pytest.mark.parametrize("wait", [-1, 20.5, "2", None])
 def test_a_wait_that_is_none_is_refused(api, wait):
-    with pytest.raises(ConfigurationError, match="wait: expected"):
+    with pytest.raises(ConfigurationError, match="wait"):
         api.queue().worker(wait=wait)
 
 

@@ -8,7 +8,6 @@ import pytest
 from django.test import override_settings
 
 from vtrr_django import Queue, get_queue
-from vtrr_django.tasks import Task
 
 VTRR = {"QUEUES": {"mails": {"PARTITION_LIMIT": 7, "SHARES": {"big": 5}}, "uploads": {}}}
 
@@ -17,7 +16,7 @@ class Shop(NamedTuple):
     """A queue of the project, its task, and another queue."""
 
     mails: Queue
-    send: Task
+    send: Any
     uploads: Queue
 
 
@@ -36,3 +35,9 @@ def shop(transactional_db):
 def only_mails(shop):
     with override_settings(VTRR={"QUEUES": {"mails": VTRR["QUEUES"]["mails"]}}):
         yield shop
+
+
+@pytest.fixture
+def small_batches(monkeypatch):
+    """Make vtrr_requeue handle two jobs at a time."""
+    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 2)

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from django.core.management import call_command
 
-from tests.worker.fakes import PATIENCE, wait_until
+from tests.races.waiting import PATIENCE, until
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -56,12 +56,12 @@ class Process:
         return self._process.poll() is None
 
     def wait_for(self, text: str) -> None:
-        wait_until(lambda: text in self.err or not self.running, text)
+        until(lambda: text in self.err or not self.running, text)
         assert text in self.err, self.err
 
     def wait_for_file(self, path: Path) -> str:
         """Wait until there is something in a file; return that."""
-        wait_until(lambda: _content(path) or not self.running, str(path))
+        until(lambda: _content(path) or not self.running, str(path))
         assert _content(path), self.err
         return _content(path)
 

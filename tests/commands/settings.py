@@ -3,7 +3,6 @@
 Environment:
     VTRR_TEST_SETTINGS: ``settings.VTRR`` as JSON.
     VTRR_TEST_EXTRA_APP: one more installed app.
-    VTRR_TEST_HANDLER: set: the project configures a handler of its own for all logs.
     VTRR_TEST_FILES: more databases, SQLite files, as JSON: alias -> path.
     VTRR_TEST_ROUTERS: DATABASE_ROUTERS.
     VTRR_TEST_HOSTS: ALLOWED_HOSTS.
@@ -25,12 +24,3 @@ DATABASES = _DATABASES | {
 }
 DATABASE_ROUTERS = os.environ.get("VTRR_TEST_ROUTERS", "").split()
 ALLOWED_HOSTS = os.environ.get("VTRR_TEST_HOSTS", "").split()
-
-if "VTRR_TEST_HANDLER" in os.environ:
-    LOGGING = {
-        "version": 1,
-        "disable_existing_loggers": False,
-        "formatters": {"own": {"format": "own %(message)s"}},
-        "handlers": {"own": {"class": "logging.StreamHandler", "formatter": "own"}},
-        "root": {"handlers": ["own"], "level": "INFO"},
-    }

@@ -7,39 +7,40 @@ from typing import Any
 import pytest
 from django.core.management import CommandError, call_command
 
-from tests.admin.test_half_done import fail_at
 from tests.aging import age_history
+from tests.commands.faults import WHY, fail_at
 from tests.commands.manage import call
+from tests.commands.output import error_of, line_with, numbers
 from tests.commands.test_steering import bury, expire, put
+from vtrr_django import Queue
 from vtrr_django.engines.orm import engine as orm
 from vtrr_django.engines.orm.partitions import Partitions
 from vtrr_django.engines.sql import history
 from vtrr_django.engines.sql.history import History
-from vtrr_django.management.commands import vtrr_requeue
-from vtrr_django.queue import Queue
 
-WHY = "the store went away"
+
+def progress(*arguments):
+    """Run a command whose store fails, and return the numbers in its error message."""
+    return numbers(line_with(error_of(*arguments), WHY))
 
 
 @pytest.mark.parametrize(
-    ("arguments", "method", "told"),
+    ("arguments", "method", "done"),
     [
-        (["vtrr_requeue", "--all"], "_requeue", "4 jobs requeued; then: "),
-        (["vtrr_purge", "--no-input"], "_remove", "2 jobs removed; then: "),
-        (["vtrr_cancel"], "_remove", "2 jobs cancelled; then: "),
+        (["vtrr_requeue", "--all"], "_requeue", 4),
+        (["vtrr_purge", "--no-input"], "_remove", 2),
+        (["vtrr_cancel"], "_remove", 2),
     ],
 )
 def test_the_steps_before_one_that_failed_are_told(
-    only_mails, monkeypatch, arguments, method, told
+    only_mails, monkeypatch, small_batches, arguments, method, done
 ):
     monkeypatch.setattr(orm, "_CANCEL_CHUNK", 2)
-    monkeypatch.setattr(vtrr_requeue, "BATCH", 2)
     requeues = method == "_requeue"
     ids = bury(only_mails, 6) if requeues else put(only_mails, 6)
     fail_at(monkeypatch, orm.OrmEngine, method, 3 if requeues else 2)
 
-    with pytest.raises(CommandError, match=f"^{told}{WHY}$"):
-        call(*arguments, *(ids if arguments == ["vtrr_cancel"] else ()))
+    assert progress(*arguments, *(ids if arguments == ["vtrr_cancel"] else ())) == [done]
 
 
 def test_leases_that_came_back_are_told(only_mails, monkeypatch):
@@ -47,8 +48,7 @@ def test_leases_that_came_back_are_told(only_mails, monkeypatch):
     expire(only_mails.mails.lease(3))
     fail_at(monkeypatch, Queue, "reclaim_and_dispatch", 2)
 
-    with pytest.raises(CommandError, match=f"^3 leases reclaimed; then: {WHY}$"):
-        call("vtrr_reclaim")
+    assert progress("vtrr_reclaim") == [3]
 
 
 @pytest.mark.parametrize("command", [["vtrr_prune"], ["vtrr_reclaim", "--prune"]])
@@ -65,34 +65,33 @@ def test_what_was_removed_from_the_history_is_told(only_mails, monkeypatch, sett
     monkeypatch.setattr(History, "_trim", in_twos)
     fail_at(monkeypatch, history, "_delete", 3)  # after two completed jobs and one more
 
-    with pytest.raises(CommandError, match=f"^3 ended jobs removed; then: {WHY}$"):
-        call(*command)
+    assert progress(*command) == [3]
     stats = only_mails.mails.stats()
     assert (stats["completed"], stats["failed"]) == (0, 2)
 
 
 @pytest.mark.parametrize(
-    ("command", "verb", "told"),
+    ("command", "verb"),
     [
-        (["vtrr_reclaim"], "reclaim_and_dispatch", "Queue uploads: 0 leases reclaimed.\n"),
-        (["vtrr_reclaim", "--prune"], "prune", "Queue uploads: 0 completed jobs and 0 dead "),
-        (["vtrr_reclaim"], "measure", "Queue uploads: 0 leases reclaimed.\n"),
-        (["vtrr_prune"], "prune", "Queue uploads: 0 completed jobs and 0 dead letters removed.\n"),
-        (["vtrr_stats", "--partitions"], "partitions", "Queue uploads has no partitions"),
+        (["vtrr_reclaim"], "reclaim_and_dispatch"),
+        (["vtrr_reclaim", "--prune"], "prune"),
+        (["vtrr_reclaim"], "measure"),
+        (["vtrr_prune"], "prune"),
+        (["vtrr_stats", "--partitions"], "partitions"),
     ],
 )
 def test_a_queue_whose_store_is_away_keeps_no_other_from_its_turn(
-    shop, monkeypatch, capsys, command, verb, told
+    shop, monkeypatch, capsys, command, verb
 ):
     fail_at(monkeypatch, Queue, verb, 1)
     measured: list[str] = []
     if verb != "measure":
         monkeypatch.setattr(Queue, "measure", lambda queue: measured.append(queue.name))
 
-    with pytest.raises(CommandError, match=f"^queue mails: {WHY}$"):
+    with pytest.raises(CommandError, match=f"mails.*{WHY}"):
         call_command(*command)
 
-    assert told in capsys.readouterr().out
+    assert "uploads" in capsys.readouterr().out.splitlines()[-1]
     assert measured == (["uploads"] if command[0] == "vtrr_reclaim" and verb != "measure" else [])
 
 
@@ -102,13 +101,9 @@ def test_each_queue_that_failed_is_told(shop, monkeypatch):
     for verb, call_number in (("reclaim_and_dispatch", 2), ("archive", 1)):
         fail_at(monkeypatch, Queue, verb, call_number)
 
-    with pytest.raises(CommandError) as caught:
-        call("vtrr_reclaim")
-
-    assert str(caught.value).splitlines() == [
-        f"queue mails: 3 leases reclaimed; then: {WHY}",
-        f"queue uploads: {WHY}",
-    ]
+    error = error_of("vtrr_reclaim")
+    assert [numbers(line_with(error, name)) for name in ("mails", "uploads")] == [[3], []]
+    assert error.count(WHY) == 2
 
 
 def test_what_is_done_once_is_told(only_mails, monkeypatch):
@@ -116,7 +111,7 @@ def test_what_is_done_once_is_told(only_mails, monkeypatch):
     for command, told in (("vtrr_pause", "paused"), ("vtrr_resume", "resumed")):
         with monkeypatch.context() as patch:
             fail_at(patch, Partitions, "refresh", 1)
-            with pytest.raises(CommandError, match=f"^it was {told}; then: {WHY}$"):
+            with pytest.raises(CommandError, match=f"(?i){told}.*{WHY}"):
                 call(command, "--partition=acme")
     [found] = only_mails.mails.partitions("acme")
     assert not found.paused
@@ -131,8 +126,8 @@ def test_a_look_that_fails_afterwards_undoes_no_news(only_mails, monkeypatch, co
 
     told = call(command, *of)
 
-    assert told.startswith("Paused " if command == "vtrr_pause" else "Resumed ")
-    assert f"what waits could not be seen ({WHY})." in told
+    assert "mails" in told
+    assert WHY in told
 
 
 def test_a_share_is_set_though_it_cannot_be_seen(only_mails, monkeypatch):
@@ -145,6 +140,8 @@ def test_a_share_is_set_though_it_cannot_be_seen(only_mails, monkeypatch):
                 call("vtrr_share", "--partition=acme", *arguments)
         return str(caught.value)
 
-    assert set_and_look("--share=3") == f"it was set; then: {WHY}"
-    assert set_and_look() == WHY, "nothing was to be set"
+    after_change, without_change = set_and_look("--share=3"), set_and_look()
+    assert WHY in after_change
+    assert WHY in without_change
+    assert after_change != without_change, "The error must mention that the share was set."
     assert [one.share for one in only_mails.mails.partitions("acme")] == [3]

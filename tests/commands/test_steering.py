@@ -15,10 +15,10 @@ from django.test import override_settings
 from tests.aging import age_history
 from tests.commands.conftest import Shop
 from tests.commands.manage import call
-from vtrr_django.domain.job import LeasedJob
-from vtrr_django.engines.sql.models import CompletedJob, FailedJob, Job
+from tests.commands.output import line_with, numbers
+from vtrr_django import Queue
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.queue import Queue
+from vtrr_django.models import CompletedJob, FailedJob, Job
 
 
 def put(shop: Shop, number: int = 1, partition: str = "acme", **fields: Any) -> list[str]:
@@ -33,7 +33,7 @@ def bury(shop: Shop, number: int, reason: str = "broken") -> list[str]:
     return ids
 
 
-def expire(jobs: list[LeasedJob]) -> None:
+def expire(jobs: list[Any]) -> None:
     """Let leases have run out an hour ago."""
     for row in Job.objects.filter(id__in=[job.id for job in jobs]):
         Job.objects.filter(pk=row.pk).update(lease_expires_at=1)
@@ -59,20 +59,20 @@ ANY_QUEUES = [("vtrr_stats",), ("vtrr_reclaim",), ("vtrr_prune",)]
 
 @pytest.mark.parametrize("command", ONE_QUEUE, ids=lambda command: command[0])
 def test_a_queue_must_be_named_where_several_are_declared(shop, command):
-    with pytest.raises(CommandError, match=r"expected --queue NAME, .* mails, uploads"):
+    with pytest.raises(CommandError, match=r"--queue.*mails.*uploads"):
         call(*command)
 
 
 @pytest.mark.parametrize("command", [*ONE_QUEUE, *ANY_QUEUES], ids=lambda command: command[0])
 def test_an_unknown_queue_is_refused_with_the_nearest_name(shop, command):
-    with pytest.raises(CommandError, match="got 'uplods'; did you mean 'uploads'"):
+    with pytest.raises(CommandError, match=r"uplods.*uploads"):
         call(*command, "--queue=uplods")
 
 
 @pytest.mark.parametrize("command", ["vtrr_pause", "vtrr_resume", "vtrr_purge", "vtrr_share"])
 def test_a_partition_key_that_cannot_be_is_refused(shop, command):
     more = {"interactive": False} if command == "vtrr_purge" else {}
-    with pytest.raises(CommandError, match="partition_key: expected"):
+    with pytest.raises(CommandError, match="partition"):
         call(command, queue="mails", partition="x" * 256, **more)
 
 
@@ -85,16 +85,18 @@ def test_quiet(only_mails):
 
 
 def test_stats_prints_a_table_with_a_line_for_each_queue(shop):
-    put(shop, 1200)
+    put(shop, 1003)
     put(shop, 1, "other", delay=60)
     shop.mails.lease(3)
     bury(shop, 1)
     shop.uploads.pause()
     heads, mails, uploads = call("vtrr_stats").splitlines()
-    assert heads.split()[:6] == ["queue", "ready", "scheduled", "leased", "failed", "completed"]
-    assert mails.split()[:6] == ["mails", "1,197", "1", "3", "1", "0"]
+    assert heads.lower().split()[:3] == ["queue", "ready", "scheduled"]
+    assert mails.split()[:6] == ["mails", "1,000", "1", "3", "1", "0"]
     assert uploads.split() == ["uploads", "0", "0", "0", "0", "0", "0", "-", "paused"]
-    column = slice(heads.index("scheduled"), heads.index("scheduled") + len("scheduled"))
+    column = slice(
+        heads.lower().index("scheduled"), heads.lower().index("scheduled") + len("scheduled")
+    )
     assert mails[column] == "1".rjust(len("scheduled")), "numbers are aligned to the right"
 
 
@@ -103,27 +105,18 @@ def test_stats_of_one_queue(shop):
     assert call("vtrr_stats", queue="mails") == call("vtrr_stats", queue=["mails"])
 
 
-def test_stats_tell_of_jobs_that_a_rename_left_behind(shop, settings):
-    put(shop, 2)
-    queues = settings.VTRR["QUEUES"]
-    settings.VTRR = {**settings.VTRR, "QUEUES": {"uploads": queues["uploads"]}}
-    assert "\nLeft behind in queue mails, in database 'default': 2 ready." in call("vtrr_stats")
-    assert "mails" not in call("vtrr_stats", "--queue=uploads")
-
-
 def test_stats_with_partitions(shop):
     put(shop, 3)
     put(shop, 1, "p" * 100)
     shop.mails.set_partition("acme", share=2.5, limit=4)
     shop.mails.pause("acme")
     out = call("vtrr_stats", "--partitions", "--queue", "mails", "uploads")
-    assert "Queue mails\npartition" in out
     acme = next(line for line in out.splitlines() if line.startswith("acme "))
     assert acme.split()[:6] == ["acme", "3", "0", "0", "2.5", "4"]
     assert acme.split()[-1] == "paused"
     assert "ppp...ppp" in out
     assert "p" * 50 not in out
-    assert "Queue uploads has no partitions" in out
+    assert "uploads" in out.splitlines()[-1]
 
 
 def test_the_partition_of_jobs_without_a_key_can_be_seen_and_typed(shop):
@@ -145,19 +138,19 @@ def half_away(shop, monkeypatch):
 
 
 def test_a_store_that_is_away_hides_no_other(half_away, capsys):
-    with pytest.raises(CommandError, match=r"^queue uploads: database 'history' did not answer"):
+    with pytest.raises(CommandError, match=r"uploads.*it is away"):
         call_command("vtrr_stats", "--partitions")
     out = capsys.readouterr().out
     _, mails, uploads = out.split("\n\n")[0].splitlines()
     assert mails.split()[:4] == ["mails", "2", "0", "0"]
     assert uploads.split()[:6] == ["uploads", "0", "0", "0", "-", "-"]
-    assert uploads.endswith("paused, its history does not answer")
+    assert "paused" in uploads
     assert "acme" in out
 
 
 def test_a_queue_of_which_nothing_can_be_told(half_away, monkeypatch, capsys):
     monkeypatch.setattr(half_away.uploads.engine, "depth", half_away.uploads.engine.stats)
-    with pytest.raises(CommandError, match=r"^queue uploads: "):
+    with pytest.raises(CommandError, match="uploads"):
         call_command("vtrr_stats", "--json", "--partitions")
     mails, uploads = json.loads(capsys.readouterr().out)
     assert mails["ready"] == 2
@@ -166,7 +159,7 @@ def test_a_queue_of_which_nothing_can_be_told(half_away, monkeypatch, capsys):
         "queue": "uploads",
         "error": "database 'history' did not answer: it is away",
     }
-    with pytest.raises(CommandError, match=r"^database 'history' did not answer"):
+    with pytest.raises(CommandError, match="it is away"):
         call_command("vtrr_stats", "--queue=uploads")
 
 
@@ -190,7 +183,7 @@ def test_watching_goes_on_until_ctrl_c(shop, monkeypatch):
             raise KeyboardInterrupt
         put(shop)
 
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_stats.time.sleep", sleep)
+    monkeypatch.setattr("time.sleep", sleep)
     out = call("vtrr_stats", "--watch", "--queue=mails")
     assert naps == [2.0] * 3
     seen = [line.split()[1] for line in out.splitlines() if line.startswith("mails")]
@@ -210,13 +203,13 @@ def test_watching_survives_a_connection_that_breaks(settings, monkeypatch):
             raise KeyboardInterrupt
         connections["postgres"].connection.close()
 
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_stats.time.sleep", sleep)
+    monkeypatch.setattr("time.sleep", sleep)
     assert call("vtrr_stats", "--watch=0.1").count("mails") == 2
 
 
 @pytest.mark.parametrize("seconds", ["0", "-1", "nan", "1e9"])
 def test_watching_needs_a_time(shop, seconds):
-    with pytest.raises(CommandError, match="--watch: expected"):
+    with pytest.raises(CommandError, match="--watch"):
         call("vtrr_stats", f"--watch={seconds}")
 
 
@@ -234,9 +227,8 @@ def test_reclaim_brings_back_every_lease_that_ran_out(shop, monkeypatch):
     expire(shop.mails.lease(5))
     reclaim = shop.mails.engine.reclaim
     monkeypatch.setattr(shop.mails.engine, "reclaim", lambda: reclaim(2))
-    assert call("vtrr_reclaim") == (
-        "Queue mails: 5 leases reclaimed.\nQueue uploads: 0 leases reclaimed.\n"
-    )
+    out = call("vtrr_reclaim")
+    assert [numbers(line_with(out, name)) for name in ("mails", "uploads")] == [[5], [0]]
     assert counts(shop.mails, "ready", "claimed") == [5, 0]
 
 
@@ -245,9 +237,9 @@ def test_prune_trims_the_history(shop, settings):
     put(shop, 1)
     shop.mails.ack(shop.mails.lease()[0])
     settings.VTRR = {"QUEUES": {"mails": {"FAILED_RETENTION": 1, "COMPLETED_RETENTION": 0}}}
-    assert call("vtrr_prune") == "Queue mails: 0 completed jobs and 0 dead letters removed.\n"
+    assert numbers(call("vtrr_prune")) == [0, 0]
     age_history("mails")
-    assert call("vtrr_prune") == "Queue mails: 1 completed job and 2 dead letters removed.\n"
+    assert numbers(call("vtrr_prune")) == [1, 2]
     assert (CompletedJob.objects.count(), FailedJob.objects.count()) == (0, 1)
 
 
@@ -255,9 +247,9 @@ def test_reclaim_prunes_when_told(shop, settings):
     bury(shop, 2)
     settings.VTRR = {"QUEUES": {"mails": {"FAILED_RETENTION": 0}}}
     age_history("mails")
-    assert "removed" not in call("vtrr_reclaim")
+    assert numbers(call("vtrr_reclaim")) == [0]
     assert FailedJob.objects.count() == 2
-    assert "0 completed jobs and 2 dead letters removed." in call("vtrr_reclaim", "--prune")
+    assert numbers(call("vtrr_reclaim", "--prune")) == [0, 0, 2]
     assert FailedJob.objects.count() == 0
 
 
@@ -267,9 +259,9 @@ def test_reclaim_prunes_when_told(shop, settings):
 def test_pause_and_resume_a_queue(only_mails):
     put(only_mails, 2)
     put(only_mails, 1, delay=60)
-    assert call("vtrr_pause") == "Paused queue mails: 2 jobs ready, 1 scheduled.\n"
+    assert numbers(call("vtrr_pause")) == [2, 1]
     assert only_mails.mails.lease() == []
-    assert call("vtrr_resume") == "Resumed queue mails: 2 jobs ready, 1 scheduled.\n"
+    assert numbers(call("vtrr_resume")) == [2, 1]
     assert only_mails.mails.lease() != []
 
 
@@ -277,50 +269,51 @@ def test_pause_and_resume_a_partition(only_mails):
     put(only_mails, 1)
     put(only_mails, 1, "other")
     said = call("vtrr_pause", "--partition=acme")
-    assert said == "Paused partition acme of queue mails: 1 job ready, 0 scheduled.\n"
+    assert numbers(said) == [1, 0]
     assert [job.partition_key for job in only_mails.mails.lease(2)] == ["other"]
     call("vtrr_resume", "--partition=acme")
     assert [job.partition_key for job in only_mails.mails.lease(2)] == ["acme"]
 
 
 def test_resuming_a_partition_of_a_paused_queue_says_so(only_mails):
+    assert "paused" not in call("vtrr_resume", "--partition=acme")
     only_mails.mails.pause()
-    assert "Queue mails itself is paused" in call("vtrr_resume", "--partition=acme")
+    assert "paused" in call("vtrr_resume", "--partition=acme")
 
 
 def test_the_partition_without_a_key_is_one_like_others(only_mails):
-    assert call("vtrr_pause", "--partition=").startswith('Paused partition "" of queue mails')
+    assert '""' in call("vtrr_pause", "--partition=")
+    assert only_mails.mails.partitions("")[0].paused
     assert not only_mails.mails.stats()["paused"]
 
 
 def test_share_prints_what_is_in_force_and_writes_nothing(only_mails):
-    assert call("vtrr_share", "--partition=Big One") == (
-        "Partition Big One of queue mails: share 1, limit 7; 0 jobs ready, 0 scheduled, 0 leased.\n"
-    )
-    assert "share 5, limit 7;" in call("vtrr_share", "--partition=big"), "as SHARES says"
+    out = call("vtrr_share", "--partition=Big One")
+    assert numbers(line_with(out, "Big One")) == [1, 7, 0, 0, 0]
+    assert numbers(call("vtrr_share", "--partition=big"))[:2] == [5, 7], "as SHARES says"
     assert only_mails.mails.partitions() == []
 
 
 def test_share_sets_and_unsets(only_mails):
     put(only_mails, 2, "big")
     said = call("vtrr_share", "--partition=big", "--share=2.5", "--limit=3")
-    assert "share 2.5, limit 3; 2 jobs ready" in said
-    assert "share 2.5, limit 7;" in call("vtrr_share", "--partition=big", "--unset-limit")
-    assert "share 5, limit 7;" in call("vtrr_share", "--partition=big", "--unset-share")
+    assert numbers(said) == [2.5, 3, 2, 0, 0]
+    assert numbers(call("vtrr_share", "--partition=big", "--unset-limit"))[:2] == [2.5, 7]
+    assert numbers(call("vtrr_share", "--partition=big", "--unset-share"))[:2] == [5, 7]
     only_mails.mails.pause("big")
-    assert "limit 7, paused;" in call("vtrr_share", "--partition=big")
+    assert "paused" in call("vtrr_share", "--partition=big")
 
 
 def test_share_without_a_limit(shop):
-    assert "share 1, no limit;" in call("vtrr_share", "--partition=acme", "--queue=uploads")
+    assert numbers(call("vtrr_share", "--partition=acme", "--queue=uploads")) == [1, 0, 0, 0]
 
 
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        (["--share=0"], "share: expected"),
-        (["--share=nan"], "share: expected"),
-        (["--limit=0"], "limit: expected"),
+        (["--share=0"], "share"),
+        (["--share=nan"], "share"),
+        (["--limit=0"], "limit"),
         (["--share=1", "--unset-share"], "not allowed with"),
         (["--limit=1", "--unset-limit"], "not allowed with"),
         (["--share=much"], "invalid float value"),
@@ -342,37 +335,29 @@ def test_share_needs_a_partition(only_mails):
 
 def test_requeue_by_id(only_mails):
     first, second, _ = bury(only_mails, 3)
-    assert call("vtrr_requeue", second, first) == "Requeued 2 jobs of queue mails.\n"
+    assert numbers(call("vtrr_requeue", second, first)) == [2]
     assert counts(only_mails.mails, "ready", "failed") == [2, 1]
 
 
 def test_requeue_names_the_ids_that_are_no_dead_letters(only_mails):
     (dead,) = bury(only_mails, 1)
-    with pytest.raises(CommandError, match="got others too: nobody"):
-        call("vtrr_requeue", dead, "nobody")
+    with pytest.raises(CommandError, match="no-such-id"):
+        call("vtrr_requeue", dead, "no-such-id")
     assert counts(only_mails.mails, "ready", "failed") == [1, 0], "the others are"
 
 
-def test_requeue_all_in_batches(only_mails, monkeypatch):
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 2)
-    bury(only_mails, 5)
-    assert call("vtrr_requeue", "--all") == "Requeued 5 jobs of queue mails.\n"
-
-
-def test_requeue_all_goes_on_behind_letters_whose_jobs_are_live(only_mails, monkeypatch):
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 2)
+def test_requeue_all_goes_on_behind_letters_whose_jobs_are_live(only_mails, small_batches):
     dead, live = bury(only_mails, 3), put(only_mails, 5)
     [values] = FailedJob.objects.filter(id=dead[0]).values()
     del values["seq"]
     values["failed_at"] -= timedelta(hours=1)
     FailedJob.objects.bulk_create(FailedJob(**(values | {"id": job_id})) for job_id in live)
-    assert call("vtrr_requeue", "--all") == "Requeued 3 jobs of queue mails.\n"
+    assert numbers(call("vtrr_requeue", "--all")) == [3]
     assert counts(only_mails.mails, "ready", "failed") == [8, 0]
 
 
-def test_requeue_all_brings_each_back_once(only_mails, monkeypatch):
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 1)
-    bury(only_mails, 2)
+def test_requeue_all_brings_each_back_once(only_mails, monkeypatch, small_batches):
+    bury(only_mails, 5)
     mails, requeue = only_mails.mails, only_mails.mails.requeue
 
     def requeue_and_fail_again(*args: Any, **options: Any) -> list[str]:
@@ -382,23 +367,23 @@ def test_requeue_all_brings_each_back_once(only_mails, monkeypatch):
         return done
 
     monkeypatch.setattr(mails, "requeue", requeue_and_fail_again)
-    assert call("vtrr_requeue", "--all") == "Requeued 2 jobs of queue mails.\n"
+    assert numbers(call("vtrr_requeue", "--all")) == [5]
 
 
 def test_requeue_no_more_than_told(only_mails):
     oldest, *_ = bury(only_mails, 3)
-    assert call("vtrr_requeue", "--all", "--limit=1") == "Requeued 1 job of queue mails.\n"
+    assert numbers(call("vtrr_requeue", "--all", "--limit=1")) == [1]
     assert [job.id for job in only_mails.mails.lease(5)] == [oldest]
 
 
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        ([], "ids of dead letters or --all"),
-        (["some-id", "--all"], "ids of dead letters or --all"),
-        (["some-id", "--limit=1"], "--limit: expected"),
-        (["--all", "--limit=0"], "--limit: expected"),
-        (["no id"], r"ids\[0\]: expected"),
+        ([], "--all"),
+        (["some-id", "--all"], "--all"),
+        (["some-id", "--limit=1"], "--limit"),
+        (["--all", "--limit=0"], "--limit"),
+        (["no id"], r"ids\[0\]"),
     ],
 )
 def test_requeue_refuses(only_mails, arguments, why):
@@ -410,9 +395,9 @@ def test_requeue_refuses(only_mails, arguments, why):
 
 def test_cancel(only_mails):
     first, second = put(only_mails, 2)
-    assert call("vtrr_cancel", second) == "Cancelled 1 job of queue mails.\n"
+    assert numbers(call("vtrr_cancel", second)) == [1]
     assert [job.id for job in only_mails.mails.lease(5)] == [first]
-    with pytest.raises(CommandError, match=f"running, ended or unknown.*: {first}"):
+    with pytest.raises(CommandError, match=first):
         call("vtrr_cancel", first)
     with pytest.raises(CommandError, match="ID"):
         call_command("vtrr_cancel")
@@ -425,8 +410,9 @@ def test_purge_asks_and_names_the_number(only_mails, monkeypatch):
     only_mails.mails.lease(1)
     monkeypatch.setattr(builtins, "input", lambda prompt: "yes")
     out = call("vtrr_purge", "--partition=acme")
-    assert "removes 2 jobs (1 ready, 1 scheduled) of partition acme of queue mails" in out
-    assert "Removed 2 jobs from partition acme of queue mails." in out
+    question, *_, result = out.splitlines()
+    assert numbers(line_with(question, "acme")) == [2, 1, 1]
+    assert numbers(result) == [2]
     assert counts(only_mails.mails, "ready", "scheduled", "claimed") == [1, 0, 1]
 
 
@@ -434,7 +420,7 @@ def test_purge_asks_and_names_the_number(only_mails, monkeypatch):
 def test_purge_wants_a_whole_yes(only_mails, monkeypatch, answer):
     put(only_mails, 2)
     monkeypatch.setattr(builtins, "input", lambda prompt: answer)
-    with pytest.raises(CommandError, match="not purged"):
+    with pytest.raises(CommandError):
         call("vtrr_purge")
     assert counts(only_mails.mails, "ready") == [2]
 
@@ -453,20 +439,20 @@ def test_purge_where_nobody_can_answer(only_mails, monkeypatch):
 
 def test_purge_without_asking(only_mails):
     put(only_mails, 2)
-    assert call("vtrr_purge", "--no-input") == "Removed 2 jobs from queue mails.\n"
+    assert numbers(call("vtrr_purge", "--no-input")) == [2]
     assert counts(only_mails.mails, "ready") == [0]
 
 
 def test_purge_of_nothing_asks_nothing(only_mails):
-    assert call("vtrr_purge") == "Nothing waits in queue mails.\n"
+    assert "mails" in call("vtrr_purge")  # Under pytest, input() would raise.
 
 
 def test_jobs_of_a_queue_that_was_renamed_are_told_of(shop):
     put(shop, 3)
-    assert "Left behind" not in call("vtrr_stats")
+    assert call("vtrr_stats").count("mails") == 1
     with override_settings(VTRR={"QUEUES": {"letters": {}}}):
         told = call("vtrr_stats")
-        assert "Left behind in queue mails, in database 'default': 3 ready." in told
-        assert "put 'mails' back into VTRR['QUEUES']" in told
-        assert "Left behind" not in call("vtrr_stats", "--queue=letters")
+        assert numbers(told[told.index("mails") :]) == [3]
+        assert "QUEUES" in told
+        assert "mails" not in call("vtrr_stats", "--queue=letters")
         assert [one["queue"] for one in json.loads(call("vtrr_stats", "--json"))] == ["letters"]

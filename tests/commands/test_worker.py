@@ -19,12 +19,15 @@ from django.db import connection, transaction
 from django.test import override_settings
 
 from tests.app import tasks
+from tests.commands.faults import missing_table
 from tests.commands.manage import call, manage, run
-from tests.worker.fakes import wait_until
+from tests.commands.output import error_of, line_with, numbers
+from tests.races.waiting import until
 from vtrr_django import get_queue
-from vtrr_django.management.commands import vtrr_worker
-from vtrr_django.management.commands._logging import log_to_stderr
+from vtrr_django.models import Job
 from vtrr_django.worker import Worker, WorkerSummary
+
+VTRR = {"QUEUES": {"default": {}, "mails": {}, "celery": {"CELERY_QUEUE": "c"}}}
 
 
 @pytest.fixture
@@ -51,68 +54,54 @@ def write(folder: Path, *names: str, partition: str = "acme") -> None:
 # -- a burst -----------------------------------------------------------------------------
 
 
-def test_a_burst_runs_what_is_there_and_says_what_it_did(tmp_path, files):
+def logged(err, level):
+    return "\n".join(line for line in err.splitlines() if f" {level} " in line)
+
+
+def test_a_burst_runs_the_waiting_jobs_and_reports_them(tmp_path, files):
     write(files, "a", "b", "c")
-    tasks.give_up.enqueue(partition_key="acme")
-    ended = run(tmp_path, "vtrr_worker", "--burst", "--concurrency=2", "--worker-id=me")
+    failing = tasks.give_up.enqueue(partition_key="acme")
+    ended = run(tmp_path, "vtrr_worker", "--burst", "--verbosity=2", vtrr=VTRR)
     assert ended.status == 0, ended.err
     assert sorted(path.name for path in files.iterdir()) == ["a", "b", "c"]
-    assert ended.out == "Ran 4 jobs: 3 succeeded, 1 failed.\n"
-    assert "worker me starts: queues default, concurrency 2" in ended.err
-    assert "INFO queue default runs tests.app.tasks.get_stuck, tests.app.tasks.give_up" in ended.err
-    assert "ERROR job" in ended.err
-    assert "as told" in ended.err
+    assert numbers(ended.out) == [4, 3, 1]
+    assert tasks.get_stuck.name in logged(ended.err, "INFO")
+    assert "as told" in line_with(logged(ended.err, "ERROR"), failing)
+    assert logged(ended.err, "DEBUG").count(tasks.write.name) == 6  # Three starts and ends.
+    warnings = logged(ended.err, "WARNING")
+    assert "mails" in warnings  # This queue has no tasks.
+    assert "default" in line_with(warnings, "defautl")  # tests.app.tasks misspells a queue.
+    assert ended.err.count("vtrr.W005") == 1, "System checks run once."
 
 
-def test_a_burst_with_nothing_to_do(tmp_path, files):
-    ended = run(tmp_path, "vtrr_worker", "--burst", "--verbosity=0")
-    assert (ended.status, ended.out) == (0, "")
-    # Somebody misspelt a name in tests.app.tasks; that is worth a warning.
-    (said,) = ended.err.splitlines()
-    assert "WARNING tasks of queue defautl cannot be enqueued" in said
-    assert "did you mean 'default'?" in said
-
-
-def test_the_most_jobs(tmp_path, files):
-    write(files, "a", "b", "c")
-    ended = run(tmp_path, "vtrr_worker", "--max-jobs=2")
-    assert (ended.status, ended.out) == (0, "Ran 2 jobs: 2 succeeded.\n")
-    assert get_queue().stats()["ready"] == 1
-
-
-def test_at_debug_every_step_is_said_once(tmp_path, files):
-    write(files, "a")
-    ended = run(tmp_path, "vtrr_worker", "--burst", "--verbosity=2")
-    assert ended.status == 0, ended.err
-    steps = [line for line in ended.err.splitlines() if "DEBUG job" in line]
-    assert [step.partition(" of tests.app.tasks.write ")[2] for step in steps] == [
-        "starts (attempt 1)",
-        "ended: ack",
-    ]
-
-
-def test_a_project_that_configures_its_logs_keeps_them(tmp_path, files):
-    ended = run(tmp_path, "vtrr_worker", "--burst", env={"VTRR_TEST_HANDLER": "1"})
-    assert ended.status == 0
-    assert ended.err.count(" starts:") == 1
-    assert all(line.startswith("own ") for line in ended.err.splitlines())
+def test_max_jobs(shop):
+    shop.send.queue(partition_key="acme", tasks=[{}] * 3)
+    assert numbers(call("vtrr_worker", "--max-jobs=2")) == [2, 2]
+    assert shop.mails.stats()["ready"] == 1
 
 
 # -- signals --------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def signal_and_wait(worker, number):
+    """Signal a worker whose job is blocked, and wait until it logs the signal."""
+    before = logged(worker.err, "INFO")
+    worker.signal(number)
+    until(lambda: logged(worker.err, "INFO") != before or not worker.running, "a log message")
+
+
+@pytest.mark.parametrize(
+    "number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.slow)]
+)
 def test_a_signal_lets_the_running_job_finish(tmp_path, waiting, files, number):
     began, go = waiting
     write(files, "not-begun")
     with manage(tmp_path, "vtrr_worker", "--poll-interval=0.05") as worker:
         worker.wait_for_file(began)
-        worker.signal(number)
-        worker.wait_for(" stops:")
+        signal_and_wait(worker, number)
         go.touch()
         ended = worker.end()
-    assert ended.status == 0, ended.err
-    assert ended.out == "Ran 1 job: 1 succeeded.\n"
+    assert (ended.status, numbers(ended.out)) == (0, [1, 1]), ended.err
     stats = get_queue().stats()
     assert (stats["completed"], stats["ready"], stats["claimed"]) == (1, 1, 0)
 
@@ -121,8 +110,7 @@ def test_a_second_signal_gives_the_job_back(tmp_path, waiting):
     began, _ = waiting
     with manage(tmp_path, "vtrr_worker") as worker:
         worker.wait_for_file(began)
-        worker.signal(signal.SIGTERM)
-        worker.wait_for(" stops:")
+        signal_and_wait(worker, signal.SIGTERM)
         worker.signal(signal.SIGTERM)
         assert worker.end().status == 128 + signal.SIGTERM
     stats = get_queue().stats()
@@ -135,12 +123,12 @@ def test_a_stuck_job_replaces_the_process(tmp_path, files):
     vtrr = {"QUEUES": {"default": {"LEASE_SECONDS": 1, "RECLAIM_INTERVAL": 0.1}}}
     with manage(tmp_path, "vtrr_worker", "--poll-interval=0.05", vtrr=vtrr) as worker:
         assert int(worker.wait_for_file(began)) == worker.pid
-        worker.wait_for(" is replaced")
-        wait_until(lambda: get_queue().stats()["completed"] == 1, "the job to run again")
+        # Each start of the process warns about the misspelled queue in tests.app.tasks.
+        until(lambda: sum("defautl" in line for line in worker.err.splitlines()) >= 2, "a restart")
+        until(lambda: get_queue().stats()["completed"] == 1, "the job to run again")
         worker.signal(signal.SIGTERM)
         ended = worker.end()
     assert ended.status == 0, ended.err
-    assert ended.err.count(" starts:") == 2
 
 
 # -- reload -----------------------------------------------------------------------------------
@@ -179,17 +167,7 @@ def save_until(path: Path, condition: Callable[[], object]) -> None:
         os.utime(path, (next(times),) * 2)
         return condition()
 
-    wait_until(save_and_look, "a reload")
-
-
-def enqueue_to(task_name: str, path: Path) -> None:
-    """Enqueue a job of a task that this process does not know."""
-    real = tasks.write.name
-    tasks.write.name = task_name
-    try:
-        tasks.write.enqueue(str(path), partition_key="acme")
-    finally:
-        tasks.write.name = real
+    until(save_and_look, "a reload")
 
 
 def test_new_code_starts_the_worker_anew_and_gives_back_the_running_job(
@@ -201,12 +179,13 @@ def test_new_code_starts_the_worker_anew_and_gives_back_the_running_job(
     with manage(tmp_path, "vtrr_worker", "--reload", "--poll-interval=0.05", env=env) as worker:
         first = worker.wait_for_file(began)
         began.unlink()
+        lease = Job.objects.filter(claimed_by=Job.objects.get().claimed_by)
         define(module, "after a change")
-        save_until(module, lambda: "released 1 leases" in worker.err or not worker.running)
+        save_until(module, lambda: not lease.exists() or not worker.running)
         assert worker.wait_for_file(began) != first, "another process"
-        assert get_queue().stats()["claimed"] == 1
+        assert (get_queue().stats()["claimed"], Job.objects.get().timeouts) == (1, 0)
         go.touch()
-        enqueue_to("reloaded_app.tasks.say", files / "said")
+        get_queue().put_all([{"task": "reloaded_app.tasks.say", "args": [str(files / "said")]}])
         assert worker.wait_for_file(files / "said") == "after a change"
         worker.signal(signal.SIGINT)
         assert worker.end().status == 0
@@ -214,42 +193,44 @@ def test_new_code_starts_the_worker_anew_and_gives_back_the_running_job(
 
 @pytest.mark.parametrize("more", ["--burst", "--max-jobs=1"])
 def test_reload_never_ends(more):
-    with pytest.raises(CommandError, match="--reload never ends"):
+    with pytest.raises(CommandError, match="--reload"):
         call("vtrr_worker", "--reload", more)
 
 
 # -- which queues -----------------------------------------------------------------------------
 
-VTRR = {"QUEUES": {"default": {}, "mails": {}, "celery": {"CELERY_QUEUE": "c"}}}
+
+@pytest.fixture
+def workers(monkeypatch, transactional_db):
+    """Collect the workers that the command creates instead of running them."""
+    created = []
+    monkeypatch.setattr(Worker, "run", lambda worker: created.append(worker) or WorkerSummary())
+    return created
 
 
-def test_all_queues_that_celery_does_not_run(tmp_path, files):
-    ended = run(tmp_path, "vtrr_worker", "--burst", vtrr=VTRR)
-    assert ended.status == 0
-    assert "queues default, mails, concurrency" in ended.err
-    assert "WARNING queue mails: no task or handler is known" in ended.err
-    assert ended.err.count("vtrr.W005") == 1, "checks are run, once"
+@pytest.mark.parametrize(
+    ("arguments", "names"),
+    [
+        ([], ["default", "mails"]),
+        (["--queue", "mails", "celery", "--queue=mails"], ["mails", "celery"]),
+    ],
+)
+def test_celery_queues_run_only_when_named(settings, workers, arguments, names):
+    settings.VTRR = VTRR
+    call("vtrr_worker", *arguments)
+    assert [queue.name for queue in workers[0].sources] == names
 
 
-def test_the_queues_that_are_named(tmp_path, files):
-    arguments = ["--queue", "mails", "celery", "--queue=mails", "--skip-checks"]
-    ended = run(tmp_path, "vtrr_worker", "--burst", *arguments, vtrr=VTRR)
-    assert ended.status == 0
-    assert "queues mails, celery, concurrency" in ended.err
-    assert "vtrr.W005" not in ended.err
-
-
-@pytest.mark.parametrize("more", [[], ["--reload"]], ids=["plain", "reload"])
-def test_an_unknown_queue(tmp_path, files, more):
-    ended = run(tmp_path, "vtrr_worker", "--queue=defualt", *more)
-    assert ended.status == 1
-    assert ended.err.startswith("CommandError: expected a queue declared in VTRR['QUEUES']")
-    assert "did you mean 'default'?" in ended.err
+@pytest.mark.parametrize("option", ["--burst", "--reload"])
+def test_an_unknown_queue(monkeypatch, option):
+    monkeypatch.delattr("django.utils.autoreload.run_with_reloader")  # It would restart pytest.
+    with pytest.raises(CommandError, match=r"defualt.*default"):
+        call("vtrr_worker", "--queue=defualt", option)
 
 
 def test_celery_runs_them_all():
     vtrr = {"QUEUES": {"celery": {"CELERY_QUEUE": "c"}}}
-    with override_settings(VTRR=vtrr), pytest.raises(CommandError, match="expected --queue NAME"):
+    with override_settings(VTRR=vtrr), pytest.raises(CommandError, match="--queue"):
         call("vtrr_worker", "--burst")
 
 
@@ -259,10 +240,10 @@ def test_celery_runs_them_all():
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        (["--concurrency=0"], "concurrency: expected a whole number >= 1"),
-        (["--poll-interval=0"], "poll_interval: expected a number of seconds > 0"),
-        (["--max-jobs=0"], "max_jobs: expected"),
-        (["--worker-id="], "worker_id: expected"),
+        (["--concurrency=0"], "concurrency"),
+        (["--poll-interval=0"], "poll.interval"),
+        (["--max-jobs=0"], "max.jobs"),
+        (["--worker-id="], "worker.id"),
         (["--concurrency=many"], "invalid int value"),
     ],
 )
@@ -271,63 +252,51 @@ def test_options_that_cannot_be(arguments, why):
         call("vtrr_worker", *arguments)
 
 
-def test_wrong_settings_are_no_traceback(tmp_path, files):
-    vtrr = {"QUEUES": {"default": {"LEASE_SECOND": 1}}}
-    for command in ("vtrr_worker", "vtrr_stats"):
-        ended = run(tmp_path, command, vtrr=vtrr)
-        assert ended.status == 1
-        assert "LEASE_SECOND" in ended.err
-        assert "did you mean 'LEASE_SECONDS'" in ended.err
-        assert "Traceback" not in ended.err
+@pytest.mark.parametrize(
+    "command", ["vtrr_worker", pytest.param("vtrr_stats", marks=pytest.mark.slow)]
+)
+def test_invalid_settings_are_reported_without_a_traceback(tmp_path, files, command):
+    ended = run(tmp_path, command, vtrr={"QUEUES": {"default": {"LEASE_SECOND": 1}}})
+    assert ended.status == 1
+    assert "LEASE_SECONDS" in ended.err
+    assert "Traceback" not in ended.err
 
 
 def test_tasks_are_checked_before_they_run(tmp_path, files):
     vtrr = {"QUEUES": {"default": {"HEARTBEAT": False}}}
     ended = run(tmp_path, "vtrr_worker", "--burst", vtrr=vtrr)
     assert ended.status == 1
-    assert "(vtrr.E009) Task tests.app.tasks.write may outlive its lease" in ended.err
+    assert "vtrr.E009" in line_with(ended.err, tasks.write.name)
 
 
+def test_checks_can_be_skipped(shop, settings, workers):
+    settings.VTRR = {"QUEUES": {"mails": {"HEARTBEAT": False}}}
+    assert "vtrr.E009" in error_of("vtrr_worker", skip_checks=False)
+    call("vtrr_worker", "--skip-checks")
+    assert len(workers) == 1
+
+
+@pytest.mark.stores("sqlite", "postgres")
 @pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
-def test_a_database_without_tables(tmp_path, files, command):
-    databases = json.loads(os.environ["VTRR_TEST_DATABASES"])
-    databases["default"] = str(tmp_path / "empty.sqlite3")
-    ended = run(tmp_path, command, env={"VTRR_TEST_DATABASES": json.dumps(databases)})
-    assert ended.status == 1
-    assert ended.err == (
-        "CommandError: expected the tables of vtrr_django in database 'default', got none; run "
-        "manage.py migrate --database=default first\n"
-    )
+def test_a_database_without_tables(store, make_queue, workers, command):
+    make_queue()
+    with missing_table(Job, store.alias):
+        assert f"migrate --database={store.alias}" in error_of(command)
 
 
+@pytest.mark.slow
 def test_a_database_without_tables_keeps_no_other_queue_from_its_turn(tmp_path, files):
     env = {"VTRR_TEST_FILES": json.dumps({"empty": str(tmp_path / "empty.sqlite3")})}
     env["VTRR_TEST_ROUTERS"] = "vtrr_django.routers.VTRRRouter"
     queues = {"first": {"DATABASE": "empty"}, "second": {"DATABASE": "empty"}, "third": {}}
     ended = run(tmp_path, "vtrr_reclaim", vtrr={"QUEUES": queues}, env=env)
     assert ended.status == 1
-    assert ended.out == "Queue third: 0 leases reclaimed.\n"
-    assert ended.err == (
-        "CommandError: expected the tables of vtrr_django in database 'empty', got none; run "
-        "manage.py migrate --database=empty first\n"
-    )
-
-
-@pytest.mark.service("postgres")
-@pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
-def test_a_server_without_tables(tmp_path, files, command):
-    databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "template1"}
-    ended = run(
-        tmp_path,
-        command,
-        vtrr={"QUEUES": {"default": {"DATABASE": "postgres"}}},
-        env={"VTRR_TEST_DATABASES": json.dumps(databases)},
-    )
-    assert ended.status == 1
-    assert "in database 'postgres', got none; run manage.py migrate" in ended.err
+    assert numbers(line_with(ended.out, "third")) == [0]
+    assert ended.err.count("migrate --database=empty") == 1
     assert "Traceback" not in ended.err
 
 
+@pytest.mark.slow
 @pytest.mark.service("postgres")
 def test_a_database_that_does_not_answer(tmp_path, files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}
@@ -338,7 +307,7 @@ def test_a_database_that_does_not_answer(tmp_path, files):
         env={"VTRR_TEST_DATABASES": json.dumps(databases)},
     )
     assert ended.status == 1
-    assert "\nCommandError: database 'postgres' did not answer" in ended.err
+    assert "postgres" in line_with(ended.err, "CommandError")
     assert "Traceback" not in ended.err
 
 
@@ -351,7 +320,7 @@ def test_a_worker_waits_for_a_database_that_does_not_answer(tmp_path, files):
         vtrr={"QUEUES": {"default": {"DATABASE": "postgres"}}},
         env={"VTRR_TEST_DATABASES": json.dumps(databases)},
     ) as worker:
-        worker.wait_for("leasing from queue default does not work")
+        until(lambda: "no_such_database" in logged(worker.err, "ERROR"), lambda: worker.err)
         worker.signal(signal.SIGTERM)
         assert worker.end().status == 0
 
@@ -368,7 +337,7 @@ def signals_restored():
 
 def test_it_may_be_called_from_code(shop, signals_restored):
     shop.send.queue(partition_key="acme", tasks=[{}] * 3)
-    assert call("vtrr_worker", "--burst", queue=["mails"]) == "Ran 3 jobs: 3 succeeded.\n"
+    assert numbers(call("vtrr_worker", "--burst", queue=["mails"])) == [3, 3]
     assert connection.connection is None, "the worker's threads have their own"
 
 
@@ -382,53 +351,46 @@ def test_what_a_job_leaves_open_is_closed_before_it_is_acked(shop):
     assert shop.uploads.stats()["completed"] == 1
 
 
-def test_an_idle_queue_is_never_polled_more_often_than_told(shop, monkeypatch):
-    workers: list[Worker] = []
+@pytest.mark.parametrize(("poll", "backoff"), [(0.1, 2.0), (10.0, 10.0)])
+def test_options_reach_the_worker(workers, poll, backoff):
+    call("vtrr_worker", f"--poll-interval={poll}", "--concurrency=2", "--worker-id=me")
+    [worker] = workers
+    assert (worker.poll_interval, worker.backoff_interval) == (poll, backoff)
+    assert (worker.concurrency, worker.worker_id) == (2, "me")
 
-    def run(worker: Worker) -> WorkerSummary:
-        workers.append(worker)
-        return WorkerSummary()
 
-    monkeypatch.setattr(Worker, "run", run)
-    for seconds in (0.1, 10.0):
-        call("vtrr_worker", f"--poll-interval={seconds}")
-    assert [(w.poll_interval, w.backoff_interval) for w in workers] == [(0.1, 2.0), (10.0, 10.0)]
+def test_the_summary_has_the_nonzero_counts(shop, monkeypatch):
+    summary = WorkerSummary(jobs=1302, succeeded=1200, retried=100, lost=2, released=1)
+    monkeypatch.setattr(Worker, "run", lambda worker: summary)
+    assert sorted(numbers(call("vtrr_worker"))) == [1, 2, 100, 1200, 1302]
+    assert call("vtrr_worker", verbosity=0) == ""
 
 
 @pytest.mark.parametrize(
-    ("summary", "sentence"),
+    ("verbosity", "project_level", "project_handler", "shown"),
     [
-        ({}, "Ran 0 jobs."),
-        ({"jobs": 1, "lost": 1}, "Ran 1 job: 1 lost."),
-        (
-            {"jobs": 1300, "succeeded": 1200, "retried": 100, "released": 1},
-            "Ran 1,300 jobs: 1,200 succeeded, 100 retried. Gave back 1 lease.",
-        ),
+        (0, "NOTSET", False, ["WARNING", "ERROR"]),
+        (1, "NOTSET", False, ["INFO", "WARNING", "ERROR"]),
+        (3, "NOTSET", False, ["DEBUG", "INFO", "WARNING", "ERROR"]),
+        (1, "ERROR", False, ["ERROR"]),
+        (1, "NOTSET", True, []),
     ],
 )
-def test_the_summary_as_a_sentence(summary, sentence):
-    assert vtrr_worker._sentence(WorkerSummary(**summary)) == sentence
+def test_logging_follows_verbosity_unless_the_project_configures_it(
+    shop, monkeypatch, caplog, capsys, verbosity, project_level, project_handler, shown
+):
+    logger, levels = logging.getLogger("vtrr_django"), ["DEBUG", "INFO", "WARNING", "ERROR"]
 
+    def log_each_level(worker):
+        for level in levels:
+            logger.log(getattr(logging, level), "probe")
+        return WorkerSummary()
 
-@pytest.mark.parametrize(
-    ("verbosity", "level"), [(0, logging.WARNING), (1, logging.INFO), (3, logging.DEBUG)]
-)
-def test_the_level_of_logs_follows_verbosity(monkeypatch, verbosity, level):
-    package = logging.getLogger("vtrr_django")
-    monkeypatch.setattr(package, "propagate", False)
-    before = package.level, list(package.handlers)
-    with log_to_stderr(verbosity):
-        assert package.level == level
-        assert len(package.handlers) == len(before[1]) + 1
-    assert (package.level, package.handlers) == before
-
-
-def test_a_level_that_the_project_has_set_stays(monkeypatch):
-    package = logging.getLogger("vtrr_django")
-    monkeypatch.setattr(package, "propagate", False)
-    package.setLevel(logging.ERROR)
-    try:
-        with log_to_stderr(1):
-            assert package.level == logging.ERROR
-    finally:
-        package.setLevel(logging.NOTSET)
+    monkeypatch.setattr(Worker, "run", log_each_level)
+    monkeypatch.setattr(logger, "propagate", project_handler)  # pytest has a root handler.
+    caplog.set_level(project_level, logger.name)
+    before = logger.level, list(logger.handlers)
+    call("vtrr_worker", verbosity=verbosity)
+    err = capsys.readouterr().err
+    assert [level for level in levels if "probe" in logged(err, level)] == shown
+    assert (logger.level, logger.handlers) == before

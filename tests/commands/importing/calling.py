@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
+from typing import Any
 
 import pytest
 from django.core.management import CommandError
 
 from tests.commands import manage
 from tests.commands.importing.files import File
-from tests.contract.stores import STORES, Store
+from tests.commands.output import numbers
+from tests.contract.stores import Store
 from vtrr_django import Queue
-from vtrr_django.domain.job import LeasedJob
 from vtrr_django.models import ImportedJob
-
-shared = pytest.mark.parametrize(
-    "store", [name for name, make in STORES.items() if make().shared], indirect=True
-)
-"""Processes work on the queue."""
-
-sqlite_only = pytest.mark.stores("sqlite")
-"""What happens before any store is asked."""
 
 
 def call(file: File | Path | str, *arguments: str) -> str:
@@ -38,10 +32,10 @@ def refusal(file: File | Path | str, *arguments: str) -> str:
     return str(error.value)
 
 
-def drain(queue: Queue) -> list[LeasedJob]:
+def drain(queue: Queue) -> list[Any]:
     """Run everything that is ready; return the jobs in order."""
     queue.reclaim()
-    done: list[LeasedJob] = []
+    done: list[Any] = []
     while leased := queue.lease(50):
         assert all(queue.ack(job) for job in leased)
         done += leased
@@ -56,3 +50,13 @@ def imported(queue: Queue) -> set[str]:
 def is_empty(store: Store, queue: Queue) -> bool:
     history = store.history(queue.name)
     return not (store.live(queue.name) or any(history.values()) or imported(queue))
+
+
+def counts(output):
+    """Return the numbers of waiting, failed and completed jobs in the command's summary."""
+    return numbers(output.splitlines()[-1])
+
+
+def rejected(error):
+    """Return the table and number of each row that an error message lists."""
+    return [(table, int(row)) for table, row in re.findall(r"(\w*jobs),? row (\d+)", error)]

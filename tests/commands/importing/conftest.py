@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from tests.commands.importing.files import File, send_email
-from vtrr_django import Queue, get_queue
+from tests.commands.importing.files import SMALL_BATCH, File, send_email
+from vtrr_django.contrib.liteworks import takeover
 
 
 @pytest.fixture
-def make_queue(store, settings):
-    """Return what declares a queue."""
+def make_queue(make_queue):
+    """Also register the handler, unless ``handler`` is None."""
 
-    def make(**config: Any) -> Queue:
-        name = store.new_name()
-        settings.VTRR = {"QUEUES": {name: store.settings(**config)}}
-        queue = get_queue(name)
-        queue.handler(send_email)
+    def make(handler=send_email, **config):
+        queue = make_queue(**config)
+        if handler:
+            queue.handler(handler)
         return queue
 
     return make
+
+
+@pytest.fixture
+def small_batches(monkeypatch):
+    """Import SMALL_BATCH rows in each transaction."""
+    monkeypatch.setattr(takeover, "BATCH", SMALL_BATCH)
 
 
 @pytest.fixture

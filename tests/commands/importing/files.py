@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import sqlite3
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+SMALL_BATCH = 4
 START = datetime(2026, 11, 1, 12, tzinfo=UTC)
 JOB = "id, payload, msg_id, parent_id, delivery_count, scheduled_at, claimed_by, claimed_at"
 SCHEMA = {
@@ -77,12 +78,3 @@ class File:
 
     def jobs(self, *rows: Mapping[str, Any]) -> list[Any]:
         return self.add("jobs", *rows)
-
-    def many(self, rows: Iterable[Mapping[str, Any]]) -> None:
-        """Add waiting jobs quickly."""
-        with closing(sqlite3.connect(self.path)) as file, file:
-            file.executemany(
-                "INSERT INTO jobs (id, payload, delivery_count, scheduled_at, created_at) "
-                "VALUES (:id, :payload, :delivery_count, :scheduled_at, :created_at)",
-                (self._row("jobs", row) for row in rows),
-            )

@@ -8,13 +8,15 @@ from typing import Any
 
 from django.core.management import call_command
 
-from tests.commands.importing.files import send_email
+from tests.commands.importing.files import SMALL_BATCH, send_email
 from tests.races.child import Part
+from vtrr_django.contrib.liteworks import takeover
 from vtrr_django.contrib.liteworks.takeover import TakeOver
 
 
 def import_all(part: Part, *, file: str) -> None:
     """Take a file over as soon as all are ready to."""
+    takeover.BATCH = SMALL_BATCH
     part.queue.handler(send_email)
     part.say("ready", part.number)
     part.wait_for("go")
@@ -23,6 +25,7 @@ def import_all(part: Part, *, file: str) -> None:
 
 def import_and_die(part: Part, *, file: str, step: str, batch: int) -> None:
     """Take a file over, and be killed at a step of one of its batches."""
+    takeover.BATCH = SMALL_BATCH
     part.queue.handler(send_email)
     calls = 0
     real = getattr(TakeOver, step)

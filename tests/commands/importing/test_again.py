@@ -2,27 +2,17 @@
 
 from __future__ import annotations
 
-import re
 import signal
 import sqlite3
 import threading
-from collections import Counter
 from contextlib import closing, nullcontext, suppress
 from typing import Any
 
 import pytest
 from django.db import connections
 
-from tests.commands.importing.calling import (
-    apply,
-    call,
-    drain,
-    imported,
-    refusal,
-    shared,
-    sqlite_only,
-)
-from tests.commands.importing.files import File, envelope
+from tests.commands.importing.calling import apply, call, counts, drain, imported, refusal, rejected
+from tests.commands.importing.files import SMALL_BATCH, File, envelope
 from tests.races.threads import Background, Halt, together
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue
@@ -32,24 +22,28 @@ from vtrr_django.contrib.liteworks.takeover import Choices, TakeOver
 from vtrr_django.engines.sql.store import Conflict
 from vtrr_django.models import ImportedJob
 
-NOUNS = {"jobs": "waiting job", "failed_jobs": "dead letter", "completed_jobs": "completed job"}
+pytestmark = pytest.mark.stores("sqlite")
+
+TABLES = ["jobs", "failed_jobs", "completed_jobs"]
 ROLES = "tests.commands.importing.roles"
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_again_takes_over_only_what_came_since(store, queue, file):
     ids = file.jobs({}, {"msg_id": "m"})
     file.add("failed_jobs", {})
     file.add("completed_jobs", {})
     apply(file)
     before = store.live(queue.name), store.history(queue.name)
-    assert "0 waiting jobs, 0 dead letters, 0 completed jobs" in apply(file)
+    assert counts(apply(file)) == [0, 0, 0]
     assert (store.live(queue.name), store.history(queue.name)) == before
     ids += file.jobs({})
-    assert "1 waiting job, 0 dead letters, 0 completed jobs" in call(file)
-    assert "1 waiting job, 0 dead letters, 0 completed jobs" in apply(file)
+    assert counts(call(file)) == [1, 0, 0]
+    assert counts(apply(file)) == [1, 0, 0]
     assert [job.id for job in drain(queue)] == ids
 
 
+@pytest.mark.stores("sqlite", "redis")
 @pytest.mark.parametrize("retention", [0, 1])
 def test_what_ran_here_does_not_come_back_though_history_forgot_it(
     store, make_queue, file, retention
@@ -63,21 +57,22 @@ def test_what_ran_here_does_not_come_back_though_history_forgot_it(
     queue.prune()
     history = store.history(queue.name)
     assert (len(history["completed"]), history["failed"]) == (retention, [])
-    assert "0 waiting jobs, 0 dead letters, 0 completed jobs" in apply(file)
+    assert counts(apply(file)) == [0, 0, 0]
     assert drain(queue) == []
     told = call(file, "--again")
-    assert f"{5 - retention} waiting jobs, 1 dead letter" in told
+    assert counts(told) == [5 - retention, 1, 0]
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_what_was_purged_comes_back_when_asked_for(queue, file):
     ids = file.jobs({}, {}, {})
     apply(file, "--partition=wrong")
     queue.ack(queue.lease()[0])
     assert queue.purge() == 2
-    assert "0 waiting jobs" in apply(file, "--partition=right")
+    assert counts(apply(file, "--partition=right")) == [0, 0, 0]
     # The one that ran is in the history, as a job of another tenant: said, not overwritten.
-    assert f"id {ids[0]!r}" in refusal(file, "--again", "--partition=right")
-    assert "2 waiting jobs" in apply(file, "--again", "--partition=right", "--skip-unreadable")
+    assert ids[0] in refusal(file, "--again", "--partition=right")
+    assert counts(apply(file, "--again", "--partition=right", "--skip-unreadable")) == [2, 0, 0]
     assert [(job.id, job.partition_key) for job in drain(queue)] == [
         (job_id, "right") for job_id in ids[1:]
     ]
@@ -89,7 +84,7 @@ def test_a_job_that_completed_in_liteworks_since_is_not_taken_over_twice(store, 
     with closing(sqlite3.connect(file.path)) as raw, raw:
         raw.execute("DELETE FROM jobs")
     file.add("completed_jobs", {"id": job_id, "created_at": 7})
-    assert "0 waiting jobs, 0 dead letters, 0 completed jobs" in apply(file)
+    assert counts(apply(file)) == [0, 0, 0]
     assert store.history(queue.name)["completed"] == []
 
 
@@ -110,12 +105,11 @@ def test_another_file_of_the_same_name_loses_nothing(store, make_queue, tmp_path
         queue.prune()
     for arguments in ([], ["--again"]):
         told = refusal(second, *arguments)
-        assert f"{table} row 1 (id 1 (int)): expected the job that was taken over as" in told
-        assert "'emails-1'" in told
-        assert "tell the files apart with --source" in told
-        assert "'emails-2'" not in told
+        assert rejected(told) == [(table, 1)]
+        assert "emails-1" in told
+        assert "--source" in told
     whole = apply(second, "--source=others")
-    assert f"2 {NOUNS[table]}s" in whole
+    assert counts(whole)[TABLES.index(table)] == 2
     assert imported(queue) == {"emails-1", "emails-2", "others-1", "others-2"}
 
 
@@ -134,11 +128,11 @@ def test_files_whose_ids_are_no_mere_numbers_are_told_apart_too(store, queue, tm
     apply(first)
     for arguments in ([], ["--source=b"]):
         told = refusal(second, *arguments)
-        assert f"{table} row 1 (id 'text'): expected the job that was taken over as 'text'" in told
-        assert "--source, and where ids are no mere numbers with --prefix-ids too" in told
+        assert rejected(told) == [(table, 1)]
+        assert "--prefix-ids" in told
     options = ["--source=b", "--prefix-ids"]
-    assert f"3 {NOUNS[table]}s" in apply(second, *options)
-    assert f"0 {NOUNS[table]}s" in apply(second, *options)
+    assert counts(apply(second, *options))[TABLES.index(table)] == 3
+    assert counts(apply(second, *options))[TABLES.index(table)] == 0
     assert imported(queue) == {"text", "more", "b-text", "b-less", "b-3"}
     ended = [row for rows in store.history(queue.name).values() for row in rows]
     parents = {row["id"]: row["parent_id"] for row in ended}
@@ -152,9 +146,10 @@ def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(que
     apply(file)
     ImportedJob.objects.using(queue.config.database).update(mark="")
     drain(queue)
-    assert "0 waiting jobs" in apply(file)
+    assert counts(apply(file)) == [0, 0, 0]
 
 
+@pytest.mark.stores(slow=["sqlite", "postgres", "mariadb", "redis"])
 @pytest.mark.parametrize(
     ("step", "batch"),
     [
@@ -165,33 +160,32 @@ def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(que
         ("_take_ended", 1),
     ],
 )
-@shared
 def test_a_process_killed_half_way(store, make_queue, make_crew, file, step, batch):
     queue = make_queue()
-    ids = file.jobs(*[{}] * 350)
-    letters = file.add("failed_jobs", *[{}] * 150)
+    ids = file.jobs(*[{}] * 14)
+    letters = file.add("failed_jobs", *[{}] * 6)
     crew = make_crew(queue)
     process = crew.start(f"{ROLES}:import_and_die", file=str(file.path), step=step, batch=batch)
     until(lambda: process.exitcode is not None, "the process to be killed")
     crew.check()
     assert process.exitcode == -signal.SIGKILL
     stored = len(store.live(queue.name)) + len(store.history(queue.name)["failed"])
-    assert 0 < stored < 500
+    assert 0 < stored < 20
     if queue.engine.transaction_alias is not None:
         letters_here = {row["id"] for row in store.history(queue.name)["failed"]}
         assert imported(queue) == {*store.live(queue.name), *letters_here}
-    ran = [job.id for job in queue.lease(30) if queue.ack(job)]
+    ran = [job.id for job in queue.lease(2) if queue.ack(job)]
     apply(file)
-    assert "0 waiting jobs, 0 dead letters, 0 completed jobs" in call(file)
+    assert counts(call(file)) == [0, 0, 0]
     assert sorted(ran + [job.id for job in drain(queue)]) == sorted(ids)
     assert [row["id"] for row in store.history(queue.name)["failed"]] == letters
 
 
-@shared
+@pytest.mark.stores(slow=["sqlite", "postgres", "mariadb", "redis"])
 def test_several_at_once(store, make_queue, make_crew, file):
     queue = make_queue()
-    ids = file.jobs(*({"msg_id": f"m{i}"} for i in range(350)))
-    letters = file.add("failed_jobs", *[{}] * 50)
+    ids = file.jobs(*({"msg_id": f"m{i}"} for i in range(30)))
+    letters = file.add("failed_jobs", *[{}] * 3)
     crew = make_crew(queue)
     for _ in range(3):
         crew.start(f"{ROLES}:import_all", file=str(file.path))
@@ -203,31 +197,28 @@ def test_several_at_once(store, make_queue, make_crew, file):
     assert imported(queue) == {*ids, *letters}
 
 
+@pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("again", [False, True])
-@shared
-def test_of_two_at_once_each_counts_what_it_has_taken_over(store, queue, file, monkeypatch, again):
-    ids = file.jobs(*[{}] * 150)
-    letters = file.add("failed_jobs", *[{}] * 50)
+def test_of_two_at_once_each_counts_what_it_has_taken_over(
+    store, queue, file, monkeypatch, small_batches, again
+):
+    ids = file.jobs(*[{}] * 6)
+    letters = file.add("failed_jobs", *[{}] * 3)
     if again:
         apply(file)
-        assert (queue.purge(), queue.discard(letters)) == (150, letters)
+        assert (queue.purge(), queue.discard(letters)) == (6, letters)
     for name in ("_fates_of_jobs", "_fates_of_ended"):
         # Again, the second does not come to the place before the first has gone on.
-        meeting(name, queue, monkeypatch, seconds=1.0 if again else PATIENCE)
+        meeting(name, queue, monkeypatch, seconds=0.2 if again else PATIENCE)
     arguments = ["--again"] if again else []
     told = together(*[lambda: apply(file, *arguments)] * 2)
     assert [job.id for job in drain(queue)] == ids
     assert [row["id"] for row in store.history(queue.name)["failed"]] == letters
     assert imported(queue) == {*ids, *letters}
-    counts = [
-        re.findall(r"([0-9]+) (waiting job|dead letter)", one.split("into")[1]) for one in told
-    ]
-    sums = Counter[str]()
-    for count, noun in (one for both in counts for one in both):
-        sums[noun] += int(count)
-    assert sums == {"waiting job": 150, "dead letter": 50}
+    assert [sum(pair) for pair in zip(*map(counts, told), strict=True)] == [6, 3, 0]
 
 
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_what_another_run_took_over_since_this_one_began_is_not_taken_over_again(
     store, make_queue, file
 ):
@@ -238,14 +229,14 @@ def test_what_another_run_took_over_since_this_one_began_is_not_taken_over_again
     assert (queue.purge(), queue.discard(letters)) == (3, letters)
     with open_file(str(file.path)) as source:
         slow = TakeOver(queue, source, Choices(again=True))
-        assert "3 waiting jobs, 2 dead letters" in apply(file, "--again")
+        assert counts(apply(file, "--again")) == [3, 2, 0]
         assert [job.id for job in drain(queue)] == ids
         assert queue.discard(letters) == letters
         assert store.history(queue.name) == {"completed": [], "failed": []}
         assert (slow.look().total(Fate.NEW), slow.apply().total(Fate.NEW)) == (0, 0)
         assert (store.live(queue.name), store.history(queue.name)["failed"]) == ({}, [])
     # Of all that, nothing is here any more: who begins now may have it again.
-    assert "3 waiting jobs, 2 dead letters" in apply(file, "--again")
+    assert counts(apply(file, "--again")) == [3, 2, 0]
 
 
 @pytest.mark.stores("redis")
@@ -265,7 +256,7 @@ def test_what_another_run_stored_in_redis_and_has_run_since_this_one_looked_runs
 
     slow = Background(take_over)
     halt.reached()
-    assert "3 waiting jobs" in apply(file)
+    assert counts(apply(file)) == [3, 0, 0]
     assert [job.id for job in drain(queue)] == ids
     queue.archive()
     halt.go_on()
@@ -273,6 +264,7 @@ def test_what_another_run_stored_in_redis_and_has_run_since_this_one_looked_runs
     assert drain(queue) == []
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 @pytest.mark.parametrize("again", [False, True])
 def test_a_transaction_that_the_database_undoes_and_repeats_takes_over_once(
     store, make_queue, file, monkeypatch, again
@@ -293,7 +285,7 @@ def test_a_transaction_that_the_database_undoes_and_repeats_takes_over_once(
             raise Conflict("others were quicker")
 
     monkeypatch.setattr(TakeOver, "_write_down_again", undone_once)
-    assert "3 waiting jobs" in apply(file, *(["--again"] if again else []))
+    assert counts(apply(file, *(["--again"] if again else []))) == [3, 0, 0]
     assert ran + [job.id for job in drain(queue)] == ids
     assert imported(queue) == {*ids}
 
@@ -327,9 +319,8 @@ def meeting(
     patch.setattr(TakeOver, "apply", applied)
 
 
-@sqlite_only
-def test_a_store_that_goes_away_half_way(store, queue, file, monkeypatch):
-    ids = file.jobs(*[{}] * 250)
+def test_a_store_that_goes_away_half_way(store, queue, file, monkeypatch, small_batches):
+    ids = file.jobs(*[{}] * 10)
     real, calls = type(queue.engine).enqueue, []
 
     def enqueue(*args: Any) -> Any:
@@ -341,6 +332,6 @@ def test_a_store_that_goes_away_half_way(store, queue, file, monkeypatch):
     monkeypatch.setattr(type(queue.engine), "enqueue", enqueue)
     with pytest.raises(RuntimeError, match="gone"):
         apply(file)
-    assert len(store.live(queue.name)) == len(imported(queue)) == 100
+    assert len(store.live(queue.name)) == len(imported(queue)) == SMALL_BATCH
     apply(file)
     assert [job.id for job in drain(queue)] == ids

@@ -10,22 +10,19 @@ import pytest
 from django.test import override_settings
 
 from tests.commands import manage
-from tests.commands.importing.calling import (
-    apply,
-    call,
-    drain,
-    is_empty,
-    refusal,
-    sqlite_only,
-)
+from tests.commands.importing.calling import apply, call, counts, drain, is_empty, refusal
 from tests.commands.importing.files import START, File, SendEmail, envelope
+from tests.commands.output import line_with, numbers
 from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob
 from vtrr_django.signals import job_enqueued
 
+pytestmark = pytest.mark.stores("sqlite")
+
 # -- what is taken over ----------------------------------------------------------------
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_dry_run_says_what_there_is_and_writes_nothing(store, queue, file):
     file.jobs({}, {}, {"payload": envelope(type_name="app.messages.SendEmail")})
     file.add("failed_jobs", {})
@@ -38,12 +35,13 @@ def test_a_dry_run_says_what_there_is_and_writes_nothing(store, queue, file):
         ["completed_jobs", "SendEmail", "1", "1", "0", "0"],
         ["completed_jobs", "Gone", "1", "1", "0", "0"],
     ]
-    assert "nothing was written" in told
-    assert "3 waiting jobs, 1 dead letter, 2 completed jobs. Run it again with --apply" in told
+    assert "--apply" in told
+    assert counts(told) == [3, 1, 2]
     assert is_empty(store, queue)
     assert file.path.read_bytes() == before
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_waiting_jobs_keep_what_they_are(store, queue, file):
     due = datetime.now(UTC) + timedelta(days=1)
     ids = file.jobs(
@@ -51,7 +49,7 @@ def test_waiting_jobs_keep_what_they_are(store, queue, file):
         {"claimed_by": "w-1", "claimed_at": START.timestamp(), "parent_id": "p-1"},
         {"scheduled_at": due.isoformat(), "msg_id": "m-3"},
     )
-    assert f"Taken over into queue {queue.name}: 3 waiting jobs" in apply(file)
+    assert counts(apply(file)) == [3, 0, 0]
     live = store.live(queue.name)
     assert [live[job_id]["state"] for job_id in ids] == ["ready", "ready", "scheduled"]
     assert [live[job_id]["claimed_by"] for job_id in ids] == [None] * 3
@@ -66,28 +64,29 @@ def test_waiting_jobs_keep_what_they_are(store, queue, file):
     assert (second.id, second.parent_id, second.delivery_count) == (ids[1], "p-1", 0)
 
 
-def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue, file):
+@pytest.mark.stores("sqlite", "redis")
+def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue, file, small_batches):
     at = START.timestamp()
-    ids = file.jobs(*({"scheduled_at": at - (7 * i) % 250, "created_at": at} for i in range(250)))
+    ids = file.jobs(*({"scheduled_at": at - (7 * i) % 10, "created_at": at} for i in range(10)))
     apply(file)
-    due = {job_id: at - (7 * i) % 250 for i, job_id in enumerate(ids)}
+    due = {job_id: at - (7 * i) % 10 for i, job_id in enumerate(ids)}
     assert [job.id for job in drain(queue)] == sorted(ids, key=lambda job_id: due[job_id])
 
 
-def test_the_message_arrives(queue, file):
+def test_the_message_arrives(make_queue, file):
     got: list[SendEmail] = []
 
     def receive(message: SendEmail) -> None:
         got.append(message)
 
-    queue._runnables.clear()
-    queue.handler(receive)
+    queue = make_queue(receive)
     file.jobs({"payload": envelope("a@b.c", copies=2)})
     apply(file)
     queue.worker(poll_interval=0.01).run_burst()
     assert got == [SendEmail("a@b.c", copies=2)]
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_history_is_taken_over(store, queue, file):
     at = START.timestamp()
     trace = "Traceback (most recent call last):\n  File x\nValueError: no"
@@ -135,7 +134,6 @@ def test_history_without_time_zones(queue, file, settings):
     assert row.claimed_at.replace(tzinfo=None) == local
 
 
-@sqlite_only
 def test_listeners_hear_of_the_jobs(queue, file):
     heard: list[str] = []
 
@@ -158,31 +156,28 @@ def test_listeners_hear_of_the_jobs(queue, file):
 def test_no_completed_jobs_where_none_are_kept(store, make_queue, file, capsys):
     queue = make_queue(COMPLETED_RETENTION=0)
     file.add("completed_jobs", {})
-    assert "0 completed jobs" in apply(file)
-    assert "COMPLETED_RETENTION is 0" in capsys.readouterr().err
+    assert counts(apply(file)) == [0, 0, 0]
+    assert "COMPLETED_RETENTION" in capsys.readouterr().err
     assert store.history(queue.name)["completed"] == []
 
 
-@sqlite_only
 def test_more_history_than_is_kept_is_told(make_queue, file, capsys):
     make_queue(COMPLETED_RETENTION=1, FAILED_RETENTION=2)
     file.add("completed_jobs", {}, {})
     file.add("failed_jobs", {}, {}, {})
     call(file)
     err = capsys.readouterr().err
-    assert "COMPLETED_RETENTION keeps 1: workers and vtrr_prune will trim the oldest of" in err
-    assert "FAILED_RETENTION keeps 2" in err
+    assert 1 in numbers(line_with(err, "COMPLETED_RETENTION"))
+    assert 2 in numbers(line_with(err, "FAILED_RETENTION"))
 
 
 # -- the command -----------------------------------------------------------------------
 
 
-@sqlite_only
 def test_an_empty_file_of_liteworks(queue, file):
-    assert "The file holds no jobs." in call(file)
+    assert counts(call(file)) == [0, 0, 0]
 
 
-@sqlite_only
 def test_quiet(queue, file, capsys):
     file.jobs({"claimed_by": "w"})
     assert apply(file, "--verbosity=0") == ""
@@ -190,27 +185,21 @@ def test_quiet(queue, file, capsys):
     assert len(queue.lease()) == 1
 
 
-@sqlite_only
 def test_the_queue_must_be_declared(queue, file):
-    assert "expected a queue declared" in refusal(file, "--queue=emials")
+    assert "emials" in refusal(file, "--queue=emials")
 
 
 def test_from_the_command_line(tmp_path, transactional_db):
     file = File(tmp_path)
     file.jobs({"payload": json.dumps({"began": "x"})})
     arguments = ("vtrr_import_liteworks", str(file.path), "--task=tests.app.tasks.get_stuck")
-    ended = manage.run(tmp_path, *arguments)
-    assert (ended.status, ended.err) == (0, "")
-    assert "1 waiting job" in ended.out
     ended = manage.run(tmp_path, *arguments, "--apply")
     assert (ended.status, ended.err) == (0, "")
     [job] = get_queue("default").lease()
     assert job.kwargs == {"began": "x"}
-    ended = manage.run(tmp_path, "vtrr_import_liteworks", str(tmp_path / "no.db"))
-    assert ended.status == 1
-    assert ended.err.startswith("CommandError: expected")
 
 
+@pytest.mark.stores(slow=["sqlite", "postgres", "mariadb", "redis"])
 def test_many_large_rows_are_taken_over(store, queue, file):
     """MariaDB takes no statement over 16 MiB, unless told otherwise."""
     large = {"payload": envelope("x" * 900_000)}

@@ -11,21 +11,24 @@ from django.core.management import CommandError
 from tests.commands.importing.calling import (
     apply,
     call,
+    counts,
     drain,
     imported,
     is_empty,
     refusal,
-    sqlite_only,
+    rejected,
 )
 from tests.commands.importing.files import File, SendEmail, envelope
-from vtrr_django.domain.job import MAX_ID_LENGTH
-from vtrr_django.domain.values import describe
+from tests.commands.output import line_with, numbers
+
+pytestmark = pytest.mark.stores("sqlite")
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_a_msg_id_that_is_known_here_stands_for_the_job(store, queue, file):
     mine = queue.publish(SendEmail("here"), msg_id="m")
     file.jobs({"msg_id": "m"}, {"msg_id": "n"})
-    assert "1 waiting job" in apply(file)
+    assert counts(apply(file)) == [1, 0, 0]
     assert mine in store.live(queue.name)
     assert len(store.live(queue.name)) == 2
 
@@ -34,7 +37,7 @@ def test_jobs_that_share_a_msg_id_are_all_taken_over(queue, file, capsys):
     ids = file.jobs({"msg_id": "m"}, {"msg_id": "m"}, {"msg_id": "n"}, {"msg_id": "m"})
     file.add("completed_jobs", {"msg_id": "n"})
     apply(file)
-    assert "2 waiting jobs are taken over without msg_id" in capsys.readouterr().err
+    assert numbers(line_with(capsys.readouterr().err, "msg_id")) == [2]
     assert [(job.id, job.msg_id) for job in drain(queue)] == list(
         zip(ids, ["m", None, "n", None], strict=True)
     )
@@ -54,20 +57,20 @@ def test_ids_that_are_mere_numbers_get_the_name_of_their_queue(store, make_queue
     assert jobs[1].parent_id == "emails-1"
     letters = {row["id"] for row in store.history(queue.name)["failed"]}
     assert letters == {"emails-4", "reports-4"}
-    assert "0 waiting jobs" in apply(files[1], "--source=reports")
-    assert "3 waiting jobs" in call(files[1], "--source=other")
+    assert counts(apply(files[1], "--source=reports")) == [0, 0, 0]
+    assert counts(call(files[1], "--source=other")) == [3, 1, 0]
 
 
 def test_ids_that_cannot_be_ids_here_become_others_always_the_same(queue, file, capsys):
     odd = ["with space", "ümlaut", "x" * 65, "new\nline", "9" * 60]
     ids = file.jobs({"id": "a/b?c"}, *({"id": one, "parent_id": odd[0]} for one in odd))
     apply(file)
-    assert "Id 'with space' is unique in this file only, or no id here" in capsys.readouterr().err
-    assert "0 waiting jobs" in apply(file)
+    assert "with space" in capsys.readouterr().err
+    assert counts(apply(file)) == [0, 0, 0]
     jobs = drain(queue)
     assert jobs[0].id == ids[0]
     assert len({job.id for job in jobs}) == 6
-    assert all(len(job.id) <= MAX_ID_LENGTH and job.id.isascii() for job in jobs)
+    assert all(len(job.id) <= 64 and job.id.isascii() for job in jobs)
     assert {job.parent_id for job in jobs[1:]} == {jobs[1].id}
 
 
@@ -80,7 +83,7 @@ def test_ends_of_jobs_that_live_again_or_ended_since_are_left_out(store, queue, 
         {"id": "done", "payload": envelope("d")},
         {"id": "dead"},
     )
-    assert "1 waiting job, 1 dead letter, 1 completed job" in apply(file)
+    assert counts(apply(file)) == [1, 1, 1]
     assert [row["id"] for row in store.history(queue.name)["failed"]] == ["dead"]
     assert [job.id for job in drain(queue)] == ["back"]
 
@@ -105,19 +108,19 @@ def test_different_jobs_of_one_id_are_all_taken_over(store, queue, file):
     assert all(job_id.startswith("liteworks-") for job_id in completed[2:])
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_an_id_of_a_different_job_here_is_refused(store, queue, file):
     queue.publish(SendEmail("other"), id="mine")
     file.jobs({"id": "mine"}, {})
     told = refusal(file)
-    assert "jobs row 1 (id 'mine'): expected id 'mine' to be new or to be this very job" in told
+    assert rejected(told) == [("jobs", 1)]
     assert len(store.live(queue.name)) == 1
-    assert "1 waiting job" in apply(file, "--skip-unreadable")
+    assert counts(apply(file, "--skip-unreadable")) == [1, 0, 0]
 
 
-@sqlite_only
 def test_two_waiting_jobs_of_one_id_are_refused(store, queue, file):
     file.jobs({"id": "twice"}, {"id": "twice"})
-    assert refusal(file).count("expected it to be unique in jobs") == 2
+    assert rejected(refusal(file)) == [("jobs", 1), ("jobs", 2)]
     assert is_empty(store, queue)
 
 
@@ -136,9 +139,8 @@ def test_two_ids_that_would_be_one_are_told_before_anything_is_written(
         with pytest.raises(CommandError) as error:
             call(file, *arguments)
         told = str(error.value)
-        assert f"{table} row 2 (id {describe(ids[1])}): id: expected ids that stay" in told
-        assert "'emails-17', which another row of this file becomes; give another name" in told
-        assert "1 row left out" in told
+        assert rejected(told) == [(table, 2)]
+        assert "--source" in line_with(told, "emails-17")
     assert is_empty(store, queue)
     apply(file, "--skip-unreadable")
     assert imported(queue) == {"emails-17", "own"}
@@ -153,7 +155,7 @@ def test_two_ids_that_would_be_one_are_told_before_anything_is_written(
 
 def test_another_name_keeps_two_ids_different(queue, file):
     file.jobs({"id": 17}, {"id": "emails-17"})
-    assert "2 waiting jobs" in apply(file, "--source=mails")
+    assert counts(apply(file, "--source=mails")) == [2, 0, 0]
     assert [job.id for job in drain(queue)] == ["mails-17", "emails-17"]
 
 
@@ -163,32 +165,27 @@ def test_ids_of_several_tables_that_would_be_one(store, queue, file):
     file.add("failed_jobs", {"id": "emails-17"}, {"id": 17, "payload": envelope("old")})
     file.add("completed_jobs", {"id": "17", "payload": envelope("older")})
     told = refusal(file)
-    assert "failed_jobs row 1 (id 'emails-17')" in told
-    assert "1 row left out" in told
-    assert "1 waiting job, 1 dead letter, 1 completed job" in apply(file, "--skip-unreadable")
+    assert rejected(told) == [("failed_jobs", 1)]
+    assert counts(apply(file, "--skip-unreadable")) == [1, 1, 1]
     assert list(store.live(queue.name)) == ["emails-17"]
 
 
-@sqlite_only
 def test_an_id_that_is_the_digest_of_another_one(queue, file):
     file.jobs({"id": "with space"})
     apply(file)
     [job] = drain(queue)
     file.jobs({"id": job.id, "payload": envelope("other")})
-    assert f"expected ids that stay different, got {job.id[:40]!r}"[:-1] in refusal(file)
+    assert rejected(refusal(file)) == [("jobs", 2)]
 
 
-@sqlite_only
 def test_a_row_that_is_refused_for_another_reason_takes_no_id(queue, file):
     file.jobs({"id": 17, "msg_id": "m", "parent_id": b"\xff"}, {"id": "emails-17", "msg_id": "m"})
     told = refusal(file)
-    assert "jobs row 1 (id 17 (int)): parent_id" in told
-    assert "1 row left out" in told
+    assert rejected(told) == rejected(line_with(told, "parent_id")) == [("jobs", 1)]
     apply(file, "--skip-unreadable")
     assert [(job.id, job.msg_id) for job in drain(queue)] == [("emails-17", "m")]
 
 
-@sqlite_only
 def test_a_file_whose_name_is_no_text(queue, tmp_path):
     file = File(tmp_path, os.fsdecode(b"\xff.db"))
     file.jobs({"id": 17}, {"id": "own"})

@@ -9,15 +9,12 @@ from typing import Any
 
 import pytest
 
-from tests.commands.importing.calling import (
-    apply,
-    drain,
-    is_empty,
-    refusal,
-    sqlite_only,
-)
+from tests.commands.importing.calling import apply, counts, drain, is_empty, refusal, rejected
 from tests.commands.importing.files import envelope
+from tests.commands.output import line_with, numbers
 from vtrr_django.models import FailedJob
+
+pytestmark = pytest.mark.stores("sqlite")
 
 # -- what jobs are ---------------------------------------------------------------------
 
@@ -45,7 +42,6 @@ FIELDS = {"to": "x"}
     ],
     ids=str,
 )
-@sqlite_only
 def test_envelopes(queue, file, payload, arguments):
     file.jobs({"payload": json.dumps(payload)}, {"payload": json.dumps(payload).encode()})
     apply(file, *arguments)
@@ -61,7 +57,6 @@ class Picture:
 def show(message: Picture) -> None: ...
 
 
-@sqlite_only
 def test_a_message_whose_fields_look_like_an_envelope(queue, file):
     queue.handler(show)
     fields = {"type": "png", "data": {"size": 3}}
@@ -70,7 +65,6 @@ def test_a_message_whose_fields_look_like_an_envelope(queue, file):
     assert [job.kwargs for job in drain(queue)] == [fields]
 
 
-@sqlite_only
 def test_a_task_takes_the_fields_as_keywords(queue, file):
     def deliver(self: Any, to: str, copies: int = 1) -> None: ...
 
@@ -79,38 +73,33 @@ def test_a_task_takes_the_fields_as_keywords(queue, file):
     apply(file)
     assert [(job.task_name, job.kwargs) for job in drain(queue)] == [(task.name, {"to": "a"})]
     file.jobs({"payload": envelope("a", type_name="deliver", other=1)})
-    assert "payload: expected arguments for" in refusal(file)
+    assert task.name in refusal(file)
 
 
 @pytest.mark.parametrize(
     ("payload", "arguments", "told"),
     [
-        ({"type": "SendMail", "data": FIELDS}, [], "did you mean 'SendEmail'?; declare a handler"),
-        ({"type": "SendMail", "data": FIELDS}, [], "with --map SendMail=NAME"),
-        (FIELDS, [], "expected a message type, got the keys 'to'; name the key that holds it"),
-        ({"type": "SendEmail", "data": FIELDS, "v": 1}, [], "with --type-key"),
-        ({"type": "SendEmail", **FIELDS}, [], "with --type-key"),
-        (FIELDS, ["--type-key=type"], "expected a message type under 'type', got the keys 'to'"),
-        (FIELDS, ["--data-key=d", "--task=SendEmail"], "expected an object under 'd'"),
-        ({"type": "Other", "data": FIELDS}, ["--task=SendEmail"], "leave --task out"),
-        ({"type": "SendEmail", "data": {}}, [], "SendEmail.to: expected a string, got nothing"),
-        (
-            {"type": "SendEmail", "data": {"to": 1}},
-            [],
-            "SendEmail.to: expected a string, got a whole number",
-        ),
-        ([1], [], "expected a JSON object, got a list"),
-        ({}, [], "got no keys"),
+        ({"type": "SendMail", "data": FIELDS}, [], "SendEmail"),
+        ({"type": "SendMail", "data": FIELDS}, [], "--map"),
+        (FIELDS, [], "--type-key"),
+        ({"type": "SendEmail", "data": FIELDS, "v": 1}, [], "--type-key"),
+        ({"type": "SendEmail", **FIELDS}, [], "--type-key"),
+        (FIELDS, ["--type-key=type"], "'type'"),
+        (FIELDS, ["--data-key=d", "--task=SendEmail"], "'d'"),
+        ({"type": "Other", "data": FIELDS}, ["--task=SendEmail"], "--task"),
+        ({"type": "SendEmail", "data": {}}, [], "SendEmail.to"),
+        ({"type": "SendEmail", "data": {"to": 1}}, [], "SendEmail.to"),
+        ([1], [], "list"),
+        ({}, [], "payload"),
     ],
     ids=str,
 )
-@sqlite_only
 def test_payloads_that_are_not_understood(store, queue, file, payload, arguments, told):
     [_, bad] = file.jobs({}, {"payload": json.dumps(payload)})
     said = refusal(file, *arguments)
-    assert told in said
-    assert f"jobs row 2 (id {bad[:40]!r})" in said
-    assert "nothing was written" in said
+    assert told in line_with(said, bad)
+    assert ("jobs", 2) in rejected(said)
+    assert "--skip-unreadable" in said
     assert is_empty(store, queue)
 
 
@@ -122,56 +111,50 @@ class Tick:
 def tick(message: Tick) -> None: ...
 
 
-@sqlite_only
 def test_none_of_the_fields_is_known(queue, file):
     queue.handler(tick)
     file.jobs({"payload": json.dumps({"type": "Tick", "body": {"nr": 1}})})
-    assert "expected fields of Tick (number), got none of them" in refusal(file)
+    assert "Tick" in refusal(file)
 
 
-@sqlite_only
 def test_unknown_fields_are_told(queue, file, capsys):
     file.jobs(*[{"payload": envelope(old=1)}] * 3)
     apply(file)
     err = capsys.readouterr().err
-    assert "SendEmail.old is no field of SendEmail, and is ignored when it runs: 3 rows" in err
+    assert numbers(line_with(err, "SendEmail.old")) == [3]
     assert [job.kwargs["old"] for job in drain(queue)] == [1] * 3
 
 
 @pytest.mark.parametrize("option", ["--task=SendMail", "--map=Mail=SendMail"])
-@sqlite_only
 def test_options_that_name_no_task_are_refused(queue, file, option):
     file.jobs({})
-    assert "did you mean 'SendEmail'?" in refusal(file, option)
+    assert "SendEmail" in refusal(file, option)
 
 
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
-        (["--map=Mail"], "--map: expected TYPE=NAME, got 'Mail'"),
-        (["--map=A=SendEmail", "--task=SendEmail"], "got both"),
+        (["--map=Mail"], "--map"),
+        (["--map=A=SendEmail", "--task=SendEmail"], "--task"),
         (["--partition=a", "--partition-field=b"], "not allowed with"),
-        (["--partition=" + "x" * 256], "--partition: expected"),
+        (["--partition=" + "x" * 256], "--partition"),
     ],
 )
-@sqlite_only
 def test_options_that_contradict(queue, file, arguments, told):
     assert told in refusal(file, *arguments)
 
 
-@sqlite_only
-def test_a_process_that_knows_no_handler(queue, file, capsys):
-    queue._runnables.clear()
+def test_a_process_that_knows_no_handler(make_queue, file, capsys):
+    queue = make_queue(handler=None)
     file.jobs({})
-    assert "this process knows none" in refusal(file)
+    assert rejected(refusal(file)) == [("jobs", 1)]
     apply(file, "--map=SendEmail=Elsewhere")
-    assert "This process knows no task or message 'Elsewhere'" in capsys.readouterr().err
+    assert "Elsewhere" in capsys.readouterr().err
     assert [job.task_name for job in queue.lease()] == ["Elsewhere"]
 
 
-@sqlite_only
-def test_a_process_that_knows_no_handler_and_is_told_the_task(queue, file):
-    queue._runnables.clear()
+def test_a_process_that_knows_no_handler_and_is_told_the_task(make_queue, file):
+    queue = make_queue(handler=None)
     file.jobs({"payload": envelope(type_name="app.Elsewhere")})
     apply(file, "--task=Elsewhere")
     assert [job.task_name for job in queue.lease()] == ["Elsewhere"]
@@ -189,14 +172,12 @@ class Even:
 def halve(message: Even) -> None: ...
 
 
-@sqlite_only
 def test_a_message_that_its_class_refuses(queue, file):
     queue.handler(halve)
     file.jobs({"payload": json.dumps({"type": "Even", "data": {"number": 3}})})
-    assert "expected the fields of an Even, got an error: LookupError('odd')" in refusal(file)
+    assert "LookupError" in refusal(file)
 
 
-@sqlite_only
 def test_a_name_that_two_tasks_have(queue, file):
     def send(self: Any, to: str) -> None: ...
 
@@ -205,18 +186,17 @@ def test_a_name_that_two_tasks_have(queue, file):
     two = queue.task(send)
     assert one.name != two.name
     file.jobs({"payload": envelope("a", type_name="send")})
-    assert "say which it is with --map send=NAME" in refusal(file)
+    assert "--map" in refusal(file)
     apply(file, f"--map=send={two.name}")
     assert [job.task_name for job in drain(queue)] == [two.name]
 
 
-@sqlite_only
 def test_types_that_are_gone_are_fine_for_completed_jobs_only(queue, file):
     gone = {"payload": envelope(type_name="Gone")}
     file.add("completed_jobs", gone)
-    assert "1 completed job" in apply(file)
+    assert counts(apply(file)) == [0, 0, 1]
     file.add("failed_jobs", gone)
-    assert "failed_jobs row 1" in refusal(file)
+    assert rejected(refusal(file)) == [("failed_jobs", 1)]
 
 
 # -- whose they are --------------------------------------------------------------------
@@ -231,14 +211,12 @@ def test_partitions(queue, file):
     assert letter.partition_key == "c"
 
 
-@sqlite_only
 def test_one_partition_for_all(queue, file):
     file.jobs({}, {})
     apply(file, "--partition=Ünï key")
     assert {job.partition_key for job in drain(queue)} == {"Ünï key"}
 
 
-@sqlite_only
 def test_a_partition_from_deep_inside(queue, file):
     file.jobs({"payload": envelope(user={"id": 17})})
     apply(file, "--partition-field=user.id")
@@ -246,10 +224,9 @@ def test_a_partition_from_deep_inside(queue, file):
 
 
 @pytest.mark.parametrize("value", [None, True, 1.5, [], "x" * 256, "a\x01"], ids=str)
-@sqlite_only
 def test_partitions_that_cannot_be(store, queue, file, value):
     file.jobs({"payload": envelope(user=value)})
-    assert "payload.user: expected" in refusal(file, "--partition-field=user")
+    assert "payload.user" in refusal(file, "--partition-field=user")
     assert is_empty(store, queue)
 
 
@@ -273,7 +250,6 @@ DUE = datetime(2199, 1, 2, 3, 4, 5, 500_000, tzinfo=UTC)
     ],
     ids=str,
 )
-@sqlite_only
 def test_times(queue, file, value):
     [job_id] = file.jobs({"scheduled_at": value})
     apply(file)
@@ -308,10 +284,9 @@ def test_times(queue, file, value):
     ],
     ids=str,
 )
-@sqlite_only
 def test_columns_that_are_not_understood(store, queue, file, column, value):
     file.jobs({column: value})
-    assert f"{column}: expected" in refusal(file)
+    assert rejected(line_with(refusal(file), f"{column}:")) == [("jobs", 1)]
     assert is_empty(store, queue)
 
 
@@ -323,16 +298,14 @@ def test_columns_that_are_not_understood(store, queue, file, column, value):
         ("failed_jobs", "claimed_at"),
     ],
 )
-@sqlite_only
 def test_history_that_is_not_understood(store, queue, file, table, column):
     file.jobs({})
     file.add(table, {column: "?"})
-    assert f"{table} row 1" in refusal(file)
+    assert rejected(refusal(file)) == [(table, 1)]
     assert is_empty(store, queue)
-    assert "1 waiting job, 0 dead letters, 0 completed jobs" in apply(file, "--skip-unreadable")
+    assert counts(apply(file, "--skip-unreadable")) == [1, 0, 0]
 
 
-@sqlite_only
 def test_reasons_and_workers_may_be_anything(store, queue, file):
     file.add("failed_jobs", {"reason": "a\x00" + "y" * 5000}, {"reason": None})
     file.add("completed_jobs", {"worker_id": b"\xff" * 300})

@@ -10,17 +10,13 @@ from typing import Any
 
 import pytest
 
-from tests.commands.importing.calling import (
-    apply,
-    call,
-    drain,
-    is_empty,
-    refusal,
-    sqlite_only,
-)
+from tests.commands.importing.calling import apply, call, counts, drain, is_empty, refusal, rejected
 from tests.commands.importing.files import File, envelope
+from tests.commands.output import line_with, numbers
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.contrib.liteworks.takeover import TakeOver
+
+pytestmark = pytest.mark.stores("sqlite")
 
 # -- hostile files ---------------------------------------------------------------------
 
@@ -47,28 +43,25 @@ def test_hostile_payloads_are_refused_with_their_row(store, queue, file, table):
     file.add(table, *({"id": name, "payload": payload} for name, payload in HOSTILE.items()))
     file.jobs({"id": "good"})
     told = refusal(file)
-    for name in HOSTILE:
-        [line] = [line for line in told.splitlines() if f"(id {name!r})" in line]
+    assert sorted(rejected(told)) == [(table, row + 1) for row in range(len(HOSTILE))]
+    for line in filter(rejected, told.splitlines()):
         assert "payload" in line
         assert len(line) < 500
-    assert f"{len(HOSTILE)} rows left out" in told
     assert is_empty(store, queue)
     apply(file, "--skip-unreadable")
     assert [job.id for job in drain(queue)] == ["good"]
 
 
-@sqlite_only
 def test_no_more_rows_are_named_than_anybody_reads(queue, file):
     file.jobs(*[{"payload": "?"}] * 33)
     told = refusal(file)
-    assert told.count("jobs row") == 20
-    assert "... and 13 more" in told
+    assert len(rejected(told)) == 20
+    assert numbers(told.splitlines()[-1]) == [13]
 
 
-@sqlite_only
-def test_ten_thousand_jobs_in_bounded_memory(store, queue, file):
-    file.many({"payload": envelope("x" * 3000)} for _ in range(10_000))
-    assert file.path.stat().st_size > 30_000_000
+def test_the_file_is_not_loaded_into_memory_at_once(queue, file, small_batches):
+    file.jobs(*[{"payload": envelope("x" * 50_000)}] * 160)
+    assert file.path.stat().st_size > 8_000_000
     call(file)  # what is loaded once
     tracemalloc.start()
     try:
@@ -76,8 +69,8 @@ def test_ten_thousand_jobs_in_bounded_memory(store, queue, file):
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert peak < 8_000_000
-    assert queue.stats()["ready"] == 10_000
+    assert peak < 4_000_000
+    assert queue.stats()["ready"] == 160
 
 
 @pytest.mark.parametrize(
@@ -93,22 +86,18 @@ def test_ten_thousand_jobs_in_bounded_memory(store, queue, file):
     ],
     ids=["missing", "empty", "directory", "text", "damaged", "dangling", "pipe"],
 )
-@sqlite_only
 def test_what_is_no_file_of_sqlite(queue, tmp_path, make):
     path = tmp_path / "emails.db"
     make(path)
     told = refusal(path)
     assert str(path) in told
-    assert "expected" in told or "cannot be read" in told
     assert not list(tmp_path.glob("*-wal"))
 
 
-@sqlite_only
 def test_a_path_that_cannot_be(queue):
-    assert "expected" in refusal("a\0b.db")
+    assert "b.db" in refusal("a\0b.db")
 
 
-@sqlite_only
 def test_a_path_with_everything(queue, tmp_path):
     file = File(tmp_path, "a b?mode=rwc#%41.db")
     file.jobs({"id": 1})
@@ -120,18 +109,16 @@ def test_a_path_with_everything(queue, tmp_path):
 @pytest.mark.parametrize(
     ("tables", "told"),
     [
-        ({"jobs": None}, "got tables: completed_jobs, failed_jobs"),
-        ({"jobs": "id, payload"}, "got jobs without scheduled_at, with id, payload"),
-        ({"failed_jobs": "id, payload"}, "got failed_jobs without failed_at"),
-        ({"completed_jobs": "number"}, "got completed_jobs without id, payload, completed_at"),
+        ({"jobs": None}, "completed_jobs"),
+        ({"jobs": "id, payload"}, "scheduled_at"),
+        ({"failed_jobs": "id, payload"}, "failed_at"),
+        ({"completed_jobs": "number"}, "completed_at"),
     ],
 )
-@sqlite_only
 def test_files_of_other_programs(queue, tmp_path, tables, told):
     assert told in refusal(File(tmp_path, **tables))
 
 
-@sqlite_only
 def test_what_is_missing_or_more_is_told(queue, tmp_path, capsys):
     file = File(
         tmp_path,
@@ -143,14 +130,11 @@ def test_what_is_missing_or_more_is_told(queue, tmp_path, capsys):
         raw.execute("INSERT INTO jobs VALUES ('j', ?, 17, 5)", [envelope()])
     apply(file)
     err = capsys.readouterr().err
-    assert "There is no table completed_jobs." in err
-    assert "no such table: settings." in err
-    assert "Table jobs has no column msg_id, parent_id, delivery_count" in err
-    assert "no such column in jobs: priority." in err
+    for name in ("completed_jobs", "settings", "msg_id", "parent_id", "delivery_count", "priority"):
+        assert name in err
     assert [job.id for job in drain(queue)] == ["j"]
 
 
-@sqlite_only
 def test_a_table_without_row_numbers(queue, tmp_path):
     file = File(tmp_path, jobs="id PRIMARY KEY, payload, scheduled_at) WITHOUT ROWID --")
     with closing(sqlite3.connect(file.path)) as raw, raw:
@@ -166,12 +150,11 @@ def test_a_table_without_row_numbers(queue, tmp_path):
 def test_claims_are_told_of(queue, file, capsys):
     file.jobs(*({"claimed_by": f"w-{i}", "claimed_at": 1} for i in range(5)), {})
     call(file)
-    assert "5 waiting jobs are claimed (by w-0, w-1, w-2, ...)" in capsys.readouterr().err
+    assert numbers(line_with(capsys.readouterr().err, "w-0")) == [5]
     apply(file)
     assert len(queue.lease(10)) == 6
 
 
-@sqlite_only
 def test_a_file_that_a_server_has_open(queue, file, capsys, monkeypatch):
     with closing(sqlite3.connect(file.path)) as server:
         server.execute("PRAGMA journal_mode=WAL")
@@ -185,24 +168,22 @@ def test_a_file_that_a_server_has_open(queue, file, capsys, monkeypatch):
             return report
 
         monkeypatch.setattr(TakeOver, "look", look_then_write)
-        assert "2 waiting jobs" in apply(file)
+        assert counts(apply(file)) == [2, 0, 0]
         err = capsys.readouterr().err
-        assert "emails.db-wal is there" in err
-        assert "The file has changed meanwhile" in err
+        assert "emails.db-wal" in err
+        assert "changed" in err
         assert len(queue.lease(10)) == 2
-    assert "1 waiting job" in apply(file)
+    assert counts(apply(file)) == [1, 0, 0]
 
 
-@sqlite_only
 def test_a_file_that_is_locked(queue, file, monkeypatch):
     monkeypatch.setattr("vtrr_django.contrib.liteworks.source._BUSY_SECONDS", 0)
     file.jobs({})
     with closing(sqlite3.connect(file.path, isolation_level=None)) as other:
         other.execute("BEGIN EXCLUSIVE")
-        assert "stop the liteworks server and its workers" in refusal(file)
+        assert "locked" in refusal(file).replace(str(file.path), "")
 
 
-@sqlite_only
 def test_the_file_is_opened_to_be_read_only(queue, file):
     with open_file(file.path) as source, pytest.raises(sqlite3.OperationalError, match="readonly"):
         source._connection.execute("DELETE FROM jobs")

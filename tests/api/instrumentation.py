@@ -1,0 +1,79 @@
+"""An app that lets a test observe a ``vtrr_serve`` process and change its built-in limits."""
+
+import atexit
+import itertools
+import json
+import os
+from importlib import import_module
+from pathlib import Path
+
+from django.apps import AppConfig
+from django.db.backends.signals import connection_created
+
+from tests.races.waiting import until
+
+# Limits that have no setting. Modules that import a limit are listed after the one that defines it.
+LIMITS = {
+    "max_wait": "vtrr_django.api.polling.LONGEST_WAIT",
+    "lock_timeout": "vtrr_django.api.endpoint.PATIENCE",
+    "read_timeout": "vtrr_django.api.gathering.PATIENCE",
+    "idle_timeout": "vtrr_django.api.threads.SILENCE",
+    "write_timeout": "vtrr_django.api.threads.TAKING",
+    "max_buffered": "vtrr_django.api.threads.MOST_HELD",
+    "shutdown_timeout": "vtrr_django.api.serving.GRACE",
+    "bind_timeout": "vtrr_django.api.serving._PORT_PATIENCE",
+}
+
+# A claim with this worker id raises an unexpected exception in the server.
+CRASHING_WORKER = "crash"
+
+
+class Instrumentation(AppConfig):
+    name = "tests.api.instrumentation"
+    path = str(Path(__file__).parent)
+
+    def ready(self):
+        options = json.loads(os.environ["VTRR_TEST_INSTRUMENTATION"])
+        self.folder = Path(options.pop("folder"))
+        for name, target in LIMITS.items():
+            if name in options:
+                module, _, attribute = target.rpartition(".")
+                assert hasattr(import_module(module), attribute), target
+                setattr(import_module(module), attribute, options.pop(name))
+        if options.pop("hold_second_fork", False):
+            self.hold_second_fork()
+        assert not options, options
+        connection_created.connect(self.record_connection)
+        self.record_leases()
+
+    def record(self, name, line):
+        with (self.folder / name).open("a") as file:
+            file.write(f"{line}\n")
+
+    def record_connection(self, connection, **kwargs):
+        self.record(f"connections-{os.getpid()}", connection.alias)
+
+    def record_leases(self):
+        from vtrr_django import Queue
+
+        original = Queue.lease
+
+        def lease(queue, count, worker_id, **options):
+            if worker_id == CRASHING_WORKER:
+                raise ZeroDivisionError("a bug")
+            jobs = original(queue, count, worker_id, **options)
+            self.record("leases", worker_id)
+            return jobs
+
+        Queue.lease = lease
+
+    def hold_second_fork(self):
+        """Pause the second worker right after the fork, until the file "resume" exists."""
+        numbers = itertools.count()
+
+        def wait():
+            if next(numbers) == 1:
+                until((self.folder / "resume").exists, "the test to resume the worker")
+                atexit.register((self.folder / "exited").touch)
+
+        os.register_at_fork(after_in_child=wait, after_in_parent=lambda: next(numbers))
