@@ -1,4 +1,4 @@
-"""Queues and processes as in the races; asking how they are; letting figures grow old."""
+"""Helpers that read health findings, age statistics and break databases."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ import pytest
 from django.db import connections
 from django.db.models import F
 
-from vtrr_django.engines.sql.models import QueueTotals, WorkerSighting
-from vtrr_django.engines.sql.store import Store as Database
+from tests import services
+from tests.ports import claim_port
+from vtrr_django import Queue
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.health import Finding, check_health
-from vtrr_django.queue import Queue
+from vtrr_django.models import QueueTotals, WorkerSighting
 
 
 def findings(queue: Queue) -> dict[str, Finding]:
@@ -52,14 +54,36 @@ def _set_back(queue: Queue, model: Any, seconds: float, *columns: str) -> None:
     alias = queue.config.database
     rows = model.objects.using(alias).filter(queue=queue.name)
     back = {column: F(column) - round(seconds * 1_000_000) for column in columns}
-    Database(alias).transact(lambda cursor: rows.update(**back))
+    # This retries after a deadlock with a running worker.
+    Store(alias).transact(lambda cursor: rows.update(**back))
 
 
 @pytest.fixture
-def patience(monkeypatch):
-    """Have jobs that wait for a moment have waited for too long."""
+def no_grace_period(monkeypatch):
+    """Treat any wait for a worker as too long."""
     monkeypatch.setattr("vtrr_django.health.workers.STALL_SECONDS", 0.001)
-    monkeypatch.setattr("vtrr_django.health.reclaiming.SHORTEST_LIMIT", 0.001)
+
+
+@pytest.fixture
+def memory_broker():
+    """Send the triggers of Celery queues to memory instead of Celery's default broker."""
+    with services.need_package("celery").Celery(broker="memory://", fixups=[]):
+        yield
+
+
+@contextmanager
+def atomic_database_down(alias, tmp_path):
+    """Make a test database unreachable, and turn on ATOMIC_REQUESTS for it."""
+    connection = connections[alias]
+    connection.close()
+    if connection.vendor == "sqlite":
+        nowhere = {"NAME": tmp_path / "missing" / "db.sqlite3"}
+    else:
+        nowhere = {"HOST": "127.0.0.1", "PORT": claim_port()}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(connections.settings[alias], "ATOMIC_REQUESTS", True)
+        patch.setattr(connection, "settings_dict", connection.settings_dict | nowhere)
+        yield
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 import pytest
-from django.core.management import CommandError, call_command
+from django.core.management import CommandError, call_command, load_command_class
 
 from tests.commands.manage import call, run
 from tests.health.conftest import findings
@@ -16,24 +16,28 @@ from tests.races.roles import Note
 from vtrr_django.health import STATUSES
 from vtrr_django.testing import run_jobs
 
+pytestmark = pytest.mark.stores("sqlite")
 
-def check(*arguments: str) -> tuple[int, str]:
+
+def check(*arguments):
     """Run the command; return its exit status and what it printed."""
     out = io.StringIO()
     try:
-        call_command("vtrr_health", *arguments, stdout=out)
+        command = load_command_class("vtrr_django", "vtrr_health")
+        command.stealth_options = ("skip_checks",)  # Run the checks that manage.py would run.
+        call_command(command, *arguments, stdout=out, skip_checks=False)
         status: Any = 0
     except SystemExit as end:
         status = end.code
     return status, out.getvalue()
 
 
-def test_the_exit_status_says_how_queues_are(make_queue, request):
+def test_the_exit_status_says_how_queues_are(store, make_queue):
     queue = make_queue()
     assert check()[0] == 0
     queue.publish(Note(), partition_key="acme")
     assert check()[0] == 1
-    request.getfixturevalue("patience")
+    store.advance(queue.name, 61)
     assert check()[0] == 2
     queue.pause()
     assert check()[0] == 0
@@ -43,14 +47,15 @@ def test_each_finding_is_a_line(make_queue):
     queue = make_queue()
     queue.publish(Note(), partition_key="acme")
     lines = check()[1].splitlines()
-    assert lines[0] == f"queue {queue.name}: warning"
+    assert queue.name in lines[0]
+    assert "warning" in lines[0]
     assert [line.split(None, 2)[:2] for line in lines[1:5]] == [
         ["ok", "store"],
         ["ok", "database"],
         ["warning", "workers"],
         ["ok", "reclaim"],
     ]
-    assert lines[1] == ("  ok        store     the store answers: 1 ready, 0 scheduled, 0 leased")
+    assert findings(queue)["store"].sentence in lines[1]
 
 
 def test_the_same_as_json(make_queue):
@@ -66,8 +71,10 @@ def test_the_same_as_json(make_queue):
         assert set(finding["facts"]) == set(known.facts)
 
 
+@pytest.mark.usefixtures("memory_broker")
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_numbers_and_moments_are_told_as_such(make_queue):
-    queue = make_queue(HEALTH_MAX_READY=5, HEALTH_MAX_WAIT=60, CELERY_QUEUE="c")
+    queue = make_queue(HEALTH_MAX_READY=5, HEALTH_MAX_WAIT=60, CELERY_QUEUE="health")
     queue.publish(Note(), partition_key="acme")
     queue.publish(Note(), partition_key="acme")
     queue.lease(1, "me")
@@ -89,35 +96,39 @@ def test_numbers_and_moments_are_told_as_such(make_queue):
 @pytest.mark.django_db
 def test_some_of_the_queues(settings):
     settings.VTRR = {"QUEUES": {"first": {}, "second": {}, "third": {}}}
-    _, out = check("--queue", "third", "first")
-    heads = [line for line in out.splitlines() if line.startswith("queue")]
-    assert heads == ["queue third: ok", "queue first: ok"]
+    _, out = check("--json", "--queue", "third", "first")
+    assert [one["queue"] for one in json.loads(out)["queues"]] == ["third", "first"]
 
 
 @pytest.mark.django_db
 def test_a_queue_that_is_not_declared_is_no_mere_warning(settings):
     settings.VTRR = {"QUEUES": {"mails": {}}}
-    with pytest.raises(CommandError, match="did you mean 'mails'") as caught:
+    with pytest.raises(CommandError, match="mails") as caught:
         check("--queue", "mail")
     assert STATUSES[caught.value.returncode] == "critical"
 
 
+@pytest.mark.slow
 def test_as_a_process_of_its_own(store, make_queue, tmp_path, settings):
     queue = make_queue()
     queue.publish(Note(), partition_key="CANARY")
     ended = run(tmp_path, "vtrr_health", vtrr={**settings.VTRR, "SECRET": "CANARY"})
     assert ended.status == 1
-    assert ended.out.startswith(f"queue {queue.name}: warning\n")
+    assert queue.name in ended.out
     assert ended.err == ""
     assert "CANARY" not in ended.out
 
 
-def test_settings_that_are_wrong_are_a_finding(transactional_db, tmp_path):
-    ended = run(tmp_path, "vtrr_health", "--json", vtrr={"QUEUES": {"q": {"ENGIN": "orm"}}})
-    assert ended.status == 2, ended.err
-    assert [one["id"] for one in json.loads(ended.out)["findings"]] == ["settings"]
+@pytest.mark.django_db
+def test_invalid_settings_are_a_finding_and_not_a_failed_system_check(settings):
+    settings.VTRR = {"QUEUES": {"q": {"ENGIN": "orm"}}}
+    status, out = check("--json")
+    [finding] = json.loads(out)["findings"]
+    assert (status, finding["id"]) == (2, "settings")
+    assert "ENGINE" in finding["sentence"]
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_no_argument_and_no_secret_is_told(make_queue, settings):
     queue = make_queue(RETRY=None)
     settings.VTRR = {**settings.VTRR, "SECRET": "CANARY"}

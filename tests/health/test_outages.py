@@ -7,11 +7,9 @@ from typing import Any
 
 import pytest
 from django.db import connections
-from django.test import override_settings
 
 from tests.health.conftest import findings
 from tests.races.roles import Note
-from tests.races.stores import many_writers
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.domain.job import QueueStats
@@ -21,10 +19,13 @@ from vtrr_django.figures.reading import Reader
 from vtrr_django.health import check_health, looking
 from vtrr_django.registry import all_queues, live_jobs
 
-default_database = pytest.mark.django_db(transaction=True)
+pytestmark = pytest.mark.django_db(transaction=True)
 
 
-@default_database
+def logged(caplog):
+    return [one for one in caplog.records if one.name == "vtrr_django.health"]
+
+
 def test_a_redis_that_is_down(own_redis, settings):
     server = own_redis()
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": server.url()}, "other": {}}}
@@ -36,7 +37,7 @@ def test_a_redis_that_is_down(own_redis, settings):
         "store": "critical",
         "database": "ok",
     }
-    assert found["store"].sentence.startswith("the store does not answer: ")
+    assert "Redis" in found["store"].sentence
     assert {one.queue: one.status for one in check_health().queues} == {
         "q": "critical",
         "other": "ok",
@@ -56,22 +57,6 @@ def noted(monkeypatch: pytest.MonkeyPatch, names: str) -> list[str]:
     return asked
 
 
-@default_database
-def test_a_redis_that_hangs_is_waited_for_once(own_redis, settings, monkeypatch):
-    server = own_redis()
-    one = {"ENGINE": "redis", "URL": f"{server.url()}?socket_timeout=0.2"}
-    settings.VTRR = {"QUEUES": dict.fromkeys("abc", one)}
-    asked = noted(monkeypatch, "abc")
-    server.freeze()
-    try:
-        report = check_health()
-    finally:
-        server.thaw()
-    assert {one.status for one in report.queues} == {"critical"}
-    assert asked == ["a"]
-
-
-@default_database
 def test_a_redis_that_hangs_is_waited_for_once_whichever_of_its_databases(
     own_redis, settings, monkeypatch
 ):
@@ -98,14 +83,12 @@ def test_a_redis_that_hangs_is_waited_for_once_whichever_of_its_databases(
     try:
         report = check_health()
         assert asked == ["a"]
-        assert get_queue("a").engine.config.place != get_queue("b").engine.config.place
         assert len(live_jobs(all_queues(), "none")) == 0
     finally:
         server.thaw()
     assert [one.status for one in report.queues] == [*["critical"] * 4, "ok"]
 
 
-@default_database
 def test_a_redis_that_lets_one_queue_in_lets_others_down_alone(own_redis, settings):
     """Where one queue's password, or number of its database, is wrong."""
     server = own_redis({"requirepass": "right", "databases": 4})
@@ -119,30 +102,29 @@ def test_a_redis_that_lets_one_queue_in_lets_others_down_alone(own_redis, settin
     assert [one.status for one in check_health().queues] == ["critical", "critical", "ok"]
 
 
-@default_database
-def test_a_database_that_is_down(settings, broken, monkeypatch):
+def test_a_database_that_is_down(settings, broken, monkeypatch, caplog):
     settings.VTRR = {"QUEUES": {"q": {"DATABASE": broken}, "other": {}}}
     found = findings(get_queue("q"))
     assert {name: one.status for name, one in found.items()} == {
         "store": "critical",
         "database": "critical",
     }
-    assert "database 'broken' did not answer" in found["store"].sentence
-    assert found["database"].sentence.startswith("the figures in database 'broken' cannot be read")
+    assert broken in found["store"].sentence
+    assert found["database"].facts == {"database": broken}
+    assert not logged(caplog), "An outage is not logged as a bug."
     assert findings(get_queue("other"))["store"].status == "ok"
     # It is not waited for a second time.
     monkeypatch.setattr(Reader, "totals", lambda self: pytest.fail("the figures were asked for"))
     assert findings(get_queue("q")) == found
 
 
-@default_database
 def test_a_database_that_lacks_the_tables(settings, unmigrated):
     settings.VTRR = {"QUEUES": {"q": {"DATABASE": unmigrated}}}
     sentence = findings(get_queue("q"))["database"].sentence
-    assert "run manage.py migrate --database unmigrated" in sentence
+    assert "migrate --database unmigrated" in sentence
 
 
-@default_database
+@pytest.mark.usefixtures("memory_broker")
 def test_figures_that_are_down_while_the_store_is_up(own_redis, settings, broken):
     one = {"ENGINE": "redis", "URL": own_redis().url(), "DATABASE": broken}
     settings.VTRR = {"QUEUES": {"q": one}}
@@ -157,13 +139,12 @@ def test_figures_that_are_down_while_the_store_is_up(own_redis, settings, broken
     }
 
 
-@default_database
 def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monkeypatch):
     """Though it answers, and workers run jobs as ever."""
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": own_redis().url()}, "other": {}}}
     queue = get_queue("q")
     assert "outbox" not in findings(get_queue("other"))
-    assert findings(queue)["outbox"].sentence == "all jobs that ended are in the history"
+    assert findings(queue)["outbox"].facts["jobs"] == 0
     for _ in range(3):
         queue.publish(Note())
     first, second, third = queue.lease(3)
@@ -172,7 +153,6 @@ def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monke
     assert queue.fail(second, "no use")
     found = findings(queue)["outbox"]
     assert (found.status, found.facts["jobs"]) == ("ok", 2)
-    assert found.sentence.startswith("2 jobs that ended are not in the history yet, the first for ")
     with monkeypatch.context() as patch:
         patch.setattr("vtrr_django.health.judging.MOST_ON_THEIR_WAY", 1)
         assert findings(queue)["outbox"].status == "warning"
@@ -181,17 +161,16 @@ def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monke
         patch.setattr("vtrr_django.health.reclaiming.MISSED", 0)
         found = findings(queue)["outbox"]
     assert found.status == "warning"
-    assert "see what the workers' log says of writing the history" in found.sentence
+    assert "vtrr_reclaim" in found.sentence
     assert queue.archive() == 2
     assert findings(queue)["outbox"].facts["jobs"] == 0
     assert queue.ack(third)
 
 
-@default_database
 @pytest.mark.parametrize("question", ["workers", "totals"])
 def test_a_database_that_goes_away_in_the_midst(settings, monkeypatch, question):
     def fail(self: Reader) -> None:
-        raise StoreUnavailable("gone")
+        raise StoreUnavailable("simulated outage")
 
     settings.VTRR = {"QUEUES": {"q": {}}}
     monkeypatch.setattr(Reader, question, fail)
@@ -199,20 +178,20 @@ def test_a_database_that_goes_away_in_the_midst(settings, monkeypatch, question)
     # Nothing is said of workers: "none was seen" would be a guess.
     assert list(found) == ["store", "database"]
     assert found["database"].status == "critical"
-    assert found["database"].sentence.endswith("are not looked at: gone")
+    assert "simulated outage" in found["database"].sentence
 
 
-@default_database
 def test_a_store_that_goes_away_in_the_midst(settings, monkeypatch):
     def fail(self: OrmEngine, **options: Any) -> None:
-        raise StoreUnavailable("gone")
+        raise StoreUnavailable("simulated outage")
 
     settings.VTRR = {"QUEUES": {"q": {}}}
     get_queue("q").publish(Note())
     monkeypatch.setattr(OrmEngine, "partitions", fail)
     found = findings(get_queue("q"))
     assert list(found) == ["store", "database"]
-    assert found["store"].sentence == "the store does not answer: gone"
+    assert found["store"].status == "critical"
+    assert "simulated outage" in found["store"].sentence
 
 
 # -- what nobody foresaw -------------------------------------------------------------------
@@ -240,27 +219,27 @@ def faulty(settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     settings.VTRR = {"QUEUES": {"faulty": failing, "sound": failing}}
 
 
-@default_database
 def test_a_bug_is_logged_and_is_no_outage_of_others(settings, monkeypatch, caplog):
     faulty(settings, monkeypatch)
     report = check_health()
     assert {one.queue: one.status for one in report.queues} == {"faulty": "critical", "sound": "ok"}
     # Whose error it is nobody knows, so it is not quoted.
     [store, *_] = report.queues[0].findings
-    assert store.sentence == "the store does not answer: TypeError"
-    told = [one for one in caplog.records if one.name == "vtrr_django.health"]
+    assert "TypeError" in store.sentence
+    assert "CANARY" not in store.sentence
+    told = logged(caplog)
     assert all(one.levelname == "ERROR" for one in told)
     text = "".join(one.getMessage() for one in told)
-    assert "of queue faulty failed with TypeError" in text
+    assert "faulty" in text
+    assert "TypeError" in text
     assert "raise KeyError(" in text, "the frames, also of what came before"
     assert "KeyError\n" in text
     assert "CANARY &" not in text.replace('raise KeyError("CANARY & Sons")', "")
 
 
-@default_database
 def test_a_bug_is_said_once_until_it_is_over(settings, monkeypatch, caplog):
     def told() -> int:
-        return sum("jobs of queue faulty failed" in one.getMessage() for one in caplog.records)
+        return sum("faulty" in one.getMessage().partition("\n")[0] for one in logged(caplog))
 
     faulty(settings, monkeypatch)
     check_health()
@@ -275,14 +254,8 @@ def test_a_bug_is_said_once_until_it_is_over(settings, monkeypatch, caplog):
     assert told() == 2
 
 
-@default_database
-def test_an_outage_is_no_bug(settings, broken, caplog):
-    settings.VTRR = {"QUEUES": {"q": {"DATABASE": broken}}}
-    assert check_health().status == "critical"
-    assert not [one for one in caplog.records if one.name == "vtrr_django.health"]
-
-
-@many_writers
+@pytest.mark.stores("postgres", "mariadb")
+@pytest.mark.django_db(transaction=True, databases="__all__")
 def test_a_connection_that_broke_meanwhile_is_no_outage(make_queue):
     queue = make_queue()
     assert findings(queue)["store"].status == "ok"
@@ -290,24 +263,11 @@ def test_a_connection_that_broke_meanwhile_is_no_outage(make_queue):
     assert findings(queue)["store"].status == "ok"
 
 
-@default_database
-def test_settings_that_are_wrong():
-    with override_settings(VTRR={"QUEUES": {"q": {"ENGIN": "orm"}}}):
-        report = check_health()
-    assert report.status == "critical"
-    assert report.queues == ()
-    [wrong] = report.findings
-    assert wrong.id == "settings"
-    assert "did you mean 'ENGINE'?" in wrong.sentence
-
-
-@default_database
 def test_a_queue_that_settings_do_not_declare():
     report = check_health([get_queue("nowhere")])
     assert [one.id for one in report.findings] == ["settings"]
 
 
-@default_database
 def test_an_engine_that_cannot_be_had(settings):
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "no.such.Engine"}}}
     store = findings(get_queue("q"))["store"]

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from datetime import timedelta
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from django.contrib.auth.models import Permission, User
-from django.db import connections
 from django.test import Client, RequestFactory
 from django.urls import path
 from django.utils import timezone
 
 import vtrr_django.health
+from tests.health.conftest import atomic_database_down
+from tests.health.test_workers import put
 from tests.races.roles import Note
 from vtrr_django import get_queue
 from vtrr_django.health import health
@@ -57,7 +59,7 @@ def test_staff_are_told_all(client, user):
     assert queue["findings"][0] == {
         "id": "store",
         "status": "ok",
-        "sentence": "the store answers: 0 ready, 1 scheduled, 0 leased",
+        "sentence": ANY,
         "facts": {
             "paused": False,
             "ready": 0,
@@ -75,8 +77,8 @@ def test_a_warning_is_no_alarm(client):
     assert (response.status_code, response.json()["status"]) == (200, "warning")
 
 
-def test_what_is_critical_is_not_available(client, patience):
-    get_queue("q").publish(Note(), partition_key="acme")
+def test_what_is_critical_is_not_available(client, no_grace_period):
+    put(get_queue("q"))
     response = client.get("/health/")
     assert (response.status_code, response.json()["status"]) == (503, "critical")
     assert client.head("/health/").status_code == 503
@@ -117,16 +119,11 @@ def test_it_needs_no_users(client):
     assert response.content == b'{"status": "ok"}'
 
 
-def test_a_database_that_is_down(client, user, monkeypatch, tmp_path):
+def test_a_database_that_is_down(client, user, tmp_path):
     """Sessions and users are in it too, and each request is to be a transaction."""
     user.is_staff = user.is_superuser = True
     user.save()
-    default = connections["default"]
-    default.close()
-    gone = tmp_path / "missing" / "db.sqlite3"
-    with monkeypatch.context() as patch:
-        patch.setitem(connections.settings["default"], "ATOMIC_REQUESTS", True)
-        patch.setattr(default, "settings_dict", {**default.settings_dict, "NAME": gone})
+    with atomic_database_down("default", tmp_path):
         response = client.get("/health/")
     assert response.status_code == 503
     assert response.json() == {"status": "critical"}
@@ -136,22 +133,17 @@ def test_a_database_that_is_down(client, user, monkeypatch, tmp_path):
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
 @pytest.mark.parametrize("own", [True, False])
-def test_another_database_that_is_down(client, monkeypatch, settings, own):
+def test_another_database_that_is_down(client, tmp_path, settings, own):
     """Each request is to be a transaction in it, whether or not it has a queue."""
     settings.VTRR = {"QUEUES": {"q": {"DATABASE": "postgres" if own else "default"}}}
-    other = connections["postgres"]
-    other.close()
-    with monkeypatch.context() as patch:
-        patch.setitem(connections.settings["postgres"], "ATOMIC_REQUESTS", True)
-        nowhere = {"HOST": "127.0.0.1", "PORT": "1"}
-        patch.setattr(other, "settings_dict", {**other.settings_dict, **nowhere})
+    with atomic_database_down("postgres", tmp_path):
         response = client.get("/health/")
     assert response.status_code == (503 if own else 200)
     assert response.json()["status"] == ("critical" if own else "ok")
 
 
 def test_neither_tenants_nor_arguments_nor_secrets_are_told(
-    client, user, patience, own_redis, settings
+    client, user, no_grace_period, own_redis, settings
 ):
     user.is_staff = user.is_superuser = True
     user.save()

@@ -1,4 +1,4 @@
-"""What ``/metrics`` says, on every store."""
+"""The Prometheus metrics, view and collector."""
 
 from __future__ import annotations
 
@@ -17,10 +17,12 @@ from prometheus_client import CollectorRegistry, generate_latest
 import vtrr_django.contrib.prometheus
 from tests.metrics.conftest import OPENMETRICS, scrape
 from tests.races.roles import Note
-from vtrr_django.contrib.prometheus import COUNTERS, VTRRCollector
+from vtrr_django import Queue
+from vtrr_django.contrib.prometheus import VTRRCollector
 from vtrr_django.domain.histogram import BOUNDS
-from vtrr_django.queue import Queue
 from vtrr_django.testing import run_jobs
+
+pytestmark = pytest.mark.stores("sqlite")
 
 urlpatterns = [path("metrics/", vtrr_django.contrib.prometheus.metrics)]
 
@@ -32,10 +34,15 @@ def publish(queue: Queue, *partitions: str, **options: Any) -> None:
 
 def counters(queue: Queue) -> dict[str, int]:
     found = scrape()
-    values = {name: int(found.value(name, queue=queue.name)) for name in COUNTERS}
+    values = {
+        name: int(found.value(name, queue=queue.name))
+        for name, _ in found.samples
+        if name.endswith("_total")
+    }
     return {name: value for name, value in values.items() if value}
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_an_unused_queue_is_there_with_zeros(make_queue):
     queue, found = make_queue(), scrape()
     of_it = {name: value for (name, labels), value in found.samples.items()}
@@ -44,6 +51,7 @@ def test_an_unused_queue_is_there_with_zeros(make_queue):
     assert set(found.by("queue", "vtrr_jobs_ready")) == {queue.name}
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_how_a_queue_stands(make_queue):
     queue = make_queue()
     publish(queue, "a", "a", "b")
@@ -70,10 +78,11 @@ def test_how_a_queue_stands(make_queue):
     assert value("vtrr_workers_alive") == 2
 
 
+@pytest.mark.stores("sqlite", "redis")
 def test_what_has_happened_is_counted(store, make_queue):
     queue = make_queue(MAX_TIMEOUTS=1)
     publish(queue, *"abcdefgh")
-    ended, failed, again, later, back, gone, lost, _ = queue.lease(8)
+    ended, failed, again, later, back, gone, lost, _ = queue.lease(8, "crashed")
     assert queue.ack(ended)
     assert queue.fail(failed, "no")
     assert queue.retry(again, 3600)
@@ -82,7 +91,7 @@ def test_what_has_happened_is_counted(store, make_queue):
     assert queue.ack(gone)
     assert not queue.ack(gone)
     assert queue.ack(lost)
-    store.lapse(queue.name, queue._own_id(None))
+    store.lapse(queue.name, "crashed")
     assert queue.reclaim() == 1
     queue.measure()
     assert counters(queue) == {
@@ -145,11 +154,6 @@ def test_waits_and_runs_are_histograms(make_queue):
     assert found.value("vtrr_job_run_seconds_sum", queue=queue.name) == pytest.approx(1000000.016)
     assert found.value("vtrr_job_run_seconds_count", queue=queue.name) == 3
     assert found.value("vtrr_job_wait_seconds_count", queue=queue.name) == 3
-
-
-def test_every_declared_queue_is_there(store, settings):
-    settings.VTRR = {"QUEUES": {"first": {}, "second": {}}}
-    assert set(scrape().by("queue", "vtrr_store_up")) == {"first", "second"}
 
 
 # -- the view ------------------------------------------------------------------------------

@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import pytest
-from django.db import connections
 from django.test import Client
 
-from tests.health.conftest import broken
+from tests.health.conftest import atomic_database_down, broken
 from tests.metrics.conftest import scrape
 from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import get_queue
-from vtrr_django.domain.job import QueueStats
-from vtrr_django.engines.base import Engine
-from vtrr_django.engines.orm.engine import OrmEngine
 
 __all__ = ["broken"]
 
@@ -69,14 +63,9 @@ def test_a_database_that_is_down(settings, broken):
     assert set(found.by("queue", "vtrr_leases_total")) == {"up"}
 
 
-def test_one_that_is_to_be_asked_in_a_transaction(settings, monkeypatch, tmp_path):
+def test_one_that_is_to_be_asked_in_a_transaction(settings, tmp_path):
     settings.ROOT_URLCONF = "tests.metrics.test_metrics"
-    default = connections["default"]
-    default.close()
-    gone = tmp_path / "missing" / "db.sqlite3"
-    with monkeypatch.context() as patch:
-        patch.setitem(connections.settings["default"], "ATOMIC_REQUESTS", True)
-        patch.setattr(default, "settings_dict", {**default.settings_dict, "NAME": gone})
+    with atomic_database_down("default", tmp_path):
         response = Client().get("/metrics/")
     assert response.status_code == 200
     assert 'vtrr_store_up{queue="default"} 0.0' in response.text
@@ -84,15 +73,10 @@ def test_one_that_is_to_be_asked_in_a_transaction(settings, monkeypatch, tmp_pat
 
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
-def test_another_that_is_to_be_asked_in_a_transaction(settings, monkeypatch):
+def test_another_that_is_to_be_asked_in_a_transaction(settings, tmp_path):
     settings.ROOT_URLCONF = "tests.metrics.test_metrics"
     settings.VTRR = {"QUEUES": {"down": {"DATABASE": "postgres"}, "up": {}}}
-    other = connections["postgres"]
-    other.close()
-    with monkeypatch.context() as patch:
-        patch.setitem(connections.settings["postgres"], "ATOMIC_REQUESTS", True)
-        nowhere = {"HOST": "127.0.0.1", "PORT": "1"}
-        patch.setattr(other, "settings_dict", {**other.settings_dict, **nowhere})
+    with atomic_database_down("postgres", tmp_path):
         response = Client().get("/metrics/")
     assert response.status_code == 200
     assert 'vtrr_store_up{queue="down"} 0.0' in response.text
@@ -127,23 +111,7 @@ def test_ended_jobs_that_are_not_in_the_database_yet(own_redis, settings):
     assert scrape().by("queue", "vtrr_outbox_jobs") == {"q": 0}
 
 
-def test_an_engine_that_cannot_be_had(settings):
-    settings.VTRR = {"QUEUES": {"q": {"ENGINE": "no.such.Engine"}, "up": {}}}
-    assert scrape().by("queue", "vtrr_store_up") == {"q": 0, "up": 1}
-
-
-class Failing(OrmEngine):
-    """An engine of somebody's own, with a fault."""
-
-    def depth(self) -> QueueStats:
-        raise RuntimeError("its own fault")
-
-    @classmethod
-    def depths(cls, engines: Sequence[Engine]) -> list[QueueStats]:
-        raise RuntimeError("its own fault")
-
-
-def test_an_engine_that_has_a_fault(settings):
-    failing = {"ENGINE": f"{__name__}.Failing"}
-    settings.VTRR = {"QUEUES": {"q": failing, "up": {}}}
-    assert scrape().by("queue", "vtrr_store_up") == {"q": 0, "up": 1}
+def test_missing_and_faulty_engines(settings):
+    faulty = {"ENGINE": "tests.health.test_outages.Failing"}
+    settings.VTRR = {"QUEUES": {"q": {"ENGINE": "no.such.Engine"}, "faulty": faulty, "up": {}}}
+    assert scrape().by("queue", "vtrr_store_up") == {"q": 0, "faulty": 0, "up": 1}

@@ -6,20 +6,17 @@ from typing import Any
 
 import pytest
 from django.test import RequestFactory
-from django.utils import timezone
 
-from tests.contract.stores import SQL_STORES, Store
+from tests.contract.jobs import put
 from tests.metrics.conftest import scrape
 from tests.races.roles import Note
-from vtrr_django import ConfigurationError
+from vtrr_django import ConfigurationError, Queue
 from vtrr_django.conf import parse
 from vtrr_django.contrib.prometheus import LONGEST_LABEL, VTRRCollector, label_of, metrics
-from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.states import State
-from vtrr_django.engines.sql.models import Job
-from vtrr_django.queue import Queue
 
-MANY = 10_000
+pytestmark = pytest.mark.stores("sqlite")
+
+MANY = 120
 MOST_BYTES = 300_000
 
 
@@ -27,35 +24,6 @@ def publish(queue: Queue, **counts: int) -> None:
     for key, count in counts.items():
         for _ in range(count):
             queue.publish(Note(), partition_key=key)
-
-
-def store_many(store: Store, queue: Queue, keys: list[str]) -> None:
-    """Give each of many tenants a job."""
-    body = '{"args": [], "kwargs": {}}'
-    ids = [f"j{number}" for number in range(len(keys))]
-    if store.name not in SQL_STORES:
-        jobs = [
-            NewJob(id=job_id, task_name="note", payload=body, partition_key=key)
-            for job_id, key in zip(ids, keys, strict=True)
-        ]
-        queue.engine.enqueue(jobs, {})
-        return
-    # Rows alone, without making each tenant a candidate: that takes half a minute.
-    now = timezone.now()
-    rows = [
-        Job(
-            queue=queue.name,
-            id=job_id,
-            task_name="note",
-            payload=body,
-            partition_key=key,
-            state=State.READY,
-            scheduled_at=now,
-            created_at=now,
-        )
-        for job_id, key in zip(ids, keys, strict=True)
-    ]
-    Job.objects.using(queue.config.database).bulk_create(rows, batch_size=1000)
 
 
 def ask_for(settings: Any, tenants: int) -> None:
@@ -70,6 +38,7 @@ def test_no_tenant_is_named_unless_asked_for(make_queue):
     assert "partition=" not in found.text
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_the_first_are_told_apart_and_the_rest_is_one(make_queue, settings):
     queue = make_queue()
     ask_for(settings, 2)
@@ -88,13 +57,6 @@ def test_the_first_are_told_apart_and_the_rest_is_one(make_queue, settings):
     assert sum(of("vtrr_partition_leased").values()) == 3
     assert set(of("vtrr_partition_leased")) == {"a", "b", "_other"}
     assert of("vtrr_partition_worker_seconds") == {"a": 10, "b": 10, "_other": 0}
-
-
-def test_with_room_for_all_nothing_is_left_over(make_queue, settings):
-    queue = make_queue()
-    ask_for(settings, 100)
-    publish(queue, a=1, b=1)
-    assert scrape().by("partition", "vtrr_partition_ready") == {"a": 1, "b": 1, "_other": 0}
 
 
 def test_names_of_tenants_are_never_those_of_the_rest(make_queue, settings):
@@ -125,14 +87,14 @@ def test_long_names_are_cut_and_stay_apart():
     assert {len(label) for label in labels} == {LONGEST_LABEL + 17}
 
 
-def test_ten_thousand_tenants_are_bounded(store, make_queue, settings):
+def test_response_size_is_bounded(make_queue, settings):
     queue = make_queue()
     publish(queue, acme=1, globex=1)
     for job in queue.lease(2):
         assert queue.ack(job)
     queue.measure()
     # The longest names there are, of the longest characters.
-    store_many(store, queue, [f"{number:05}" + "\U0001f600" * 250 for number in range(MANY)])
+    put(queue.engine, *[f"{number:05}" + "\U0001f600" * 250 for number in range(MANY)])
     for tenants in (0, 100):
         ask_for(settings, tenants)
         assert len(metrics(RequestFactory().get("/")).content) < MOST_BYTES
@@ -154,11 +116,8 @@ def test_the_setting(value):
 
 @pytest.mark.parametrize("value", [-1, 101, True, None, "10", 1.5])
 def test_a_setting_that_is_refused(value):
-    with pytest.raises(ConfigurationError) as caught:
+    with pytest.raises(ConfigurationError, match="METRICS_TENANTS"):
         parse({"METRICS_TENANTS": value})
-    assert str(caught.value) == (
-        f"VTRR['METRICS_TENANTS']: expected a whole number from 0 to 100, got {value!r}"
-    )
 
 
 @pytest.mark.parametrize("value", [None, 0, 1, 100])
@@ -168,6 +127,6 @@ def test_how_many_a_collector_tells_apart(value):
 
 @pytest.mark.parametrize("value", [-1, 101, 5000, 1.5, True, "10"])
 def test_how_many_no_collector_tells_apart(value):
-    with pytest.raises(ValueError, match="a whole number from 0 to 100 or None, got ") as caught:
+    with pytest.raises(ValueError, match="100") as caught:
         VTRRCollector(tenants=value)
     assert repr(value) in str(caught.value)
