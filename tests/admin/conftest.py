@@ -1,63 +1,67 @@
-"""Queues in each store, and people with and without permissions."""
-
-from __future__ import annotations
-
-from typing import Any
+"""Queues, logged-in clients and smaller limits for the admin tests."""
 
 import pytest
 from django.contrib.auth.models import Permission, User
-from django.test import Client
+from django.test import override_settings
 
-from tests.contract.stores import STORES
-from vtrr_django import Queue, get_queue
+pytest.register_assert_rewrite("tests.admin.helpers")
 
-
-def declare(settings: Any, store: str, **more: Any) -> Queue:
-    """Declare one queue, which nobody has used, in a store; return it."""
-    made = STORES[store]()
-    name = made.new_name()
-    settings.VTRR = {"QUEUES": {name: made.settings(LEASE_SECONDS=30, **more)}}
-    return get_queue(name)
+from tests.admin.helpers import LIMITS, log_in  # noqa: E402 - after the registration
 
 
-@pytest.fixture(autouse=True)
-def _urls(settings):
-    settings.ROOT_URLCONF = "tests.admin.urls"
+@pytest.fixture(autouse=True, scope="module")
+def _urls():
+    with override_settings(ROOT_URLCONF="tests.admin.urls"):
+        yield
 
 
-@pytest.fixture(
-    params=[
-        pytest.param("sqlite", marks=pytest.mark.django_db),
-        # In a test's own transaction nothing would leave the outbox.
-        pytest.param("redis", marks=pytest.mark.django_db(transaction=True)),
-    ]
-)
-def queue(request, settings, db):
-    """A queue in each store."""
-    return declare(settings, request.param)
+@pytest.fixture
+def queue(make_queue):
+    return make_queue()
+
+
+@pytest.fixture
+def alias(request, settings, db):
+    """The database of the queues "one" and "two". ``on_databases()`` parametrizes it."""
+    name = getattr(request, "param", "default")
+    settings.VTRR = {"QUEUES": {"one": {"DATABASE": name}, "two": {"DATABASE": name}}}
+    return name
+
+
+@pytest.fixture
+def limits(monkeypatch):
+    """A function that overrides the admin's limits that have no setting."""
+
+    def override(**values):
+        for name, value in values.items():
+            monkeypatch.setattr(LIMITS[name], value)
+
+    return override
+
+
+@pytest.fixture
+def small_batches(limits):
+    """Make each request of a bulk action process two jobs."""
+    limits(bulk_batch=2, bulk_seconds=0.0, bulk_poll_interval=0.005, bulk_lock_timeout=120)
 
 
 @pytest.fixture
 def staff(db):
-    """Return a browser of a member of staff who has these permissions of this app."""
+    """A function that returns a client for a new staff user with the given permissions."""
 
-    def signed_in(*permissions: str, **user: Any) -> Client:
-        person = User.objects.create_user(f"p{User.objects.count()}", **{"is_staff": True} | user)
-        chosen = Permission.objects.filter(
+    def make(*permissions, **fields):
+        user = User.objects.create_user(f"p{User.objects.count()}", **{"is_staff": True} | fields)
+        found = Permission.objects.filter(
             content_type__app_label="vtrr_django", codename__in=permissions
         )
-        assert len(chosen) == len(permissions)
-        person.user_permissions.set(chosen)
-        client = Client()
-        client.force_login(person)
-        return client
+        assert len(found) == len(permissions)
+        user.user_permissions.add(*found)
+        return log_in(user)
 
-    return signed_in
+    return make
 
 
 @pytest.fixture
 def root(db):
-    """A superuser's browser."""
-    client = Client()
-    client.force_login(User.objects.create_superuser("root"))
-    return client
+    """A client for a superuser."""
+    return log_in(User.objects.create_superuser("root"))

@@ -1,96 +1,114 @@
-"""Looking at a page as a browser does that runs nothing but what a strict policy allows."""
+"""A small HTML parser that also finds what a strict Content Security Policy would block."""
 
-from __future__ import annotations
-
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+import re
 from html.parser import HTMLParser
 from urllib.parse import urlsplit
 
-VOID = {"br", "hr", "img", "input", "link", "meta", "rect", "line", "path", "use"}
+VOID = {"br", "hr", "img", "input", "link", "meta"}
 
 
-@dataclass
-class Form:
-    action: str
-    method: str
-    fields: dict[str, str] = field(default_factory=dict)
-    buttons: list[str] = field(default_factory=list)
+def numbers(text):
+    """Return the numbers in a text, except those inside a name, id or date."""
+    found = re.findall(r"(?<![\w.,:-])\d+(?:[,.]\d+)*(?![\w-]|[,.:]\d)", text)
+    return [float(number.replace(",", "")) for number in found]
 
 
-class Page(HTMLParser):
-    """What is in a page: its text, links, forms, and what a strict policy would refuse."""
+class Element:
+    def __init__(self, tag, attrs):
+        self.tag, self.attrs = tag, attrs
+        self.classes = attrs.get("class", "").split()
+        self.names = {tag, f"#{attrs.get('id')}", *(f".{name}" for name in self.classes)}
+        self.descendants, self.strings = [], []
 
-    def __init__(self, html: str) -> None:
-        super().__init__(convert_charrefs=True)
-        self.texts: list[str] = []
-        self.links: dict[str, str] = {}
-        self.forms: list[Form] = []
-        self.tags: list[tuple[str, Mapping[str, str]]] = []
-        self.refused: list[str] = []
-        self._open: list[str] = []
-        self._href = ""
-        self._label: list[str] = []
-        self.feed(html)
-        self.close()
+    def __getitem__(self, name):
+        return self.attrs[name]
+
+    def __repr__(self):
+        return f"<{self.tag} {self.attrs}>"
+
+    def select(self, selector, **attrs):
+        """Return the elements that match space-separated tags, ``.classes`` and ``#ids``."""
+        found = [self]
+        for name in selector.split():
+            found = [one for parent in found for one in parent.descendants if name in one.names]
+        return [one for one in found if attrs.items() <= one.attrs.items()]
+
+    def one(self, selector, **attrs):
+        found = self.select(selector, **attrs)
+        assert len(found) == 1, (selector, attrs, found)
+        return found[0]
+
+    def texts(self, selector):
+        return [one.text for one in self.select(selector)]
 
     @property
-    def text(self) -> str:
-        return " ".join(" ".join(self.texts).split())
+    def text(self):
+        return " ".join(" ".join(self.strings).split())
 
     @property
-    def buttons(self) -> dict[str, Form]:
-        return {label: form for form in self.forms for label in form.buttons}
+    def links(self):
+        """The URL of each link, by its text."""
+        return {one.text: one.attrs.get("href", "") for one in self.select("a")}
 
-    def find(self, tag: str) -> list[Mapping[str, str]]:
-        return [attributes for name, attributes in self.tags if name == tag]
+    @property
+    def urls(self):
+        return [one.attrs.get("href", "") for one in self.select("a")]
 
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        values = {name: value or "" for name, value in attrs}
-        self.tags.append((tag, values))
-        self._look(tag, values)
+    @property
+    def fields(self):
+        """The data that a form submits if the user changes nothing."""
+        return {
+            one["name"]: one.attrs.get("value", "")
+            for one in self.select("input")
+            if "name" in one.attrs and one["type"] != "checkbox"
+        }
+
+
+class Page(Element):
+    def __init__(self, html):
+        super().__init__("document", {})
+        self.html = html
+        parser = _Parser(self)
+        parser.feed(html)
+        parser.close()
+
+    @property
+    def unsafe(self):
+        """The elements with inline scripts, inline styles or URLs of other sites."""
+        return [one for one in self.descendants if _is_unsafe(one)]
+
+
+def _is_unsafe(element):
+    attrs = element.attrs
+    urls = [urlsplit(attrs[name]) for name in ("src", "href", "action") if name in attrs]
+    return (
+        element.tag in {"style", "iframe", "object", "embed", "base"}
+        or (element.tag == "script" and (element.text or not attrs.get("src")))
+        or any(name == "style" or name.startswith("on") for name in attrs)
+        or any(url.scheme or url.netloc for url in urls)
+    )
+
+
+class _Parser(HTMLParser):
+    def __init__(self, page):
+        super().__init__()
+        self.parents = [page]
+
+    def handle_startendtag(self, tag, attrs):
+        element = Element(tag, {name: value or "" for name, value in attrs})
+        for parent in self.parents:
+            parent.descendants.append(element)
+        return element
+
+    def handle_starttag(self, tag, attrs):
+        element = self.handle_startendtag(tag, attrs)
         if tag not in VOID:
-            self._open.append(tag)
-        if tag == "form":
-            self.forms.append(Form(values.get("action", ""), values.get("method", "get").lower()))
-        if tag == "input" and self.forms and values.get("type") != "checkbox":
-            self.forms[-1].fields[values.get("name", "")] = values.get("value", "")
-        if tag in ("a", "button"):
-            self._href, self._label = values.get("href", ""), []
+            self.parents.append(element)
 
-    def handle_startendtag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        self.handle_starttag(tag, attrs)
-        if tag not in VOID:
-            self._open.pop()
+    def handle_endtag(self, tag):
+        element = self.parents.pop()
+        assert element.tag == tag, f"</{tag}> closes {element}"
 
-    def handle_endtag(self, tag: str) -> None:
-        assert self._open, f"</{tag}> ends nothing"
-        opened = self._open.pop()
-        assert opened == tag, f"</{tag}> ends <{opened}>"
-        label = " ".join(" ".join(self._label).split())
-        if tag == "a":
-            self.links[label] = self._href
-        if tag == "button" and self.forms:
-            self.forms[-1].buttons.append(label)
-
-    def handle_data(self, data: str) -> None:
-        if self._open and self._open[-1] == "script" and data.strip():
-            self.refused.append(f"script {data[:60]!r}")
-        self.texts.append(data)
-        self._label.append(data)
-
-    def _look(self, tag: str, values: Mapping[str, str]) -> None:
-        for name, value in values.items():
-            if name == "style" or name.startswith("on"):
-                self.refused.append(f"<{tag} {name}={value[:60]!r}>")
-            if name in ("src", "href", "action") and not _is_ours(value):
-                self.refused.append(f"<{tag} {name}={value[:60]!r}>")
-        if tag in ("style", "iframe", "object", "embed", "base"):
-            self.refused.append(f"<{tag}>")
-        if tag == "script" and not values.get("src"):
-            self.refused.append("a script without a source")
-
-
-def _is_ours(address: str) -> bool:
-    parts = urlsplit(address)
-    return not parts.scheme and not parts.netloc
+    def handle_data(self, data):
+        for parent in self.parents:
+            parent.strings.append(data)

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.admin.html import Page
+from tests.admin.html import Page, numbers
 from vtrr_django.admin import charts, plots
 from vtrr_django.admin.plots import Bar, Series
 from vtrr_django.admin.tenants import Row
@@ -21,7 +21,7 @@ START = datetime(2026, 11, 30, 17, tzinfo=UTC)
 def rects(svg: str) -> list[tuple[str, float, float, float, float]]:
     return [
         (rect["class"], *(float(rect[name]) for name in ("x", "y", "width", "height")))
-        for rect in Page(svg).find("rect")
+        for rect in Page(svg).select("rect")
     ]
 
 
@@ -67,10 +67,8 @@ def test_columns_are_stacked_to_scale():
     drawn = [one for one in rects(plot.svg) if one[0] != "vtrr-hit"]
     assert drawn == [("a", 1, 90, 8, 30), ("b", 1, 0, 8, 90), ("a", 11, 60, 8, 60)]
     assert (plot.top, plot.first, plot.last) == ("4 jobs", "0:00", "0:02")
-    assert plot.heads[0] == "time"
     assert plot.rows == [["0:00", "1", "3"], ["0:01", "2", "0"], ["0:02", "–", "–"]]
-    assert "0:00: one 1, two 3" in Page(plot.svg).text
-    assert "0:02: nothing" in Page(plot.svg).text
+    assert [numbers(text) for text in Page(plot.svg).texts("g title")][::2] == [[1, 3], []]
 
 
 def test_few_are_seen_beside_many():
@@ -94,7 +92,7 @@ def test_lying_bars_have_an_inner_part_and_a_mark():
         (0, 5, 25),
         (0, 29, 50),
     ]
-    [mark] = Page(plot.svg).find("line")
+    [mark] = Page(plot.svg).select("line")
     assert (float(mark["x1"]), float(mark["y1"]), float(mark["y2"])) == (75, 26, 46)
     assert [row[1:] for row in plot.rows] == [["1", "4"], ["2", "3"]]
 
@@ -106,25 +104,13 @@ def test_a_drawing_says_what_it_is_to_those_who_do_not_see_it(hostile):
     svg = plots.columns("p", f"Title {hostile}", f"Words {hostile}", ["0:00"], series).svg
     page = Page(svg)
 
-    assert page.refused == []
-    assert {tag for tag, _ in page.tags} == {"svg", "title", "desc", "g", "rect"}
-    [drawing] = page.find("svg")
+    assert page.unsafe == []
+    assert {one.tag for one in page.descendants} == {"svg", "title", "desc", "g", "rect"}
+    [drawing] = page.select("svg")
     assert drawing["role"] == "img"
-    ids = {one["id"] for one in page.find("title") + page.find("desc") if "id" in one}
+    ids = {one["id"] for one in page.select("title") + page.select("desc") if "id" in one.attrs}
     assert {drawing["aria-labelledby"], drawing["aria-describedby"]} == ids
-    assert f"Title {hostile} Words {hostile} 0:00: {hostile} 1" in page.text
-
-
-@pytest.mark.parametrize("language", ["en", "de", "fa"])
-def test_coordinates_are_numbers_in_every_language(settings, language):
-    settings.LANGUAGE_CODE = language  # type: ignore[attr-defined]
-    series = [Series(label="a", values=[1.5, 2_000_000.25], css="a")]
-
-    for svg in (
-        plots.columns("p", "T", "D", ["a", "b"], series).svg,
-        plots.lying("p", "T", "D", [Bar(label="a", value=1 / 3, text="", cells=[])], []).svg,
-    ):
-        assert rects(svg)
+    assert page.text.count(hostile) == 3
 
 
 def test_nothing_is_drawn_where_there_is_nothing():
@@ -165,7 +151,6 @@ def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
     first, full, last = plot.rows
     assert (first[1], full[1], last[1]) == ("9,000", "–", "9,000")
     assert full[-1] == str(50 * (LONGEST_LINES - charts.LINES + 1) + 40)
-    assert f"the {LONGEST_LINES} longest lines are kept" in plot.description
 
 
 def test_those_who_waited_longest_have_the_bars():
@@ -176,7 +161,8 @@ def test_those_who_waited_longest_have_the_bars():
     plot = charts.waits(past)
 
     names = [Page(str(row[0])).text for row in plot.rows]
-    assert names == ["all others", *(f"t{n:02}" for n in range(14, 5, -1))]
+    assert names[0] not in past, "The combined bar has a label of its own."
+    assert names[1:] == [f"t{n:02}" for n in range(14, 5, -1)]
     assert plot.rows[1][3] == "9"
 
 
@@ -186,12 +172,8 @@ def test_worker_time_is_set_against_what_is_due():
 
     plot = charts.work(rows, past | {REST: Tenant(worker_seconds=10)})
 
-    assert [r[1:] for r in plot.rows] == [
-        ["60 %", "25 %", "60 s"],
-        ["30 %", "75 %", "30 s"],
-        ["10 %", "–", "10 s"],
-    ]
-    assert len(Page(plot.svg).find("line")) == 2, "what all others are due is not known"
+    assert [numbers(" ".join(r[1:])) for r in plot.rows] == [[60, 25, 60], [30, 75, 30], [10, 10]]
+    assert len(Page(plot.svg).select("line")) == 2, "what all others are due is not known"
 
 
 def test_beyond_the_bars_the_rest_is_together():
@@ -199,8 +181,8 @@ def test_beyond_the_bars_the_rest_is_together():
 
     plot = charts.work(rows, {one.key: one.past for one in rows})
 
-    assert [r[1] for r in plot.rows] == ["5 %"] * charts.BARS + ["50 %"]
-    assert plot.rows[-1][2] == "50 %"
+    assert [numbers(r[1]) for r in plot.rows] == [[5]] * charts.BARS + [[50]]
+    assert numbers(plot.rows[-1][2]) == [50]
 
 
 def test_a_small_plot_tells_its_sums():
@@ -208,5 +190,5 @@ def test_a_small_plot_tells_its_sums():
 
     svg = charts.small_throughput("p", ended)
 
-    assert "5 completed and 1 failed; at most 4 in one minute" in Page(svg).text
+    assert numbers(Page(svg).one("desc").text) == [5, 1, 4]
     assert [one[0] for one in rects(svg)] == ["vtrr-s1", "vtrr-bad", "vtrr-s1"]

@@ -1,176 +1,156 @@
-"""Sites and model admins of a project's own say who may enter and who may view."""
-
-from __future__ import annotations
+"""Custom admin sites and model admins decide who may enter and who may view."""
 
 import re
-import sys
 from pathlib import Path
-from typing import Any
+from types import ModuleType
 
 import pytest
-from django.contrib.admin import AdminSite, ModelAdmin
-from django.contrib.auth.models import Permission
-from django.http import HttpRequest
-from django.test import Client
+from django.contrib import admin
+from django.test import Client, override_settings
 from django.urls import path
 
-from tests.admin.conftest import declare
-from tests.admin.ended import add
-from tests.admin.looking import look
-from tests.admin.test_queues_actions import ALL, NEEDED, VIEW, dead, logged
-from tests.contract.jobs import job, put
-from vtrr_django import Queue
+from tests.admin.helpers import (
+    COMPLETED,
+    FAILED,
+    PERMISSIONS,
+    QUEUE_ACTIONS,
+    QUEUES,
+    VIEW_PERMISSIONS,
+    action_url,
+    add,
+    add_failed,
+    all_urls,
+    fail_jobs,
+    fill,
+    get_page,
+    history_url,
+    job_url,
+    live_ids,
+    parse,
+    post_forms,
+    queue_url,
+    submit,
+)
 from vtrr_django.admin.history import CompletedJobAdmin, FailedJobAdmin
-from vtrr_django.admin.links import quoted
 from vtrr_django.admin.queues import QueueStateAdmin
-from vtrr_django.models import CompletedJob, FailedJob, QueueState
+from vtrr_django.models import (
+    CompletedJob,
+    FailedJob,
+    QueueState,
+)
 
-EVERYTHING = ALL | {"view_failedjob", "view_completedjob"}
+pytestmark = pytest.mark.stores("sqlite")
 
 
-class Open(AdminSite):
-    """A site that lets in whoever is active."""
-
-    def has_permission(self, request: HttpRequest) -> bool:
+class OpenSite(admin.AdminSite):
+    def has_permission(self, request):
         return request.user.is_active
 
 
-class ForMarked(QueueStateAdmin):
-    """Whose first name says that they may view, do: permissions are not asked."""
-
-    def has_view_permission(self, request: HttpRequest, obj: QueueState | None = None) -> bool:
-        return getattr(request.user, "first_name", "") == "may"
+class ViewByName:
+    def has_view_permission(self, request, obj=None):
+        return request.user.first_name == "viewer"
 
 
-class DeadForMarked(FailedJobAdmin):
-    """The same of dead letters."""
+open_site, custom, minimal = OpenSite("open"), admin.AdminSite("custom"), admin.AdminSite("minimal")
+open_site.register(QueueState, QueueStateAdmin)
+open_site.register(FailedJob, FailedJobAdmin)
+open_site.register(CompletedJob, CompletedJobAdmin)
+custom.register(QueueState, type("CustomQueueAdmin", (ViewByName, QueueStateAdmin), {}))
+custom.register(FailedJob, type("CustomFailedAdmin", (ViewByName, FailedJobAdmin), {}))
+custom.register(CompletedJob, CompletedJobAdmin)
+minimal.register(FailedJob, FailedJobAdmin)
+queues_only = admin.AdminSite("queues")
+queues_only.register(QueueState, QueueStateAdmin)
 
-    has_view_permission = ForMarked.has_view_permission
-
-
-entered, marked = Open(name="entered"), AdminSite(name="marked")
-for site, queues, failed in (
-    (entered, QueueStateAdmin, FailedJobAdmin),
-    (marked, ForMarked, DeadForMarked),
-):
-    site.register(QueueState, queues)
-    site.register(FailedJob, failed)
-    site.register(CompletedJob, CompletedJobAdmin)
-    site.register(Permission, ModelAdmin)
-
-urlpatterns = [path("entered/", entered.urls), path("marked/", marked.urls)]
+SITES = (admin.site, open_site, custom, minimal, queues_only)
+urlpatterns = [path(f"{site.name}/", site.urls) for site in SITES]
 
 
-@pytest.fixture
-def one(settings, db):
-    settings.ROOT_URLCONF = __name__
-    queue = declare(settings, "sqlite")
-    dead(queue, 2)
-    put(queue.engine, "acme")
-    return queue
+@pytest.fixture(autouse=True, scope="module")
+def _urls():
+    with override_settings(ROOT_URLCONF=__name__):
+        yield
 
 
-def paths(site: str, queue: Queue) -> list[str]:
-    [letter, _] = FailedJob.objects.all()
-    queues = f"/{site}/vtrr_django/queuestate/"
-    [live] = queue.jobs("ready").jobs
-    return [
-        queues,
-        f"{queues}{queue.name}/",
-        f"{queues}{queue.name}/partition/?key=acme",
-        f"{queues}{queue.name}/jobs/ready/",
-        f"{queues}{queue.name}/job/{quoted(live.id)}/",
-        f"{queues}{queue.name}/history/",
-        f"/{site}/vtrr_django/failedjob/",
-        f"/{site}/vtrr_django/failedjob/{queue.name}:{letter.id}/change/",
-        f"/{site}/vtrr_django/failedjob/{queue.name}:{letter.id}/history/",
-    ]
+def on(site, url):
+    return url.replace("admin", site.name, 1)
 
 
-def test_who_may_enter_is_for_the_site_to_say(one, staff):
-    client, powerless = staff(*EVERYTHING, is_staff=False), staff(is_staff=False)
+def test_site_decides_who_may_enter(queue, staff):
+    fill(queue)
+    allowed, denied = staff(*PERMISSIONS, is_staff=False), staff(is_staff=False)
 
-    for address in [*paths("entered", one), "/entered/vtrr_django/completedjob/"]:
-        look(client, address)
-        assert powerless.get(address).status_code == 403
-    index = look(client, "/entered/")
-    assert {"Queues", "Failed jobs", "Completed jobs"} <= index.links.keys()
-    look(client, "/entered/vtrr_django/")
-
-
-@pytest.mark.parametrize("verb", NEEDED)
-def test_who_may_enter_may_press_what_permissions_allow(one, staff, verb):
-    begin = f"/entered/vtrr_django/queuestate/{one.name}/"
-    address = f"{begin}purge/" if verb == "purge" else f"{begin}do/{verb}/"
-    [waiting] = one.jobs("ready").jobs
-    sent = {"partition": "acme", "share": "2", "limit": "2", "seen": "1", "id": waiting.id}
-
-    assert staff(NEEDED[verb], VIEW, is_staff=False).post(address, sent).status_code == 302
-    assert staff(*(ALL - {NEEDED[verb]}), is_staff=False).post(address, sent).status_code == 403
-    assert Client().post(address, sent).headers["Location"].startswith("/entered/login/")
+    for url in all_urls(queue):
+        assert '"/admin/' not in get_page(allowed, on(open_site, url)).html, url
+        assert denied.get(on(open_site, url)).status_code == 403, url
+    index = get_page(allowed, "/open/vtrr_django/")
+    assert {on(open_site, url) for url in (QUEUES, FAILED, COMPLETED)} <= set(index.urls)
+    assert post_forms(get_page(allowed, on(open_site, history_url(FailedJob.objects.get()))))
 
 
-def test_dead_letters_are_requeued_by_who_may_enter(one, staff):
-    client = staff("view_failedjob", "requeue_jobs", is_staff=False)
-    [letter, _] = FailedJob.objects.all()
+def test_actions_on_a_custom_site_need_their_permissions(queue, staff):
+    allowed, denied = staff(*PERMISSIONS, is_staff=False), staff(*VIEW_PERMISSIONS, is_staff=False)
 
-    page = look(client, f"/entered/vtrr_django/failedjob/{one.name}:{letter.id}/change/")
-
-    assert "Requeue" in page.buttons
-
-
-def test_who_may_view_is_for_the_model_admin_to_say(one, staff):
-    may, may_not = staff(first_name="may"), staff(*EVERYTHING)
-
-    for address in paths("marked", one):
-        look(may, address)
-        assert may_not.get(address).status_code == 403
-    assert "Queues" not in look(may_not, "/marked/").links
+    for action in QUEUE_ACTIONS:
+        url = on(open_site, action_url(queue, action))
+        assert allowed.post(url).url == on(open_site, queue_url(queue))
+        assert denied.post(url).status_code == 403
+        assert Client().post(url).url.startswith("/open/login/")
 
 
-def test_links_lead_where_the_model_admins_let_one_in(one, staff):
-    [letter, _] = FailedJob.objects.all()
-    child = job("acme", parent_id=letter.id)
-    one.engine.enqueue([child], {})
-    may, may_not = staff(first_name="may"), staff(*EVERYTHING)
-    queues, failed, completed = (
-        f"/marked/vtrr_django/{name}/" for name in ("queuestate", "failedjob", "completedjob")
-    )
+def test_model_admin_decides_who_may_view_and_what_is_linked(queue, staff):
+    fill(queue)
+    viewer, other = staff(first_name="viewer"), staff(*PERMISSIONS)
+    row = FailedJob.objects.get()
 
-    page = look(may, f"{queues}{one.name}/")
-    assert f"{failed}?queue={one.name}" in page.links.values()
-    assert f"{completed}?queue={one.name}" not in page.links.values()
-    page = look(may, f"{queues}{one.name}/job/{letter.id}/")
-    assert page.links["All that is kept of it, with its traceback"].startswith(failed)
-    page = look(may, f"{failed}{one.name}:{letter.id}/change/")
-    assert page.links[one.name] == f"{queues}{one.name}/"
-    [done] = add(CompletedJob, "default", one.name, parent_id=letter.id)
-    page = look(may_not, f"{completed}{one.name}:{done.id}/change/")
-    assert letter.id in page.text
-    assert not [url for url in page.links.values() if url.startswith((queues, failed))]
-    assert logged() == []
+    links = {}
+    for url in [url for url in all_urls(queue) if not url.startswith(COMPLETED)]:
+        links[url] = get_page(viewer, on(custom, url)).urls
+        assert not [link for link in links[url] if "completedjob" in link], url
+        assert other.get(on(custom, url)).status_code == 403, url
+    assert on(custom, f"{FAILED}?queue={queue.name}") in links[queue_url(queue)]
+    assert on(custom, history_url(row)) in links[job_url(queue, row.id)]
+    assert on(custom, queue_url(queue)) in links[history_url(row)]
+
+    [child] = add(CompletedJob, "default", queue.name, parent_id=row.id)
+    page = get_page(other, on(custom, history_url(child)))
+    assert row.id in page.text
+    assert not [url for url in page.urls if "queuestate" in url or "failedjob" in url]
 
 
-# -- the README --------------------------------------------------------------------
+def test_site_with_only_failed_jobs(alias, root):
+    [parent] = add(CompletedJob, alias, "one")
+    [row] = add_failed(alias, "one", parent_id=parent.id)
+    base = on(minimal, FAILED)
 
-README = Path(__file__).parents[2].joinpath("README.md").read_text()
+    page = get_page(root, get_page(root, base).links[row.id])
+    assert parent.id in page.text
+    assert '"/admin/' not in page.html
+
+    response = root.post(base, {"action": "requeue", "_selected_action": row.pk})
+    assert submit(root, parse(response)).url == base
+    assert live_ids() == {row.id}
+    assert root.get(page.url).url == base
 
 
-def test_the_site_of_the_readme_has_every_page_and_link(one, root, monkeypatch):
-    [code] = re.findall(r"```python\n([^`]*site\.register\([^`]*)```", README)
-    names: dict[str, Any] = {}
-    exec(code, names)  # noqa: S102 - what the README tells people to write
-    urls = [path("operations/", names["site"].urls)]
-    monkeypatch.setattr(sys.modules[__name__], "urlpatterns", urls)
-    add(CompletedJob, "default", one.name)
-    failed, completed = (
-        f"/operations/vtrr_django/{kind}job/?queue={one.name}" for kind in ("failed", "completed")
-    )
+def test_site_with_only_queues(queue, root):
+    [job_id] = fail_jobs(queue, 1)
+    for url in (QUEUES, queue_url(queue), job_url(queue, job_id)):
+        assert '"/admin/' not in get_page(root, on(queues_only, url)).html
 
-    index = look(root, "/operations/")
-    page = look(root, look(root, index.links["Queues"]).links[one.name])
 
-    assert page.links["Recent failures"] == failed
-    assert page.links["Recent runs"] == completed
-    for address in (failed, completed):
-        look(root, address)
+def test_documented_site(queue, root, settings):
+    project = Path(__file__).parents[2]
+    docs = "".join(one.read_text() for one in [project / "README.md", *project.glob("docs/*.md")])
+    [code] = re.findall(r"```python\n([^`]*site\.register\([^`]*)```", docs)
+    urlconf = ModuleType("urls")
+    exec(code, vars(urlconf))  # noqa: S102 - the example from the documentation
+    urlconf.urlpatterns = [path("admin/", urlconf.site.urls)]
+    settings.ROOT_URLCONF = urlconf
+
+    page = get_page(root, get_page(root, QUEUES).links[queue.name])
+
+    for base in (FAILED, COMPLETED):
+        assert f"{base}?queue={queue.name}" in page.urls
+        get_page(root, base)

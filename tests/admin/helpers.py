@@ -1,0 +1,291 @@
+"""URLs, test data, and ways to use the admin that don't depend on its wording."""
+
+import itertools
+from datetime import UTC, datetime, timedelta
+from urllib.parse import urlencode
+
+import pytest
+from django.contrib.admin.models import LogEntry
+from django.contrib.admin.utils import quote
+from django.contrib.messages import get_messages
+from django.test import Client
+from django.urls import reverse
+
+from tests.admin.html import Page, numbers
+from tests.contract.jobs import put
+from vtrr_django import Queue
+from vtrr_django.admin.links import quoted
+from vtrr_django.models import CompletedJob, FailedJob, Job, WorkerSighting
+
+QUEUES = "/admin/vtrr_django/queuestate/"
+FAILED = "/admin/vtrr_django/failedjob/"
+COMPLETED = "/admin/vtrr_django/completedjob/"
+RUN = f"{FAILED}run/"
+
+NOW = datetime(2026, 11, 30, 12, tzinfo=UTC)
+JSON = {"accept": "application/json"}
+BULK_ACTIONS = ("requeue", "copy", "discard")
+VIEW_PERMISSIONS = {"view_queuestate", "view_failedjob", "view_completedjob"}
+PERMISSIONS = VIEW_PERMISSIONS | {"see_payloads", "steer_queues", "requeue_jobs", "purge_queues"}
+
+# The permission that each action of the queue pages requires.
+QUEUE_ACTIONS = {
+    "pause": "steer_queues",
+    "resume": "steer_queues",
+    "reclaim": "steer_queues",
+    "share": "steer_queues",
+    "limit": "steer_queues",
+    "requeue": "requeue_jobs",
+    "cancel": "purge_queues",
+    "purge": "purge_queues",
+}
+
+# The internal names that the limits fixture overrides.
+LIMITS = {
+    "bulk_batch": "vtrr_django.admin.bulk_step.CHUNK",
+    "bulk_seconds": "vtrr_django.admin.bulk_step.SECONDS",
+    "bulk_rows_scanned": "vtrr_django.admin.bulk_step.SPAN",
+    "bulk_poll_interval": "vtrr_django.admin.bulk_step._LOOK",
+    "bulk_lock_timeout": "vtrr_django.admin.bulk_step.PATIENCE",
+    "confirmation_max_age": "vtrr_django.admin.bulk.LASTS",
+    "autostart_max_age": "vtrr_django.admin.bulk_page._JUST",
+    "history_per_page": "vtrr_django.admin.history.HistoryAdmin.list_per_page",
+    "history_listed": "vtrr_django.admin.history_window.MOST_LISTED",
+    "history_scanned": "vtrr_django.admin.history_window.MOST_READ",
+    "history_looked_up": "vtrr_django.admin.history_window.MOST_LOOKED_UP",
+    "history_queues_merged": "vtrr_django.admin.history_window.MOST_MERGED",
+    "history_queues": "vtrr_django.admin.history_names.MOST_QUEUES",
+    "requeue_batch": "vtrr_django.admin.queue_actions.REQUEUE_BATCH",
+    "requeue_seconds": "vtrr_django.admin.queue_actions.REQUEUE_SECONDS",
+    "requeue_clock": "vtrr_django.admin.queue_actions.monotonic",
+    "tenants": "vtrr_django.admin.queue_pages.MOST",
+    "workers": "vtrr_django.admin.queue_pages.SHOWN_WORKERS",
+    "redis_scan_pages": "vtrr_django.engines.redis.strays._PAGES",
+}
+
+both_engines = pytest.mark.stores("sqlite", "redis")
+
+
+def on_databases(*, slow=False):
+    """Parametrize the ``alias`` fixture. With ``slow``, only SQLite runs in ``make test``."""
+    params = ["default"]
+    for alias in ("postgres", "mariadb"):
+        marks = [pytest.mark.service(alias), pytest.mark.django_db(databases=["default", alias])]
+        params.append(pytest.param(alias, marks=[*marks, pytest.mark.slow] if slow else marks))
+    return pytest.mark.parametrize("alias", params, indirect=True)
+
+
+# URLs
+
+
+def queue_url(queue, page="detail", *args, **query):
+    url = reverse(f"admin:vtrr_django_queuestate_{page}", args=[queue.name, *args])
+    return f"{url}?{urlencode(query)}" if query else url
+
+
+def action_url(queue, action):
+    return queue_url(queue, "purge") if action == "purge" else queue_url(queue, "do", action)
+
+
+def job_url(queue, job_id):
+    return queue_url(queue, "job", quoted(job_id))
+
+
+def history_url(row, page="change"):
+    base = FAILED if isinstance(row, FailedJob) else COMPLETED
+    return f"{base}{quote(f'{row.queue}:{row.id}')}/{page}/"
+
+
+def all_urls(queue):
+    """Return a URL for each kind of read-only page. The queue needs a job in every state."""
+    rows = [
+        model.objects.using(queue.config.database).filter(queue=queue.name).first()
+        for model in (FailedJob, CompletedJob)
+    ]
+    ready, leased = (queue.jobs(state).jobs[0] for state in ("ready", "leased"))
+    return [
+        QUEUES,
+        queue_url(queue),
+        queue_url(queue, "partition", key=ready.partition_key),
+        *(queue_url(queue, "jobs", state) for state in ("ready", "scheduled", "leased")),
+        *(job_url(queue, job.id) for job in (ready, leased, *rows)),
+        queue_url(queue, "history"),
+        FAILED,
+        COMPLETED,
+        *(history_url(row, page) for row in rows for page in ("change", "history")),
+    ]
+
+
+# Requests
+
+
+class AdminClient(Client):
+    """A client that drops unread messages before a POST, so tests needn't follow redirects."""
+
+    def post(self, *args, **kwargs):
+        self.cookies.pop("messages", None)
+        return super().post(*args, **kwargs)
+
+
+def log_in(user, **options):
+    client = AdminClient(**options)
+    client.force_login(user)
+    client.user = user
+    return client
+
+
+def parse(response, status=200):
+    """Return the page of a response, and check that it has no unsafe markup."""
+    assert response.status_code == status, response.request["PATH_INFO"]
+    page = Page(response.text)
+    assert page.unsafe == []
+    page.url = response.wsgi_request.get_full_path()
+    return page
+
+
+def get_page(client, url, status=200):
+    return parse(client.get(url), status)
+
+
+def post_forms(page):
+    return [form for form in page.select("#content form", method="post") if form.select("button")]
+
+
+def submit(client, page, action="", within="#content", **fields):
+    """Submit the one POST form whose URL ends with ``action``."""
+    forms = page.select(f"{within} form", method="post")
+    [form] = [one for one in forms if one.attrs.get("action", "").rstrip("/").endswith(action)]
+    return client.post(form.attrs.get("action", page.url), form.fields | fields)
+
+
+def messages(response):
+    """Return each message as a tuple of its level and the numbers in it."""
+    return [(one.level_tag, *numbers(str(one))) for one in get_messages(response.wsgi_request)]
+
+
+def error_message(response):
+    """Return the text of the only message, which must be an error."""
+    [message] = get_messages(response.wsgi_request)
+    assert message.level_tag == "error"
+    return str(message)
+
+
+def logged(**filters):
+    """Return the messages in the admin's log, oldest first."""
+    return [entry.change_message for entry in LogEntry.objects.filter(**filters).order_by("pk")]
+
+
+# Bulk actions
+
+
+def choose(client, action, query="", rows=None):
+    """Choose a bulk action for some rows, or for all that match the query."""
+    data = {"action": action, "index": 0, "select_across": int(rows is None)}
+    selected = [1] if rows is None else [row.pk for row in rows]
+    return client.post(FAILED + query, data | {"_selected_action": selected})
+
+
+def confirmation(client, action, query="", rows=None):
+    """Return the form data that confirms a bulk action."""
+    return parse(choose(client, action, query, rows)).one("form", action=RUN, method="post").fields
+
+
+def start(client, action, query="", rows=None):
+    """Confirm a bulk action, which processes its first batch."""
+    return client.post(RUN, confirmation(client, action, query, rows))
+
+
+def finish(client, response):
+    """Continue a bulk action until it redirects to the list, and return that response."""
+    for _ in range(200):
+        if not response.url.startswith(RUN):
+            return response
+        response = client.post(response.url)
+    raise AssertionError("The bulk action did not finish.")
+
+
+def run(client, action, query="", rows=None):
+    """Run a whole bulk action and return its messages."""
+    return messages(finish(client, start(client, action, query, rows)))
+
+
+def intercept(monkeypatch, method, wrapper):
+    """Route a Queue method through ``wrapper(original, ids, number_of_the_call)``."""
+    original, calls = getattr(Queue, method), itertools.count(1)
+
+    def replacement(self, job_ids=None, **options):
+        return wrapper(lambda some: original(self, some, **options), job_ids, next(calls))
+
+    monkeypatch.setattr(Queue, method, replacement)
+
+
+# Data
+
+_job_numbers = itertools.count(100_000)
+
+
+def add(model, alias, queue, count=1, **fields):
+    """Add rows to the history and return them, oldest first."""
+    values = {
+        "queue": queue,
+        "partition_key": "acme",
+        "task_name": "shop.tasks.upload",
+        "payload": '{"args": [], "kwargs": {}}',
+        "created_at": NOW - timedelta(minutes=3),
+        "ready_at": NOW - timedelta(minutes=2),
+        "claimed_at": NOW - timedelta(minutes=1),
+        "failed_at" if model is FailedJob else "completed_at": NOW,
+        "runtime": 1.5,
+    }
+    if model is FailedJob:
+        values |= {"error_class": "shop.Broken", "reason": "it broke", "traceback": "File x"}
+    create = model.objects.using(alias).create
+    return [create(**{"id": f"job-{next(_job_numbers)}"} | values | fields) for _ in range(count)]
+
+
+def add_failed(alias, queue, count=1, **fields):
+    return add(FailedJob, alias, queue, count, **fields)
+
+
+def ids(rows):
+    return {row.id for row in rows}
+
+
+def failed_ids(alias="default"):
+    return ids(FailedJob.objects.using(alias))
+
+
+def live_ids(alias="default"):
+    return ids(Job.objects.using(alias))
+
+
+def fail_jobs(queue, count):
+    """Enqueue jobs in an empty queue, fail them, and return their ids."""
+    job_ids = put(queue.engine, *["acme"] * count)
+    for job in queue.lease(count):
+        assert queue.fail(job, "no such file")
+    queue.archive()
+    return job_ids
+
+
+def fill(queue, tenant="acme", worker="worker-7", reason="no such file", **fields):
+    """Add a job in each state. All but the scheduled one have failed an earlier attempt."""
+    put(queue.engine, *[tenant] * 4, **fields)
+    put(queue.engine, tenant, delay=3600, **fields)
+    for job in queue.lease(4, worker):
+        assert queue.retry(job, reason=ValueError(reason))
+    completed, failed, _ = queue.lease(3, worker)
+    assert queue.ack(completed, runtime=3.0)
+    assert queue.fail(failed, ValueError(reason), runtime=1.0)
+    queue.archive()
+    queue.measure(worker)
+
+
+def add_worker(queue, worker_id, seconds_ago=0):
+    at = datetime.now(UTC) - timedelta(seconds=seconds_ago)
+    WorkerSighting.objects.create(queue=queue.name, worker_id=worker_id, started_at=at, seen_at=at)
+
+
+def tenant_stats(queue, key="acme"):
+    [found] = queue.partitions(key)
+    return found

@@ -1,0 +1,213 @@
+"""Lists of live jobs, and the pages of single jobs with their attempts and relatives."""
+
+import json
+
+import pytest
+from django.contrib.admin.utils import quote
+
+from tests.admin.helpers import (
+    COMPLETED,
+    FAILED,
+    QUEUES,
+    add,
+    add_failed,
+    both_engines,
+    fill,
+    get_page,
+    history_url,
+    job_url,
+    log_in,
+    messages,
+    post_forms,
+    queue_url,
+)
+from tests.admin.html import numbers
+from tests.contract.jobs import put
+from vtrr_django import get_queue
+from vtrr_django.models import (
+    CompletedJob,
+    FailedJob,
+)
+
+pytestmark = pytest.mark.stores("sqlite")
+
+
+def job_ids(page):
+    return page.texts(".vtrr-id")
+
+
+def values(page):
+    return page.texts(".vtrr-pairs td")
+
+
+@both_engines
+def test_jobs_are_listed_by_state(queue, root):
+    fill(queue)
+    for state in ("ready", "scheduled", "leased"):
+        page = get_page(root, queue_url(queue, "jobs", state))
+        assert job_ids(page) == [queue.jobs(state).jobs[0].id]
+        assert ("worker-7" in page.text) == (state == "leased")
+        assert bool(post_forms(page)) == (state != "leased")
+        assert queue_url(queue, "partition", key="acme") in page.urls
+
+
+@both_engines
+def test_a_tenants_jobs_are_paginated(queue, root):
+    _, *expected, _ = put(queue.engine, "globex", *["acme"] * 51, "globex")
+    url = queue_url(queue, "jobs", "ready", partition="acme")
+
+    first = get_page(root, url)
+    second = get_page(root, first.one("a", rel="next")["href"])
+
+    assert (job_ids(first), job_ids(second)) == (expected[:50], expected[50:])
+    assert second.one(".vtrr-pages").urls == [url]
+
+
+def test_invalid_cursor_is_reported(queue, root):
+    page = get_page(root, queue_url(queue, "jobs", "ready", after="nonsense"))
+
+    assert "after" in page.one(".vtrr-trouble").text
+    assert page.one(".vtrr-pages").urls == [queue_url(queue, "jobs", "ready")]
+
+
+@both_engines
+def test_job_page_follows_a_job_through_its_states(queue, root):
+    payload = '{"args": ["a <b>"], "kwargs": {"n": 1}}'
+    [job_id] = put(queue.engine, "acme", payload=payload, priority=7, weight=3, msg_id="m-1")
+    url = job_url(queue, job_id)
+
+    ready = get_page(root, url)
+    assert values(ready)[:3] == [job_id, "tests.task", "acme"]
+    assert values(ready)[-5:] == ["7", "3", "0", "0", "m-1"]
+    assert json.loads(ready.one("pre").text) == json.loads(payload)
+    assert not ready.select(".vtrr-scroll"), "There are no attempts or relatives to list."
+
+    [job] = queue.lease(1, "worker-7")
+    leased = get_page(root, url)
+    assert "worker-7" in values(leased)
+    assert len(leased.select("time")) == len(ready.select("time")) + 2
+    assert not post_forms(leased)
+
+    assert queue.fail(job, OSError("no such file"))
+    queue.archive()
+    failed = get_page(root, url)
+    assert "builtins.OSError" in values(failed)
+    assert "no such file" in failed.text
+    assert history_url(FailedJob.objects.get()) in failed.urls
+    states = [page.one(".vtrr-state").text.lower() for page in (ready, leased, failed)]
+    assert states == ["ready", "leased", "failed"]
+
+
+def test_unknown_job_is_not_found(queue, root):
+    assert "no-such-job" in get_page(root, job_url(queue, "no-such-job"), 404).text
+    get_page(root, job_url(queue, "a b"), 404)
+
+
+def test_earlier_attempts_are_listed_newest_first(queue, root):
+    [job_id] = put(queue.engine, "acme")
+    for reason in ("no route", "no answer"):
+        [job] = queue.lease(worker_id="worker-1")
+        queue.retry(job, reason=ValueError(reason))
+    queue.measure()
+
+    rows = get_page(root, job_url(queue, job_id)).select(".vtrr-scroll tbody tr")
+
+    for row, reason in zip(rows, ("no answer", "no route"), strict=True):
+        assert row.texts("td")[:2] == ["worker-1", "builtins.ValueError"]
+        assert reason in row.text
+        assert row.select("time")
+
+
+@pytest.mark.parametrize("model", [FailedJob, CompletedJob])
+def test_history_page_shows_all_fields(alias, root, model):
+    fields = {"partition_key": "acme corp", "msg_id": "m-1", "weight": 12345, "priority": -7}
+    fields |= {"delivery_count": 3, "timeouts": 2, "worker_id": "w-9"}
+    [row] = add(model, alias, "one", payload='{"args": [17, "ü"], "kwargs": {}}', **fields)
+
+    page = get_page(root, history_url(row))
+
+    assert values(page)[:5] == [row.id, "one", "shop.tasks.upload", "acme corp", "m-1"]
+    assert values(page)[5:10] == ["12,345", "-7", "3", "2", "w-9"]
+    assert [1.5] in map(numbers, values(page))
+    assert '"args": [ 17, "ü" ]' in page.text
+    assert page.links["acme corp"].endswith("?queue=one&partition=acme+corp")
+    assert page.links["one"] == f"{QUEUES}one/"
+    for text in ("shop.Broken", "it broke", "File x"):
+        assert (text in page.text) == (model is FailedJob)
+
+
+def test_history_page_redirects_to_where_the_job_is_now(queue, root):
+    [live] = put(queue.engine, "acme")
+    [completed] = add(CompletedJob, "default", queue.name)
+    [failed] = add_failed("default", queue.name)
+
+    for model, job_id, target in (
+        (FailedJob, live, job_url(queue, live)),
+        (FailedJob, completed.id, history_url(completed)),
+        (CompletedJob, failed.id, history_url(failed)),
+        (CompletedJob, "nothing", COMPLETED),
+    ):
+        response = log_in(root.user).get(history_url(model(queue=queue.name, id=job_id)))
+        assert (response.url, messages(response)) == (target, [("info",)])
+
+
+def test_invalid_history_key_redirects_to_the_list(alias, root):
+    for key in (
+        *("one", "one:", "one:\0", "one:17", "no/queue:x", "17", "9" * 30, "x" * 999),
+        *(":", ":x", ":²", ":-1", f":{'9' * 19}", ":1:2"),  # These resemble a bulk action's key.
+    ):
+        assert root.get(f"{FAILED}{quote(key)}/change/").url == FAILED, key
+
+
+def test_history_page_is_found_by_primary_key(alias, root):
+    [row] = add_failed(alias, "one")
+    assert row.id in values(get_page(root, f"{FAILED}{row.pk}/change/"))
+
+
+def test_job_of_an_unconfigured_queue_has_no_actions(alias, root):
+    [row] = add_failed(alias, "legacy")
+
+    page = get_page(root, history_url(row))
+
+    assert "legacy" in page.one(".vtrr-note").text
+    assert not post_forms(page)
+
+
+@pytest.fixture
+def other(store, queue, settings):
+    """A second queue in the same store."""
+    name = store.new_name()
+    settings.VTRR = {"QUEUES": settings.VTRR["QUEUES"] | {name: store.settings()}}
+    return get_queue(name)
+
+
+def test_finished_relatives_are_linked_across_queues(queue, other, root, staff):
+    [parent] = add(CompletedJob, "default", other.name)
+    [row] = add_failed("default", queue.name, parent_id=parent.id)
+    [child] = add_failed("default", other.name, parent_id=row.id)
+    [orphan] = add(CompletedJob, "default", "legacy", parent_id=row.id)
+    relatives = [parent, child, orphan]
+
+    def urls(page):
+        assert job_ids(page) == [one.id for one in relatives]
+        return [link["href"] for link in page.select(".vtrr-id a")]
+
+    expected = [job_url(other, parent.id), job_url(other, child.id), history_url(orphan)]
+    assert urls(get_page(root, job_url(queue, row.id))) == expected
+    assert urls(get_page(root, history_url(row))) == [history_url(one) for one in relatives]
+    assert urls(get_page(staff("view_failedjob"), history_url(row))) == [history_url(child)]
+
+
+@both_engines
+def test_live_parent_is_linked_and_the_same_queue_is_preferred(queue, other, root):
+    [live] = put(queue.engine, "acme", parent_id="invoice-1")
+    [row] = add_failed("default", queue.name, parent_id="invoice-1")
+
+    for owner in (None, other, queue):
+        if owner:
+            put(owner.engine, "acme", id="invoice-1", given_id=True)
+        for url in (job_url(queue, live), history_url(row)):
+            page = get_page(root, url)
+            assert "invoice-1" in page.text
+            links = [link["href"] for link in page.select(".vtrr-id a")]
+            assert links == ([job_url(owner, "invoice-1")] if owner else [])

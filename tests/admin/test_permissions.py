@@ -1,0 +1,237 @@
+"""Permissions, CSRF protection and redaction on every page and action."""
+
+import pytest
+from django.contrib.auth.models import Permission
+from django.test import Client
+
+from tests.admin.helpers import (
+    BULK_ACTIONS,
+    COMPLETED,
+    FAILED,
+    JSON,
+    PERMISSIONS,
+    QUEUE_ACTIONS,
+    QUEUES,
+    RUN,
+    VIEW_PERMISSIONS,
+    action_url,
+    add,
+    add_failed,
+    all_urls,
+    choose,
+    confirmation,
+    fail_jobs,
+    failed_ids,
+    fill,
+    get_page,
+    history_url,
+    ids,
+    job_url,
+    live_ids,
+    log_in,
+    logged,
+    messages,
+    parse,
+    post_forms,
+    queue_url,
+    start,
+)
+from tests.contract.jobs import put
+from vtrr_django.admin.queue_actions import VERBS
+from vtrr_django.models import (
+    CompletedJob,
+    FailedJob,
+)
+
+pytestmark = pytest.mark.stores("sqlite")
+
+
+def redirects_to_login(response):
+    return response.status_code == 302 and response.url.startswith("/admin/login/")
+
+
+@pytest.fixture
+def outsiders(staff):
+    """Clients that may not enter the admin: anonymous, not staff, and inactive."""
+    return [Client(), staff(*PERMISSIONS, is_staff=False), staff(*PERMISSIONS, is_active=False)]
+
+
+def test_pages_need_a_staff_login(queue, outsiders):
+    fill(queue)
+    urls = [*all_urls(queue), RUN, f"{RUN}1/", *(action_url(queue, one) for one in QUEUE_ACTIONS)]
+    for client in outsiders:
+        for url in urls:
+            assert redirects_to_login(client.get(url)), url
+            assert redirects_to_login(client.post(url, {"action": "requeue"})), url
+
+
+@pytest.mark.parametrize("base", [QUEUES, FAILED, COMPLETED])
+def test_view_permission_is_required_and_offers_no_actions(queue, staff, base):
+    fill(queue)
+    permission = f"view_{base.split('/')[-2]}"
+    viewer, other = staff(permission, "see_payloads"), staff(*PERMISSIONS - {permission})
+    forbidden = tuple({QUEUES, FAILED, COMPLETED} - {base})
+
+    for url in [url for url in all_urls(queue) if url.startswith(base)]:
+        assert other.get(url).status_code == 403, url
+        page = get_page(viewer, url)
+        assert post_forms(page) == page.select("input", type="checkbox") == [], url
+        assert not [one for one in page.urls if "purge" in one or one.startswith(forbidden)], url
+    assert base in get_page(viewer, "/admin/").urls
+    assert base not in get_page(other, "/admin/").urls
+
+
+def test_queue_names_are_not_revealed_without_permission(queue, staff):
+    client = staff("see_payloads")
+    for name in (queue.name, "no-such-queue"):
+        assert client.get(f"{QUEUES}{name}/change/").status_code == 403
+
+
+def test_even_superusers_cannot_add_change_or_delete_rows(alias, root):
+    for model, base in ((FailedJob, FAILED), (CompletedJob, COMPLETED)):
+        [row] = add(model, alias, "one")
+        for url in (f"{base}add/", history_url(row, "delete")):
+            assert root.get(url).status_code == root.post(url, {"post": "yes"}).status_code == 403
+        assert root.post(history_url(row), {"reason": "x", "_save": "Save"}).status_code == 403
+        root.post(base, {"action": "delete_selected", "_selected_action": row.pk, "post": "yes"})
+        assert model.objects.count() == 1
+    urls = get_page(root, "/admin/").urls
+    assert not {f"{base}add/" for base in (QUEUES, FAILED, COMPLETED)} & set(urls)
+
+
+def test_every_queue_action_is_tested():
+    assert set(QUEUE_ACTIONS) == {*VERBS, "purge"}
+
+
+@pytest.mark.parametrize(("action", "permission"), QUEUE_ACTIONS.items())
+def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, action, permission):
+    def state():
+        return queue.partitions(), failed_ids(), live_ids(), queue.depth().paused
+
+    job_ids = fail_jobs(queue, 1) + put(queue.engine, "acme", "acme")
+    queue.lease(1, "crashed")
+    store.lapse(queue.name, "crashed")
+    if action == "resume":
+        queue.pause("acme")
+    data = {"partition": "acme", "share": 5, "limit": 5, "id": job_ids, "seen": 1}
+    url, before = action_url(queue, action), state()
+
+    for missing in (permission, "view_queuestate"):
+        client = staff(*PERMISSIONS - {missing})
+        assert client.post(url, data).status_code == client.get(url).status_code == 403
+    client = staff(permission, "view_queuestate")
+    for method in (client.get, client.put, client.delete):
+        assert method(url, query_params=data).status_code == (200 if action == "purge" else 302)
+    assert log_in(client.user, enforce_csrf_checks=True).post(url, data).status_code == 403
+    assert (state(), logged()) == (before, [])
+
+    assert client.post(url, data).status_code == 302
+    assert state() != before
+    assert len(logged(user=client.user)) == 1
+
+
+@pytest.mark.parametrize("permission", ["steer_queues", "requeue_jobs", "purge_queues"])
+def test_each_permission_shows_its_own_buttons(queue, staff, permission):
+    [failed], [ready, _] = fail_jobs(queue, 1), put(queue.engine, "acme", "globex")
+    queue.pause("globex")
+    client = staff("view_queuestate", permission)
+
+    for url, actions in {
+        QUEUES: {"pause", "reclaim", "requeue", "purge"},
+        queue_url(queue): {"pause", "resume", "reclaim", "requeue", "purge"},
+        queue_url(queue, "partition", key="acme"): {"pause", "share", "limit", "purge"},
+        queue_url(queue, "jobs", "ready"): {"cancel"},
+        job_url(queue, ready): {"cancel"},
+        job_url(queue, failed): {"requeue"},
+    }.items():
+        page = get_page(client, url)
+        targets = " ".join([*page.urls, *(form["action"] for form in post_forms(page))])
+        shown = {one for one in QUEUE_ACTIONS if action_url(queue, one) in targets}
+        assert shown == {one for one in actions if QUEUE_ACTIONS[one] == permission}, url
+
+
+@pytest.mark.parametrize("missing", ["view_failedjob", "requeue_jobs"])
+def test_every_step_of_a_bulk_action_needs_permission(alias, staff, small_batches, missing):
+    rows, client = add_failed(alias, "one", 3), staff(*PERMISSIONS)
+    data, url = confirmation(client, "discard"), start(client, "copy").url
+    client.user.user_permissions.remove(Permission.objects.get(codename=missing))
+    before = live_ids(), logged()
+
+    for action in BULK_ACTIONS:
+        assert choose(client, action).status_code == 403
+        for form in ({"action": action}, {"action": ["", action], "index": 1}):
+            assert client.post(FAILED, form | {"_selected_action": rows[0].pk}).status_code == 403
+    for stop in ({}, {"stop": "1"}):
+        assert client.post(RUN, data | stop).status_code == 403
+        assert client.post(url, stop).status_code == 403
+    assert client.get(url).status_code == 403
+
+    assert (failed_ids(), live_ids(), logged()) == (ids(rows), *before)
+
+
+def test_every_step_of_a_bulk_action_needs_a_csrf_token(alias, root, small_batches):
+    [row, *_] = add_failed(alias, "one", 3)
+    client = log_in(root.user, enforce_csrf_checks=True)
+
+    def post(form, **fields):
+        url, data = form["action"], form.fields | fields
+        assert client.post(url, data | {"csrfmiddlewaretoken": ""}).status_code == 403
+        return client.post(url, data)
+
+    [form] = post_forms(get_page(client, history_url(row)))
+    [form] = post_forms(parse(post(form, action="discard", select_across=1)))
+    [form] = post_forms(get_page(client, post(form).url))
+    assert client.post(form["action"], headers=JSON).status_code == 403
+    assert messages(post(form)) == [("success", 3)]
+
+
+def test_action_does_not_redirect_to_another_site(queue, root):
+    for target in ("https://evil.example/", "//evil.example", "javascript:alert(1)", "x" * 3000):
+        assert root.post(action_url(queue, "pause"), {"next": target}).url == queue_url(queue)
+
+
+def test_arguments_and_error_messages_need_permission(queue, staff, caplog):
+    fill(queue, reason="CANARY", payload='{"args": ["CANARY"], "kwargs": {"key": "CANARY"}}')
+    FailedJob.objects.update(traceback="CANARY")
+    client = staff(*PERMISSIONS - {"see_payloads"})
+    caplog.clear()
+    caplog.set_level("DEBUG", "vtrr_django")
+
+    for url in all_urls(queue):
+        page = get_page(client, url)
+        assert "CANARY" not in page.html, url
+        if url == FAILED or "/job/" in url or "/change/" in url:
+            assert "builtins.ValueError" in page.text, url
+    assert "CANARY" not in parse(choose(client, "copy", rows=FailedJob.objects.all())).html
+    assert "CANARY" not in caplog.text
+
+
+def test_with_permission_arguments_are_shown_redacted(queue, staff, settings):
+    def redact(task_name, args, kwargs):
+        return args, kwargs | {"password": "***"}
+
+    settings.VTRR = settings.VTRR | {"REDACT": redact, "SECRET": "CANARY-secret"}
+    fill(queue, payload='{"args": [17], "kwargs": {"password": "CANARY"}}')
+    client = staff(*VIEW_PERMISSIONS, "see_payloads")
+
+    for url in all_urls(queue):
+        page = get_page(client, url)
+        assert "CANARY" not in page.html, url
+        is_job_page = "/job/" in url or "/change/" in url
+        assert ('"password": "***"' in page.text) == is_job_page, url
+        assert ("no such file" in page.text) == (is_job_page or url == FAILED), url
+
+
+def test_filters_and_search_cannot_probe_hidden_fields(alias, root):
+    payload = '{"args": ["CANARY"], "kwargs": {}}'
+    hidden = dict.fromkeys(("reason", "traceback", "worker_id"), "CANARY")
+    [row] = add_failed(alias, "one", payload=payload, **hidden)
+
+    for lookup in (
+        *("payload", "payload__contains", "reason__startswith", "traceback__regex"),
+        *("id__gt", "seq__in", "error_class__contains"),
+    ):
+        assert root.get(FAILED, {lookup: "CANARY"}).status_code == 400
+        assert choose(root, "discard", f"?{lookup}=CANARY").status_code == 400
+    for term in ("CANARY", "can"):
+        assert row.id not in get_page(root, f"{FAILED}?q={term}").html
