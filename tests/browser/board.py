@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tests.browser.conftest import SECRET
 from tests.races.waiting import until
@@ -18,11 +18,16 @@ HOME = "/vtrr/"
 REFUSED = "401 (Unauthorized)"
 """What a browser notes of a request without the secret, or with a wrong one."""
 
+POLL_FASTER = """{
+  const original = setTimeout;
+  window.setTimeout = (callback, delay) => original(callback, delay === 2500 ? 600 : delay);
+}"""
+
+FACTS = ("ready", "scheduled", "leased", "failed", "completed", "oldest_wait", "workers")
+
 _ROWS = """
-const heads = [...document.querySelectorAll(`#${arguments[0]} thead th`)].map((one) =>
-  one.textContent);
 return [...document.querySelectorAll(`#${arguments[0]} tbody tr`)].map((row) =>
-  Object.fromEntries([...row.cells].map((cell, index) => [heads[index], cell.textContent])));
+  [...row.cells].map((cell) => cell.textContent));
 """
 
 _STRAY = """
@@ -37,12 +42,12 @@ class Board:
 
     Attributes:
         browser: in which it is.
-        home: its address; None: where the site has it.
+        home: its URL.
     """
 
-    def __init__(self, browser: Browser, home: str | None = None) -> None:
+    def __init__(self, browser: Browser) -> None:
         self.browser = browser
-        self.home = home or f"{browser.site.address}{HOME}"
+        self.home = f"{browser.site.address}{HOME}"
 
     def open(self, queue: str = "") -> None:
         """Open the list of queues or the page of one, anew."""
@@ -58,10 +63,10 @@ class Board:
 
     def give(self, secret: str, *, keep: bool = False) -> None:
         """Enter a secret."""
-        self.browser.fill("Secret", secret)
+        self.browser.fill("#secret", secret)
         if keep:
-            self.browser.tick("Keep it until this tab is closed")
-        self.press("Show the queues")
+            self.browser.click("#keep")
+        self.browser.click("#login button")
 
     def forget(self) -> None:
         """Forget the secret, should it be kept."""
@@ -81,9 +86,11 @@ class Board:
 
     def follow(self, queue: str) -> None:
         """Press the link to a queue, and wait until its page shows it."""
-        self.press(queue)
-        heading = [f"Queue {queue}"]
-        until(lambda: self.browser.texts("h1") == heading and self.shown, f"queue {queue}")
+        self.browser.click(f"a[href='#/{queue}']")
+        self.wait_for_queue(queue)
+
+    def wait_for_queue(self, name):
+        until(lambda: name in self.browser.texts("h1")[0] and self.shown, f"queue {name}")
 
     @property
     def shown(self) -> bool:
@@ -100,30 +107,20 @@ class Board:
         found: bool = self.browser.ask("return document.getElementById('login').checkVisibility()")
         return found
 
-    def press(self, label: str) -> None:
-        """Press what has this on it; no other page comes."""
-        self.browser.control(label).click()
+    def act(self, selector, *, fails=False):
+        """Click a button and return the message that it produces."""
+        self.browser.click(selector)
+        message = self.browser.wait_for("#message")
+        assert bool(self.browser.all("#told.bad")) == fails, message
+        return message
 
-    def rows(self, table: str) -> list[dict[str, str]]:
-        """Return the rows of a table, by the heads of its columns."""
-        found: list[dict[str, str]] = self.browser.ask(_ROWS, table)
-        return found
-
-    @property
-    def facts(self) -> dict[str, str]:
-        """The figures of the queue."""
-        terms = self.browser.texts("#facts dt")
-        return dict(zip(terms, self.browser.texts("#facts dd"), strict=True))
+    def rows(self, table):
+        """Return the text of each cell in a table."""
+        return self.browser.ask(_ROWS, table)
 
     @property
-    def told(self) -> str:
-        """What it says was done."""
-        [text] = self.browser.texts("#message")
-        return text
-
-    def wait_for(self, text: str) -> None:
-        """Wait until it says that this was done."""
-        until(lambda: self.told == text, lambda: f"{text!r}, not {self.told!r}")
+    def facts(self):
+        return dict(zip(FACTS, self.browser.texts("#facts dd"), strict=True))
 
     def wait_for_facts(self, **expected: str) -> None:
         """Wait until the figures of the queue are these."""
@@ -132,7 +129,7 @@ class Board:
             lambda: f"{expected}, not {self.facts}",
         )
 
-    def wait_for_rows(self, table: str, count: int) -> list[dict[str, str]]:
+    def wait_for_rows(self, table: str, count: int) -> list[list[str]]:
         """Wait until a table has so many rows; return them."""
         until(
             lambda: len(self.rows(table)) == count,
@@ -141,23 +138,19 @@ class Board:
         return self.rows(table)
 
     @property
-    def trouble(self) -> str:
-        """What it says is wrong with the server."""
-        [text] = self.browser.texts("#trouble")
-        return text
+    def focused_id(self):
+        return self.focused.get_attribute("id")
 
     @property
     def focused(self) -> WebElement:
         """What has the focus."""
         return self.browser.driver.switch_to.active_element
 
-    def error(self, field: str) -> str:
-        """Return what is said to be wrong with a field; screen readers say it with the field."""
-        one: Any = self.browser.field(field)
-        assert one.get_attribute("aria-invalid") == "true"
-        ident = one.get_attribute("aria-describedby")
-        [text] = self.browser.texts(f"[id='{ident}']")
-        return text
+    def error(self, field):
+        """Wait until a field is marked as invalid, and return the error that describes it."""
+        selector = f"#{field}[aria-invalid=true]"
+        [one] = until(lambda: self.browser.all(selector), selector)
+        return self.browser.wait_for(f"#{one.get_attribute('aria-describedby')}")
 
     @property
     def stray(self) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 
 from selenium import webdriver
@@ -16,7 +17,6 @@ WIDTH, HEIGHT = 1200, 900
 
 _ARGUMENTS = (
     "--headless=new",
-    "--no-sandbox",  # which needs more than root in a container has
     "--disable-dev-shm-usage",
     "--disable-gpu",
     "--disable-background-networking",
@@ -41,6 +41,8 @@ def start() -> webdriver.Chrome:
     options.binary_location = str(shutil.which("chromium"))
     for argument in _ARGUMENTS:
         options.add_argument(argument)
+    if os.geteuid() == 0:
+        options.add_argument("--no-sandbox")  # Chromium refuses to use its sandbox as root.
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     # A dialog stays open, so that the next command stumbles over it.
     options.unhandled_prompt_behavior = "ignore"

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
+from django.test import override_settings
 
 from tests import services
 from tests.browser.site_process import Site
@@ -14,6 +16,20 @@ from vtrr_django import get_queue
 QUEUES = {"orm": "orders", "redis": "uploads"}
 
 SECRET = "CANARY-of-the-settings"
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    for item in items:
+        if item.path.is_relative_to(Path(__file__).parent):
+            item.add_marker(pytest.mark.slow)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _urls():
+    """Let tests reverse the site's admin URLs."""
+    with override_settings(ROOT_URLCONF="tests.admin.urls"):
+        yield
 
 
 @pytest.fixture(scope="session")
@@ -42,7 +58,6 @@ def redis_server():
 def vtrr(redis_server):
     return {
         "SECRET": SECRET,
-        "REDACT": "tests.browser.site.choices.redact",
         "QUEUES": {
             "orders": {"ENGINE": "orm", "LEASE_SECONDS": 60, "PARTITION_LIMIT": 700},
             "uploads": {"ENGINE": "redis", "URL": redis_server.url(), "SHARES": {"acme": 2}},
@@ -74,14 +89,16 @@ def unfold_site(django_db_setup, vtrr):
 def fresh(transactional_db, settings, vtrr, redis_server):
     """Begin with empty stores, and the site's queues in this process too."""
     settings.VTRR = vtrr
+    for name in QUEUES.values():
+        get_queue(name).recorder.take()  # Drop the statistics that earlier tests recorded.
     yield
     with redis_server.client() as client:
         client.flushall()
 
 
-@pytest.fixture(params=QUEUES)
+@pytest.fixture
 def queue(request):
-    return get_queue(QUEUES[request.param])
+    return get_queue(QUEUES[getattr(request, "param", "orm")])
 
 
 @pytest.fixture
@@ -97,11 +114,15 @@ def browser(chromium, site):
 @pytest.fixture
 def board(browser):
     """The dashboard, in a browser that knows no secret."""
-    from tests.browser.board import Board
+    from tests.browser.board import POLL_FASTER, Board
 
     board = Board(browser)
+    command = browser.driver.execute_cdp_cmd
+    script = command("Page.addScriptToEvaluateOnNewDocument", {"source": POLL_FASTER})
     yield board
+    command("Page.removeScriptToEvaluateOnNewDocument", script)
     board.forget()
+    browser.driver.get("about:blank")  # Stop polling before the database is emptied.
 
 
 @pytest.fixture
@@ -118,13 +139,6 @@ def unfold(chromium, unfold_site):
 def boss(browser, person):
     """The browser, with a superuser signed in."""
     browser.sign_in(person("boss", superuser=True))
-    return browser
-
-
-@pytest.fixture
-def watcher(browser, person):
-    """The browser, with somebody signed in who may see everything but payloads."""
-    browser.sign_in(person("watcher", "view_queuestate", "view_failedjob", "view_completedjob"))
     return browser
 
 

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import job
-from tests.races.waiting import until
 from vtrr_django.domain.job import JobInfo, LeasedJob
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.store import Store
@@ -17,10 +16,7 @@ from vtrr_django.figures.keeping import LONGEST_LINES, MINUTE, Keeper, floor
 from vtrr_django.intake import declared_shares
 from vtrr_django.queue import Queue
 
-one_store = pytest.mark.parametrize("queue", ["orm"], indirect=True)
-"""For tests of what no store has a part in."""
-
-CANARY = "CANARY-in-arguments"
+both_engines = pytest.mark.parametrize("queue", ["orm", "redis"], indirect=True)
 
 BIDI = "\u202egpj.exe\u2066\u2067\u200f\u061c"
 """Marks that turn the direction of text."""
@@ -83,19 +79,6 @@ def complete(queue: Queue, *partition_keys: str, **fields: Any) -> list[str]:
 def take(queue: Queue, n: int, worker_id: str = "worker-1") -> Sequence[LeasedJob]:
     """Lease jobs."""
     return queue.lease(n, worker_id)
-
-
-def lapse(queue: Queue, n: int = 1) -> list[str]:
-    """Lease jobs, and wait until these leases have run out; return the ids."""
-    leased = queue.engine.lease(n, worker_id="gone", lease_seconds=0.05)
-
-    def past() -> bool:
-        now = queue.depth().now
-        ends = [one.lease_expires_at for one in (queue.job(job.id) for job in leased) if one]
-        return now is not None and all(end is not None and end < now for end in ends)
-
-    until(past, "leases to run out")
-    return [one.id for one in leased]
 
 
 def waiting(queue: Queue, state: str = "ready") -> list[JobInfo]:

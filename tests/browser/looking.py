@@ -118,6 +118,11 @@ main.focus();
 return window.expected.length;
 """
 
+# Finishing one transition can start another in a child element.
+_FINISH_TRANSITIONS = """
+while (document.getAnimations().length) document.getAnimations().forEach((one) => one.cancel());
+"""
+
 _UNFOCUSED = """
 const name = (one) => one.outerHTML.slice(0, 120);
 return [window.expected.filter((one) => !window.focused.has(one)).map(name), window.faint];
@@ -163,3 +168,18 @@ def is_too_wide(browser: Browser, width: int = PHONE) -> str:
         width,
     )
     return found
+
+
+def assert_accessible(browser, root="#content-main"):
+    """Check the open page's labels, contrast in both themes, keyboard access and phone layout."""
+    problems = {"unnamed": unnamed(browser, root)}
+    for scheme in ("dark", "light"):
+        browser.prefer(scheme)
+        browser.ask(_FINISH_TRANSITIONS)
+        problems[f"contrast ({scheme})"] = faint_texts(browser, root)
+    problems["unreachable"], problems["no focus ring"] = walk(browser, root)
+    width = browser.ask("return innerWidth")
+    browser.resize(PHONE)
+    problems["too wide"] = is_too_wide(browser)
+    browser.resize(width)
+    assert not any(problems.values()), (browser.path, root, problems)

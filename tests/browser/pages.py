@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -18,41 +18,11 @@ from selenium.common.exceptions import (
 from selenium.webdriver import Chrome
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
-from selenium.webdriver.support.ui import Select, WebDriverWait
+from selenium.webdriver.support.ui import WebDriverWait
 
 from tests.browser.chromium import HEIGHT, WIDTH
 from tests.browser.site_process import Site
-from tests.races.waiting import PATIENCE
-
-_CONTROLS = """
-const said = (one) => one.getAttribute("aria-label") || (one.matches("input") ? one.value
-  : one.textContent);
-return [...document.querySelectorAll("button, a[href], input[type=submit], summary")].filter(
-  (one) => one.checkVisibility() && (arguments[0] === null
-    || said(one).replace(/\\s+/g, " ").trim() === arguments[0]));
-"""
-
-_NAMES = (
-    _CONTROLS.replace("return [", "return (() => { return [", 1).rstrip().removesuffix(";")
-    + '})().map((one) => said(one).replace(/\\s+/g, " ").trim());'
-)
-
-_FIELD = """
-const said = (one) => one.getAttribute("aria-label") || [...one.childNodes].map((node) =>
-  node.alt || (node.matches?.("input, select, textarea") ? "" : node.textContent)).join("");
-return [...document.querySelectorAll("label, [aria-label]")].filter((one) =>
-  said(one).replace(/\\s+/g, " ").trim().replace(/:$/, "") === arguments[0]
-).map((one) => one.control || one)[0] || null;
-"""
-
-_POST = """
-const [address, fields, done] = arguments;
-const token = document.cookie.match(/csrftoken=([^;]+)/)[1];
-const body = new URLSearchParams(fields);
-body.append("csrfmiddlewaretoken", token);
-fetch(address, {method: "POST", body, redirect: "manual"})
-  .then((response) => done(response.status || response.type), (error) => done(String(error)));
-"""
+from tests.races.waiting import PATIENCE, until
 
 
 class Browser:
@@ -88,10 +58,6 @@ class Browser:
         session[HASH_SESSION_KEY] = user.get_session_auth_hash()
         session.save()
         self._cookie("sessionid", str(session.session_key))
-
-    def sign_out(self) -> None:
-        """Be nobody."""
-        self.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
     def _cookie(self, name: str, value: str) -> None:
         cookie = {"name": name, "value": value, "url": self.site.address}
@@ -139,17 +105,6 @@ class Browser:
         """The page itself."""
         return self.driver.page_source
 
-    @property
-    def messages(self) -> list[str]:
-        """What the page says was done."""
-        return self.texts(".messagelist li")
-
-    @property
-    def controls(self) -> list[str]:
-        """What is on the buttons and links one sees."""
-        found: list[str] = self.ask(_NAMES, None)
-        return found
-
     def all(self, selector: str) -> list[WebElement]:
         """Return what a CSS selector finds."""
         return self.driver.find_elements(By.CSS_SELECTOR, selector)
@@ -165,15 +120,21 @@ class Browser:
 
     # -- acting --------------------------------------------------------------------
 
-    def press(self, label: str) -> None:
-        """Press what has this on it, and wait for the page it leads to."""
-        self.leave(self.control(label).click)
-
-    def control(self, label: str) -> WebElement:
-        """Return the one button or link that has this on it."""
-        found: list[WebElement] = self.ask(_CONTROLS, label)
-        assert len(found) == 1, f"{len(found)} of {label!r} among {self.controls}"
+    def one(self, selector):
+        found = self.all(selector)
+        assert len(found) == 1, f"{len(found)} elements match {selector}"
         return found[0]
+
+    def wait_for(self, selector):
+        """Wait until an element matches and has text, and return the text."""
+        return until(lambda: "".join(self.texts(selector)), lambda: f"{selector} in {self.text}")
+
+    def click(self, selector):
+        self.one(selector).click()
+
+    def follow(self, selector):
+        """Click a link or button and wait for the next page."""
+        self.leave(self.one(selector).click)
 
     def leave(self, act: Callable[[], object]) -> None:
         """Do what leads to another page, and wait until it is there."""
@@ -182,33 +143,15 @@ class Browser:
         # Each look costs the browser some work, so not as often as it could be.
         WebDriverWait(self.driver, PATIENCE, 0.04).until(lambda _: _is_gone(page))
 
-    def field(self, label: str) -> WebElement:
-        """Return the field with this label."""
-        found: WebElement | None = self.ask(_FIELD, label)
-        assert found is not None, f"no field is labelled {label!r}"
-        return found
-
-    def fill(self, label: str, text: str) -> None:
-        """Enter a text into the field with this label."""
-        field = self.field(label)
+    def fill(self, selector, text):
+        field = self.one(selector)
         field.clear()
         field.send_keys(text)
 
-    def tick(self, *labels: str) -> None:
-        """Tick the boxes with these labels."""
-        for label in labels:
-            self.field(label).click()
-
-    def choose(self, label: str, text: str) -> None:
-        """Choose from the list with this label."""
-        Select(self.field(label)).select_by_visible_text(text)
-
-    def post(self, path: str, fields: Sequence[tuple[str, str]] = ()) -> Any:
-        """Send a form that no page has, as this user, with the token of this page.
-
-        Returns the status, or ``opaqueredirect``.
-        """
-        return self.driver.execute_async_script(_POST, path, [list(pair) for pair in fields])
+    def choose_action(self, action):
+        """Submit a bulk action for the selected rows."""
+        self.click(f"select[name=action] [value={action}]")
+        self.follow(".actions button[name=index]")
 
     # -- whether it went well --------------------------------------------------------
 

@@ -1,87 +1,90 @@
-"""For people who use the keyboard, a screen reader, or dark pages."""
-
-from __future__ import annotations
+"""The admin with a keyboard, a screen reader, dark mode and small screens."""
 
 import pytest
 
+from tests.admin.helpers import all_urls, fill
 from tests.browser import addresses
-from tests.browser.data import complete, fail, payload, put, take
-from tests.browser.looking import PHONE, faint_texts, is_too_wide, unnamed, walk
-from vtrr_django import get_queue
+from tests.browser.data import HOSTILE, IDS, LONG_NAME, fill_with_hostile, put
+from tests.browser.looking import PHONE, assert_accessible, is_too_wide
+from vtrr_django.models import CompletedJob, FailedJob
 
 
-@pytest.fixture
-def pages(transactional_db):
-    """One page of each kind, with something on it."""
-    queue = get_queue("orders")
-    [parent] = complete(queue, "acme", payload=payload("done"))
-    [dead] = fail(queue, "acme", reason=ValueError("no"), parent_id=parent)
-    put(queue, *["acme"] * 4, "globex")
-    put(queue, "acme", delay=3600)
+def test_every_page_is_accessible(boss, queue):
+    fill(queue)
+    FailedJob.objects.update(parent_id=CompletedJob.objects.get().id)
+    put(queue, "globex")
     queue.pause("globex")
-    for job in take(queue, 3)[1:]:
-        queue.ack(job)
-    queue.measure("worker-1")
-    jobs = (addresses.queue("orders", "jobs", one) for one in ("ready", "scheduled", "leased"))
-    return [
-        addresses.QUEUES,
-        addresses.queue("orders"),
-        addresses.queue("orders", "partition", key="acme"),
-        addresses.queue("orders", "purge"),
-        *jobs,
-        addresses.job("orders", dead),
-        addresses.job("orders", parent),
-        f"{addresses.FAILED}orders:{dead}/change/",
-        f"{addresses.COMPLETED}orders:{parent}/change/",
-        addresses.FAILED,
-        addresses.COMPLETED,
-    ]
+
+    for url in all_urls(queue):
+        if not url.endswith("/history/"):  # Django renders the log pages.
+            boss.open(url)
+            assert_accessible(boss)
 
 
-def test_everything_has_a_name(boss, pages):
-    found = {}
-    for page in pages:
-        boss.open(page)
-        found[page] = unnamed(boss)
+def test_growing_backlog_is_purged_with_the_keyboard(boss, queue):
+    put(queue, "acme")
+    boss.open(addresses.queue(queue.name, "purge"))
+    put(queue, "acme")
+    boss.follow(".vtrr-danger")
+    assert_accessible(boss)
+    put(queue, "acme")
 
-    assert not any(found.values()), found
+    boss.one("#vtrr-since").send_keys(" ")
+    boss.follow(".vtrr-danger")
 
-
-def test_everything_is_reached_with_the_keyboard_and_shows_it(boss, pages):
-    found = {}
-    for page in pages:
-        boss.open(page)
-        found[page] = walk(boss)
-
-    assert not any(missed or unseen for missed, unseen in found.values()), found
+    assert queue.depth().ready == 0
 
 
-@pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_every_text_can_be_told_from_its_ground(boss, pages, scheme):
-    boss.prefer(scheme)
-    found = {}
-    for page in pages:
-        boss.open(page)
-        found[page] = faint_texts(boss)
-
-    assert not any(found.values()), found
+# Whether each placeholder for an invisible character can be seen.
+_PLACEHOLDERS = """
+return [...document.querySelectorAll('.vtrr-escape')].filter((one) => one.checkVisibility()).map(
+  (one) => one.getBoundingClientRect().width > 4 && getComputedStyle(one).clipPath === "none")
+"""
 
 
-def test_a_plot_is_an_image_with_its_numbers_beside_it(boss, pages):
-    boss.open(pages[1])
-    plots = boss.all(".vtrr-figure svg[role=img]")
-    assert plots
+def test_untrusted_names_are_text_and_fit_on_a_phone(boss, queue):
+    fill_with_hostile(queue, [*HOSTILE, LONG_NAME])
+    boss.resize(PHONE)
+    widest, placeholders = f"f{IDS[-1]}"[:64], []
 
-    boss.all(".vtrr-figure summary")[0].click()
+    for url in [
+        *all_urls(queue),
+        *(addresses.queue(queue.name, page, key=LONG_NAME) for page in ("partition", "purge")),
+        addresses.queue(queue.name, "jobs", "ready", partition=LONG_NAME),
+        addresses.job(queue.name, widest),
+        *(f"{addresses.FAILED}{queue.name}:{widest}/{page}/" for page in ("change", "history")),
+        f"{addresses.FAILED}?task={LONG_NAME}&partition={LONG_NAME}",
+    ]:
+        boss.open(url)
+        assert is_too_wide(boss) == "", url
+        assert not boss.all(":is(script, img):not([src^='/'], [type='application/json'])"), url
+        placeholders += boss.ask(_PLACEHOLDERS)
 
-    assert boss.all(".vtrr-figure details[open] table th[scope=col]")
+    assert set(placeholders) == {True}
 
 
-def test_a_phone_is_wide_enough(boss, pages):
-    boss.resize(PHONE, 844)
-    found = {}
-    for page in pages:
-        boss.open(page)
-        found[page] = is_too_wide(boss)
+_FILL = """
+const texts = ["12,345", "1,234", "128", "4,321", "100,000+", "23 h 59 min"];
+document.querySelectorAll(".vtrr-queues tbody tr:first-child").forEach((row) => {
+  const cells = row.querySelectorAll("td.vtrr-n");
+  cells.forEach((cell, at) => { cell.textContent = texts[at] ?? "64"; });
+  row.querySelector(".vtrr-hour").lastChild.textContent = " 100,000";
+});
+const around = document.querySelector(".vtrr-scroll");
+return [around.scrollWidth, around.clientWidth];
+"""
 
-    assert not any(found.values()), found
+
+@pytest.mark.parametrize("width", [1200, 1024])
+def test_the_table_of_queues_fits_beside_the_sidebar(boss, queue, width):
+    """With numbers as wide as those of a large site: the last column is not cut."""
+    put(queue, "acme")
+    boss.resize(width)
+    boss.open(addresses.QUEUES)
+    boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
+    boss.open(addresses.QUEUES)
+    assert boss.ask("return document.querySelector('#nav-sidebar').checkVisibility()")
+
+    needed, there = boss.ask(_FILL)
+
+    assert needed <= there

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-import pytest
-
 from tests.browser.data import (
     HOSTILE,
     IDS,
@@ -15,78 +11,34 @@ from tests.browser.data import (
     fill_with_hostile,
     measure_now,
     put,
-    take,
 )
-from tests.browser.looking import PHONE, faint_texts, is_too_wide, unnamed, walk
+from tests.browser.looking import PHONE, assert_accessible, is_too_wide
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.admin.markup import visible
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
-
-@pytest.fixture
-def views(board, transactional_db):
-    """Return what opens one view after the other, with something in it, and names it."""
-    queue = get_queue("orders")
+def test_every_view_is_accessible(board, browser, queue):
     complete(queue, "acme")
     fail(queue, "acme", reason=ValueError("no"))
     put(queue, *["acme"] * 4, "globex")
     queue.pause("globex")
     queue.pause()
-    for job in take(queue, 3)[1:]:
-        queue.ack(job)
     measure_now(queue)
 
-    def visit() -> Iterator[str]:
-        board.forget()
-        board.open()
-        yield "body"
-        board.enter()
-        yield "body"
-        board.enter(queue.name)
-        for summary in board.browser.all("summary"):
-            summary.click()
-        board.press("Resume queue")
-        board.wait_for(f"Queue {queue.name} is resumed.")
-        yield "body"
-        board.press("Enqueue a job…")
-        yield "#enqueue"
-        board.press("Cancel")
-        board.press("Requeue all failed (1)…")
-        yield "#sure"
-
-    return visit
-
-
-def test_everything_has_a_name(browser, views):
-    found = [unnamed(browser, root) for root in views()]
-
-    assert not any(found), found
-
-
-def test_everything_is_reached_with_the_keyboard_and_shows_it(browser, views):
-    found = [walk(browser, root) for root in views()]
-
-    assert not any(missed or unseen for missed, unseen in found), found
-
-
-@pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_every_text_can_be_told_from_its_ground(browser, views, scheme):
-    browser.prefer(scheme)
-
-    found = [faint_texts(browser, root) for root in views()]
-
-    assert not any(found), found
-
-
-def test_a_phone_is_wide_enough(browser, views):
-    browser.resize(PHONE, 844)
-
-    found = [is_too_wide(browser) for _ in views()]
-
-    assert not any(found), found
+    board.open()
+    assert_accessible(browser, "body")
+    board.enter()
+    assert_accessible(browser, "body")
+    board.follow(queue.name)
+    for summary in browser.all("summary"):
+        summary.click()
+    board.act("#pause")
+    assert_accessible(browser, "body")
+    for button, dialog in (("#open-enqueue", "#enqueue"), ("#requeue", "#sure")):
+        browser.click(button)
+        assert_accessible(browser, dialog)
+        browser.click(f"{dialog} [data-close]")
 
 
 def test_nothing_moves_when_figures_and_messages_come(board, browser):
@@ -127,11 +79,11 @@ def test_hostile_names_are_text_and_stay_within_a_phone(board, browser, queue):
     board.follow(queue.name)
 
     shown = {visible(name) for name in names}
-    assert {row["Partition"] for row in board.rows("partitions")} == shown
-    failed = {row["Job"] for row in board.rows("failures")}
+    assert {row[0] for row in board.rows("partitions")} == shown
+    failed = {row[0] for row in board.rows("failures")}
     assert failed > {f"f{one}"[:64] for one in IDS}
-    assert {row["Task"] for row in board.rows("runs")} == shown
-    assert {row["Worker"] for row in board.rows("runs")} == {"worker-1"}
+    assert {row[1] for row in board.rows("runs")} == shown
+    assert {row[3] for row in board.rows("runs")} == {"worker-1"}
     for summary in browser.all("summary"):
         summary.click()
     until(
@@ -142,24 +94,16 @@ def test_hostile_names_are_text_and_stay_within_a_phone(board, browser, queue):
     assert board.stray == []
 
 
-def test_hostile_names_can_be_steered(board, browser, queue):
-    put(queue, *HOSTILE)
+def test_buttons_work_for_untrusted_names(board, browser, queue):
+    [job_id] = fail(queue, HOSTILE[0], id="../%2e?a=1#<b>", given_id=True)
+    for count, name in enumerate(reversed(HOSTILE), 1):
+        put(queue, *[name] * count)
     board.enter(queue.name)
 
-    for name in HOSTILE:
-        label = f"Pause partition {name}"
-        board.browser.ask(
-            """
-            [...document.querySelectorAll("#partitions button")].find(
-              (one) => one.ariaLabel === arguments[0]).click();
-            """,
-            label,
-        )
-        until(lambda key=name: queue.partitions(key)[0].paused, f"{name} to be paused")
-        until(lambda: "is paused" in board.told, "to be told")
-
-    ids = fail(queue, "acme", id="../%2e?a=1#<b>", given_id=True)
-    board.wait_for_rows("failures", 1)
-    board.press(f"Requeue job {ids[0]}")
-    board.wait_for(f"Job \u2068{ids[0]}\u2069 is requeued.")
+    for position, name in enumerate(HOSTILE, 1):
+        assert name in board.act(f"#partitions tr:nth-child({position}) button")
+        assert queue.partitions(name)[0].paused
+        browser.click("#hush")
+    assert job_id in board.act("#failures button")
+    assert queue.job(job_id)
     assert board.stray == []

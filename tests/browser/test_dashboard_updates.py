@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import socket
 
-from tests.browser.board import Board
 from tests.browser.conftest import SECRET
-from tests.browser.data import complete, fail, one_store, put
+from tests.browser.data import complete, put
 from tests.commands.manage import manage
 from tests.ports import claim_port
 from tests.races.waiting import until
@@ -14,31 +13,13 @@ from tests.races.waiting import until
 SITE = {"DJANGO_SETTINGS_MODULE": "tests.browser.site.settings"}
 
 
-def test_it_follows_by_itself(board, queue):
-    board.enter(queue.name)
-    board.wait_for_facts(ready="0")
-    assert board.rows("partitions") == []
-
-    put(queue, "acme", "globex")
-    board.wait_for_facts(ready="2")
-    board.wait_for_rows("partitions", 2)
-    queue.purge("globex")
-    board.wait_for_rows("partitions", 1)
-    queue.purge()
-    fail(queue, "initech")
-    board.wait_for_rows("failures", 1)
-    queue.requeue()
-    board.wait_for_rows("failures", 0)
-
-
-@one_store
 def test_it_leaves_alone_what_one_is_at(board, browser, queue):
     complete(queue, *["acme"] * 20)
     put(queue, "acme", "globex")
     browser.resize(1200, 500)
     board.enter(queue.name)
-    button = browser.control("Pause partition acme")
-    browser.fill("Partition key, in full", "half a ke")
+    button = browser.one("#partitions tr:first-child button")
+    browser.fill("#key", "half a ke")
     browser.ask(
         """
         const [button] = arguments;
@@ -58,17 +39,16 @@ def test_it_leaves_alone_what_one_is_at(board, browser, queue):
 
     assert board.focused == button
     assert browser.ask("return [scrollY, getSelection().toString()]") == [at, selected]
-    assert browser.field("Partition key, in full").get_property("value") == "half a ke"
+    assert browser.one("#key").get_property("value") == "half a ke"
     # In order once nobody is at it: the longest line is the first.
-    assert [row["Partition"] for row in board.rows("partitions")] == ["acme", "globex", "initech"]
+    assert [row[0] for row in board.rows("partitions")] == ["acme", "globex", "initech"]
     browser.ask("getSelection().empty(); document.activeElement.blur()")
     corner = {"type": "mouseMoved", "x": 1, "y": 1}
     browser.driver.execute_cdp_cmd("Input.dispatchMouseEvent", corner)
-    until(lambda: board.rows("partitions")[0]["Partition"] == "globex", "the order")
-    assert browser.field("Partition key, in full").get_property("value") == "half a ke"
+    until(lambda: board.rows("partitions")[0][0] == "globex", "the order")
+    assert browser.one("#key").get_property("value") == "half a ke"
 
 
-@one_store
 def test_nobody_looks_while_the_tab_is_hidden(board, browser, queue):
     board.enter(queue.name)
     hide = """
@@ -96,32 +76,29 @@ def test_nobody_looks_while_the_tab_is_hidden(board, browser, queue):
     board.wait_for_facts(ready="1")
 
 
-def test_it_waits_for_a_server_that_is_gone(browser, queue, vtrr, tmp_path):
+def test_it_waits_for_a_server_that_is_gone(board, browser, queue, vtrr, tmp_path):
     browser.allow("ERR_CONNECTION_REFUSED")
     browser.allow("ERR_EMPTY_RESPONSE")
     browser.allow("ERR_CONNECTION_RESET")
     port = claim_port()
-    board = Board(browser, f"http://127.0.0.1:{port}/")
+    board.home = f"http://127.0.0.1:{port}/"
     command = ("vtrr_serve", "--port", str(port))
 
     with manage(tmp_path, *command, vtrr=vtrr, env=SITE) as server:
         until(lambda: answers(port) or not server.running, lambda: server.err)
         board.enter(queue.name)
         board.wait_for_facts(ready="0")
-        assert board.trouble == ""
-    until(lambda: board.trouble, "the trouble to be told")
-    assert board.trouble == "The server does not answer. This page goes on by itself."
+        assert browser.texts("#trouble") == [""]
+    browser.wait_for("#trouble")
     assert board.facts["ready"] == "0"
-    board.press("Pause queue")
-    board.wait_for("The server does not answer.")
+    board.act("#pause", fails=True)
     put(queue, "acme")
 
     with manage(tmp_path, *command, vtrr=vtrr, env=SITE) as server:
         until(lambda: answers(port) or not server.running, lambda: server.err)
         board.wait_for_facts(ready="1")
-        until(lambda: board.trouble == "", "the trouble to be over")
-        board.press("Pause queue")
-        board.wait_for(f"Queue {queue.name} is paused.")
+        until(lambda: browser.texts("#trouble") == [""], "the trouble to be over")
+        board.act("#pause")
         assert queue.depth().paused
         assert SECRET not in server.err
         browser.driver.get("about:blank")

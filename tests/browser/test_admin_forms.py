@@ -1,0 +1,113 @@
+"""Admin forms that depend on JavaScript, its absence, or the browser's history."""
+
+import pytest
+
+from tests.browser import addresses
+from tests.browser.data import fail, put, waiting
+from tests.browser.site.choices import BATCH
+from vtrr_django.models import FailedJob
+
+
+def test_one_checkbox_selects_all_jobs(boss, queue):
+    put(queue, "acme", "globex")
+    boss.open(addresses.queue(queue.name, "jobs", "ready"))
+
+    boss.click("[data-vtrr-all]")
+    boss.follow(".vtrr-danger")
+
+    assert waiting(queue) == []
+
+
+@pytest.mark.parametrize("scripts", [True, False])
+def test_back_button_clears_selected_jobs(boss, queue, scripts):
+    """A browser restores checkboxes by position, which would select a different job."""
+    first, selected, last = put(queue, "acme", "acme", "acme")
+    boss.run_scripts(scripts)
+    boss.open(addresses.queue(queue.name, "jobs", "ready"))
+    boss.click(f"[value='{selected}']")
+    boss.follow(".vtrr-danger")
+
+    boss.leave(boss.driver.back)
+
+    assert boss.texts(".vtrr-id") == [first, last]
+    assert boss.all("#content-main input:checked") == []
+
+
+def test_back_button_clears_selected_failed_jobs(boss, queue):
+    _, newest = fail(queue, "acme", "acme")
+    boss.open(addresses.FAILED)
+    boss.click("tr:first-child .action-select")
+    boss.choose_action("discard")
+    queue.discard([newest])
+
+    boss.leave(boss.driver.back)
+
+    assert boss.all("#result_list input:checked") == []
+    assert boss.one("select[name=action]").get_property("value") == ""
+
+
+def test_search_and_settings_forms(boss, queue):
+    put(queue, "acme", "globex")
+    boss.open(addresses.queue(queue.name))
+    boss.fill("#vtrr-q", "glo")
+    boss.follow(".vtrr-search button")
+    boss.follow("#partitions tbody th a")
+
+    for field, value in (("share", "2.5"), ("limit", "3")):
+        boss.fill(f"#vtrr-{field}", value)
+        boss.follow(f"#vtrr-{field} + button")
+    assert [(one.share, one.limit) for one in queue.partitions("globex")] == [(2.5, 3)]
+
+    boss.open(addresses.queue(queue.name, "jobs", "ready"))
+    boss.fill("#vtrr-partition", "acme")
+    boss.follow(".vtrr-search button")
+    assert boss.texts(".vtrr-name a") == ["acme"]
+
+
+@pytest.fixture
+def started(boss, queue):
+    """Start a bulk action of three batches without JavaScript, and return its page's path."""
+    fail(queue, *["acme"] * 3 * BATCH)
+    boss.run_scripts(False)
+    boss.open(addresses.FAILED)
+    for checkbox in boss.all(".action-select"):
+        checkbox.click()
+    boss.choose_action("requeue")
+    boss.follow(".vtrr-bulk button")
+    return boss.path
+
+
+def test_bulk_action_without_javascript(boss, queue, started):
+    boss.leave(boss.driver.refresh)
+    assert len(waiting(queue)) == BATCH
+
+    boss.follow("#vtrr-run-on")
+    boss.follow("#vtrr-run-stop")
+    assert boss.path == addresses.FAILED
+
+    boss.leave(boss.driver.back)
+    assert (boss.path, boss.all("#vtrr-run")) == (started, [])
+    assert len(waiting(queue)) == 2 * BATCH
+
+
+@pytest.mark.parametrize("new_csrf_token", [False, True])
+def test_bulk_action_continues_after_logging_in_again(boss, queue, started, new_csrf_token):
+    boss.allow("403 (Forbidden)")
+    boss.run_scripts(True)
+    boss.open(f"{started}?go=1")  # A link must not start the script.
+    session = boss.driver.get_cookie("sessionid")
+    boss.driver.delete_cookie("sessionid")
+    if new_csrf_token:
+        cookie = boss.driver.get_cookie("csrftoken")
+        boss.driver.delete_cookie("csrftoken")
+        boss.driver.add_cookie(cookie | {"value": "x" * 32})
+
+    for _ in range(2):
+        boss.click("#vtrr-run-on")
+        assert "log in" in boss.wait_for("#vtrr-run-trouble:not([hidden])").lower()
+    assert (boss.path, len(waiting(queue))) == (started, BATCH)
+
+    boss.driver.add_cookie(session)
+    boss.click("#vtrr-run-on")
+    boss.wait_for(".messagelist .success")
+    assert not FailedJob.objects.exists()
