@@ -48,27 +48,16 @@ def pytest_xdist_auto_num_workers() -> int:
 DATABASES = pytest.StashKey[list[str]]()
 """The databases of this run, once there are any."""
 
-LONG = tuple(
+RUN_FIRST = tuple(
     f"tests/{name}"
-    for name in (
-        *(
-            "api/test_serve",
-            "api/test_schemathesis",
-            "beat",
-            "browser",
-            "celery",
-            "chaos",
-            "client",
-        ),
-        *("commands/importing", "example", "races", "test_readme"),
-    )
+    for name in ("beat", "browser", "celery", "chaos", "commands", "example", "races")
 )
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Begin with what takes long, so that no process is left with it at the end."""
-    items.sort(key=lambda item: not item.nodeid.startswith(LONG))
+    """Start the long files first, so that all processes finish at about the same time."""
+    items.sort(key=lambda item: not item.nodeid.startswith(RUN_FIRST))
 
 
 def pytest_collection_finish():

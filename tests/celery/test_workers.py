@@ -177,6 +177,15 @@ class AnyPool:
         until(lambda: queue.stats()["scheduled"] == 1, "the job to be postponed")
         assert queue.cancel(job_id) == [job_id]
 
+    def test_reject_with_requeue_postpones_the_job_without_using_an_attempt(self, site):
+        queue = site.queue("never")
+        job_id = site.enqueue("never", "rejected", ["raise", "Requeue"])
+        until(lambda: queue.stats()["scheduled"] or not queue.job(job_id), "the job's outcome")
+        assert [(job.id, job.delivery_count) for job in queue.jobs("scheduled").jobs] == [
+            (job_id, 0)
+        ]
+        assert queue.cancel(job_id) == [job_id]
+
     def test_retry_gets_the_original_arguments(self, site):
         """The job mutates them, and they resemble the type markers of Celery's JSON."""
         rows = [{"__type__": kind, "__value__": "2026-11-29"} for kind in ("datetime", "unknown")]

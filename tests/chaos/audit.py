@@ -232,7 +232,7 @@ class Audit:
         leases = self.jobs[row["id"]]
         told = [lease for lease in leases if lease.ended == kind]
         cut_off = any(lease.cut_off[kind] > 0 for lease in leases)
-        died = kind == "fail" and row["reason"].startswith("lease ran out")
+        died = kind == "fail" and "MAX_TIMEOUTS" in row["reason"]
         if not (told or cut_off or died):
             yield f"job {row['id']} has ended by {kind}, and nobody did it"
         if kind == "ack" and told and told[0].worker_id != row["worker_id"]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.contract.jobs import end, put, take
 from vtrr_django.domain.fairness import INITIAL_ESTIMATE
+from vtrr_django.domain.job import Renewal
 from vtrr_django.engines.base import Engine
 
 
@@ -38,3 +39,18 @@ def test_averages_are_forgotten_with_their_tenant_and_not_before(store):
     assert charged(engine, "b") == 30.0 / 2
     put(engine, "a")
     assert charged(engine, "a") == INITIAL_ESTIMATE / 2
+
+
+def test_run_time_is_charged_at_renewal_and_at_the_end_in_proportion_to_the_share(store):
+    engine = store.engine(cost="runtime")
+    engine.set_partition("a", share=4.0)
+    put(engine, "a", "a")
+    start = engine.partitions()[0].virtual_time
+    [leased] = take(engine)
+
+    for seconds in (8.0, 20.0):
+        renewal = Renewal(job_id=leased.id, token=leased.token, runtime=seconds)
+        assert engine.renew([renewal], lease_seconds=60) == [True]
+        assert engine.partitions()[0].virtual_time == start + seconds / 4
+    assert end(engine, leased, runtime=28.0)
+    assert engine.partitions()[0].virtual_time == start + 28 / 4

@@ -332,13 +332,14 @@ CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
 }
 
 
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 @pytest.mark.parametrize("config", CONFIGS)
 def test_the_engine_and_the_oracle_lease_the_same_jobs(store, config):
     machine = type("Machine", (Machine,), {"store": store, "config": CONFIGS[config]()})
     run_state_machine_as_test(
         machine,
         settings=settings(
-            max_examples=settings().max_examples // 7,
+            max_examples=min(24, settings().max_examples // 4),
             stateful_step_count=50,
             deadline=None,
             suppress_health_check=list(HealthCheck),

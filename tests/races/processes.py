@@ -11,7 +11,6 @@ from __future__ import annotations
 import itertools
 import multiprocessing
 import signal
-from collections.abc import Callable
 from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 from typing import Any
@@ -119,6 +118,3 @@ class Crew:
             process.join()
             process.close()
         self.journal.close()
-
-
-StartsCrew = Callable[[], Crew]

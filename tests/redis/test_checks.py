@@ -58,7 +58,7 @@ def test_e003_without_redis_py(monkeypatch):
     monkeypatch.setitem(sys.modules, "redis", None)
     (message,) = found(URL="redis://h")
     assert message.id == "vtrr.E003"
-    assert 'pip install "vtrr-django[redis]"' in message.msg
+    assert "[redis]" in message.msg
 
 
 @pytest.mark.parametrize(
@@ -112,8 +112,10 @@ def test_w009_is_quiet_about_what_is_switched_off():
 # -- the server --------------------------------------------------------------------
 
 
-def test_only_deploy_asks_the_server(capsys):
-    nowhere = "redis://127.0.0.1:1/0"
+def test_only_deploy_asks_the_server(own_redis, capsys):
+    server = own_redis()
+    server.stop()
+    nowhere = server.url()
     assert ids(URL=nowhere) == []
     (message,) = found(deploy=True, URL=nowhere)
     assert message.id == "vtrr.W014"

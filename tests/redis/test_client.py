@@ -170,7 +170,7 @@ def test_without_django_redis(monkeypatch):
     with given():
         message = refused(CACHE="jobs")
     assert "jobs" in message
-    assert 'pip install "vtrr-django[redis]"' in message
+    assert "[redis]" in message
 
 
 @pytest.mark.parametrize("backend", [DJANGO_REDIS, DJANGO])

@@ -118,6 +118,7 @@ def _raise(self: Any, label: str, what: str) -> None:
         "MemoryError": lambda: MemoryError("a huge file"),
         "Ignore": Ignore,
         "Reject": lambda: Reject("no"),
+        "Requeue": lambda: Reject("later", requeue=True),
         "ValidationError": lambda: ours.ValidationError("args[0]", "expected better"),
     }
     error = exceptions[what]()
