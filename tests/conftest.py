@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import json
 import os
 import signal
@@ -58,11 +57,6 @@ RUN_FIRST = tuple(
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Start the long files first, so that all processes finish at about the same time."""
     items.sort(key=lambda item: not item.nodeid.startswith(RUN_FIRST))
-
-
-def pytest_collection_finish():
-    """Stop the garbage collector from scanning the imported modules and collected tests."""
-    gc.freeze()
 
 
 def pytest_report_header() -> list[str]:

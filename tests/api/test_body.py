@@ -178,7 +178,6 @@ BAD: dict[str, bytes] = {
     "a very long integer": b'{"x": -' + b"9" * 1_000_000 + b"}",
     "brackets": b"[" * 40_000,
     "braces": b'{"a":' * 20_000,
-    "brackets that close": b'{"a":' + b"[" * 40_000 + b"]" * 40_000 + b"}",
     "a key twice": b'{"a": {"b": 1, "b": 1}}',
     "UTF-16": '{"x": "é"}'.encode("utf-16"),
     "UTF-16, big-endian": '{"x": 1}'.encode("utf-16-be"),

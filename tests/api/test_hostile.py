@@ -26,6 +26,8 @@ def job(args: str = "[]", **more: Any) -> bytes:
 BODIES = {
     "nothing": b"",
     "nested 31 deep": job(f"[{DEEP_31}]"),
+    # Python 3.14 parses this, and older versions raise RecursionError.
+    "nested 40,000 deep": job("[" * 40_000 + "]" * 40_000),
     "NUL": job(r'["\u0000"]'),
     "NUL in a key": job(r'[{"a\u0000": 1}]'),
     "lone surrogate": job(r'["\ud800"]'),

@@ -201,6 +201,22 @@ def test_default_task_class_of_the_app_and_its_options(queue):
     own.close()
 
 
+def test_requeue_sends_a_trigger(app, queue):
+    app.conf.task_always_eager = True
+    runs = []
+
+    @queue.task
+    def job(self):
+        runs.append(self.request.vtrr_job.id)
+        if len(runs) == 1:
+            raise LookupError
+
+    job_id = job.enqueue(partition_key="a")
+    assert runs == [job_id]
+    assert queue.requeue() == [job_id]
+    assert runs == [job_id, job_id]
+
+
 def test_eager(app, queue):
     """As projects run their tests: everything happens in the call."""
     app.conf.task_always_eager = True

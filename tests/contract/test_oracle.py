@@ -8,10 +8,11 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
     RuleBasedStateMachine,
+    initialize,
     invariant,
     precondition,
     rule,
@@ -94,6 +95,18 @@ class Machine(RuleBasedStateMachine):
         return [self.jobs[x] for x in sorted(self.oracle.leased())]
 
     # -- operations ----------------------------------------------------------------
+
+    @initialize(idle=st.sampled_from([False, False, False, True]))
+    def start(self, idle: bool) -> None:
+        """Usually start with a busy queue, because a short run rarely gets there by chance."""
+        if idle:
+            return
+        for key, weight, delay in (("a", 1, None), ("b", 2, None), ("", 7, None), ("A", 1, 25.0)):
+            self.enqueue(key, weight, priority=0, count=6, delay=delay)
+        self.lease(3)
+        self.tick()
+        self.tick()
+        self.lease(3)
 
     @rule(
         key=PARTITIONS,
@@ -336,6 +349,8 @@ CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
 @pytest.mark.parametrize("config", CONFIGS)
 def test_the_engine_and_the_oracle_lease_the_same_jobs(store, config):
     machine = type("Machine", (Machine,), {"store": store, "config": CONFIGS[config]()})
+    if settings().derandomize:
+        machine = seed(config)(machine)  # Otherwise every configuration runs the same steps.
     run_state_machine_as_test(
         machine,
         settings=settings(
