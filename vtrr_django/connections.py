@@ -191,5 +191,5 @@ def _ask_when_used(connection: BaseDatabaseWrapper) -> None:
     Not now: it may lead to another store than the one that is wanted, which hangs.
     """
     connection.errors_occurred = False
-    connection.health_check_enabled = True  # type: ignore[attr-defined]
-    connection.health_check_done = False  # type: ignore[attr-defined]
+    connection.health_check_enabled = True
+    connection.health_check_done = False
