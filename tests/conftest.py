@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
+import redis
 from django.core.management import call_command
 from django.db import connections
 from django.urls import clear_script_prefix
@@ -61,10 +62,17 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 def pytest_report_header() -> list[str]:
     missing = [services.why_missing(alias) for alias in services.SERVICES]
+    if services.why_missing("redis") and not services.in_ci():
+        missing.append("The redis store uses fakeredis.")
     return [
         f"databases: {', '.join(connections)}",
         *(reason for reason in missing if reason),
     ]
+
+
+def pytest_terminal_summary(terminalreporter, exitstatus, config):
+    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and config.option.markexpr == "not slow":
+        terminalreporter.write_line("To include tests that are marked slow, use make test-all.")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -117,6 +125,25 @@ def _current_celery_app():
     current = celery_state._tls.current_app
     yield
     celery_state._tls.current_app = current
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _redis_closes_its_sockets():
+    """Keep the garbage collector from finalizing a socket before its Redis connection.
+
+    redis-py closes the socket when the connection is collected. If both are collected together,
+    the socket can come first, and its ResourceWarning fails whichever test is running.
+    """
+    sockets, connect = [], redis.Connection._connect
+
+    def connect_and_keep(connection):
+        socket = connect(connection)
+        sockets.append(socket)
+        return socket
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(redis.Connection, "_connect", connect_and_keep)
+        yield
 
 
 @pytest.fixture

@@ -24,7 +24,14 @@ def pytest_generate_tests(metafunc):
     if "store" not in metafunc.fixturenames or _parametrizes_store(metafunc.definition):
         return
     marker = metafunc.definition.get_closest_marker("stores", pytest.mark.stores(*STORES).mark)
-    slow = [pytest.param(name, marks=pytest.mark.slow) for name in marker.kwargs.get("slow", ())]
+    slow_names = marker.kwargs.get("slow", ())
+    if any(name not in list(STORES) for name in (*marker.args, *slow_names)):
+        pytest.fail(
+            f"{metafunc.definition.nodeid} has an invalid stores marker. "
+            f"Use stores(NAME, ..., slow=[NAME, ...]) with these names: {', '.join(STORES)}.",
+            pytrace=False,
+        )
+    slow = [pytest.param(name, marks=pytest.mark.slow) for name in slow_names]
     metafunc.parametrize("store", [*marker.args, *slow], indirect=True)
 
 
