@@ -277,7 +277,10 @@ def test_in_a_callers_transaction_it_is_undone_with_it(figures):
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
-def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figures):
+def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figures, monkeypatch):
+    # The limit applies to each sample, so no new sample may start during the test.
+    century = timedelta(days=36_500)
+    monkeypatch.setattr(keeping, "TENANT_STEP", century)
     figures.add(did("early"))
     counted = Counted()
     for number in range(3000):
@@ -285,19 +288,15 @@ def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figu
         tenant.leases = 2 if number >= 2500 else 1
     figures.add(counted)
     figures.add(did("early", "t0", "t2999", "new"))
-    found = figures.reader.tenants()
-    # Should five minutes have ended meanwhile, there are two samples of each.
-    samples = figures.rows(PartitionSample).values("at").distinct().count()
-    assert len(found) <= samples * (MOST_PARTITIONS + 1)
+    found = figures.reader.tenants(past=century)
     assert found["early"].leases == 2
     assert found["t2999"].leases == 3
     assert {f"t{number}" for number in range(2500, 3000)} <= found.keys()
     assert sum(tenant.leases for tenant in found.values()) == 3500 + 5
     assert sum(tenant.waits.count for tenant in found.values()) == 3000 + 5
-    if samples == 1:
-        assert len(found) == MOST_PARTITIONS + 1
-        assert "new" not in found
-        assert found[REST].leases > 1900
+    assert len(found) == MOST_PARTITIONS + 1
+    assert "new" not in found
+    assert found[REST].leases > 1900
 
 
 def test_what_is_old_is_trimmed_and_nothing_else(figures, store):
