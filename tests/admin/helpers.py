@@ -42,6 +42,7 @@ QUEUE_ACTIONS = {
 
 # The internal names that the limits fixture overrides.
 LIMITS = {
+    "filter_choices": "vtrr_django.admin.history_filters.MOST_CHOICES",
     "bulk_batch": "vtrr_django.admin.bulk_step.CHUNK",
     "bulk_seconds": "vtrr_django.admin.bulk_step.SECONDS",
     "bulk_rows_scanned": "vtrr_django.admin.bulk_step.SPAN",

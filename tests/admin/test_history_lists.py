@@ -97,7 +97,8 @@ def test_completed_jobs_are_filtered_and_searched(alias, root):
     assert_lists(root, COMPLETED, expected)
 
 
-def test_filter_choices(settings, root):
+def test_filter_choices(settings, root, limits):
+    limits(filter_choices=10_000)  # The list includes the tasks that earlier tests registered.
     settings.VTRR = {"QUEUES": {"admin-filters": {}, "two": {}}}
     [row] = add_failed("default", "legacy")
     add_failed("default", "two", error_class="")
