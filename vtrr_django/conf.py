@@ -35,6 +35,8 @@ ENGINES: Final[Mapping[str, str]] = {
 }
 """Short names of engines; any other value is the dotted path of an ``Engine`` subclass."""
 
+TenantNames = Mapping[Any, object] | Callable[[list[str]], Mapping[Any, object]]
+
 _MOST_SECONDS = 10 * 365 * 24 * 3600
 
 MOST_METRICS_TENANTS = 100
@@ -55,6 +57,8 @@ class Settings:
         redact: callable that hides parts of a payload from people, or None.
         metrics_tenants: how many tenants of each queue have metrics of their own.
         long_polls: how many claims of a process may wait at once; None: as its server says.
+        tenant_names: display names by tenant key, or a callable that returns them for a list
+            of keys.
     """
 
     queues: Mapping[str, QueueConfig]
@@ -63,6 +67,7 @@ class Settings:
     redact: Callable[..., Any] | None
     metrics_tenants: int
     long_polls: int | None
+    tenant_names: TenantNames | None = None
 
 
 def get_settings() -> Settings:
@@ -86,8 +91,8 @@ def get_config(name: str) -> QueueConfig:
         return queues[name]
     except KeyError:
         raise UnknownQueueError(
-            f"expected a queue declared in VTRR['QUEUES'] ({', '.join(sorted(queues))}), got "
-            f"{name!r}{_nearest(name, queues)}; declare it in settings or use one of these"
+            f"Queue {name!r} is not configured.{_nearest(name, queues)} Add it to "
+            f"VTRR['QUEUES'] or use a configured queue: {', '.join(sorted(queues))}."
         ) from None
 
 
@@ -109,22 +114,24 @@ setting_changed.connect(_forget, dispatch_uid="vtrr_django.conf")
 
 def _boolean(value: Any, path: str) -> bool:
     if not isinstance(value, bool):
-        raise _expected(path, "True or False", value)
+        raise ConfigurationError(f"{path}: Must be True or False, not {value!r}.")
     return value
 
 
 def _whole(
     minimum: int, maximum: float = math.inf, *, optional: bool = False
 ) -> Callable[[Any, str], int | None]:
-    bounds = f">= {minimum}" if maximum == math.inf else f"from {minimum} to {maximum:g}"
+    bounds = f"of at least {minimum}" if maximum == math.inf else f"from {minimum} to {maximum:,}"
 
     def parse_whole(value: Any, path: str) -> int | None:
         if value is None and optional:
             return None
         whole = isinstance(value, int) and not isinstance(value, bool)
         if not whole or not minimum <= value <= maximum:
-            or_none = " or None" if optional else ""
-            raise _expected(path, f"a whole number {bounds}{or_none}", value)
+            none_or = "None or " if optional else ""
+            raise ConfigurationError(
+                f"{path}: Must be {none_or}an integer {bounds}, not {value!r}."
+            )
         return value  # type: ignore[no-any-return]
 
     return parse_whole
@@ -136,9 +143,10 @@ def _seconds(minimum: float, *, optional: bool = False) -> Callable[[Any, str], 
             return None
         number = isinstance(value, (int, float)) and not isinstance(value, bool)
         if not number or not minimum <= value <= _MOST_SECONDS:
-            or_none = " or None" if optional else ""
-            raise _expected(
-                path, f"a number of seconds from {minimum:g} to {_MOST_SECONDS:,}{or_none}", value
+            none_or = "None or " if optional else ""
+            raise ConfigurationError(
+                f"{path}: Must be {none_or}a number of seconds from {minimum:g} to "
+                f"{_MOST_SECONDS:,}, not {value!r}."
             )
         return float(value)
 
@@ -150,7 +158,8 @@ def _text(*, optional: bool = False) -> Callable[[Any, str], str | None]:
         if value is None and optional:
             return None
         if not isinstance(value, str) or not value:
-            raise _expected(path, "a non-empty string" + (" or None" if optional else ""), value)
+            none_or = "None or " if optional else ""
+            raise ConfigurationError(f"{path}: Must be {none_or}a non-empty string, not {value!r}.")
         return value
 
     return parse_text
@@ -158,18 +167,16 @@ def _text(*, optional: bool = False) -> Callable[[Any, str], str | None]:
 
 def _engine(value: Any, path: str) -> str:
     if not isinstance(value, str) or (value not in ENGINES and "." not in value):
-        raise _expected(
-            path,
-            f"one of {', '.join(map(repr, sorted(ENGINES)))} or a dotted path",
-            value,
-            _nearest(str(value), ENGINES),
+        raise ConfigurationError(
+            f"{path}: Must be {', '.join(map(repr, sorted(ENGINES)))} or the dotted path of an "
+            f"Engine subclass, not {value!r}.{_nearest(str(value), ENGINES)}"
         )
     return value
 
 
 def _cost(value: Any, path: str) -> str:
     if value not in ("weight", "runtime"):
-        raise _expected(path, "'weight' or 'runtime'", value)
+        raise ConfigurationError(f"{path}: Must be 'weight' or 'runtime', not {value!r}.")
     return str(value)
 
 
@@ -177,14 +184,20 @@ def _limit(value: Any, path: str) -> int | None:
     return check_limit(value, path)
 
 
+def _mapping_or_callable(value: Any, path: str) -> Any:
+    if isinstance(value, str):
+        return _mapping_or_callable(_import(value, path), path)
+    if value is None or callable(value) or isinstance(value, Mapping):
+        return value
+    raise ConfigurationError(
+        f"{path}: Must be a dictionary, a callable or the dotted path of either, not {value!r}."
+    )
+
+
 def _shares(value: Any, path: str) -> Shares | None:
+    value = _mapping_or_callable(value, path)
     if value is None or callable(value):
         return value  # type: ignore[no-any-return]
-    if isinstance(value, str):
-        found = _import(value, path)
-        return _shares(found, path)
-    if not isinstance(value, Mapping):
-        raise _expected(path, "a mapping, a callable or the dotted path of one", value)
     shares = {}
     for key, share in value.items():
         where = f"{path}[{key!r}]"
@@ -197,7 +210,9 @@ def _retry(value: Any, path: str) -> RetryPolicy | None:
     if value is None or isinstance(value, RetryPolicy):
         return value
     if not isinstance(value, Mapping):
-        raise _expected(path, "a mapping, a RetryPolicy or None", value)
+        raise ConfigurationError(
+            f"{path}: Must be a dictionary, a RetryPolicy or None, not {value!r}."
+        )
     return RetryPolicy.from_mapping(value, path)
 
 
@@ -205,7 +220,9 @@ def _callable(value: Any, path: str) -> Callable[..., Any] | None:
     if isinstance(value, str):
         value = _import(value, path)
     if value is not None and not callable(value):
-        raise _expected(path, "a callable, its dotted path or None", value)
+        raise ConfigurationError(
+            f"{path}: Must be a callable, its dotted path or None, not {value!r}."
+        )
     return value  # type: ignore[no-any-return]
 
 
@@ -215,10 +232,11 @@ def _secret(value: Any, path: str) -> str | tuple[str, ...] | None:
     pair = isinstance(value, (list, tuple)) and 1 <= len(value) <= 2
     if pair and all(isinstance(one, str) and one for one in value):
         return tuple(value)
+    if value == "":
+        raise ConfigurationError(f"{path}: The secret is empty. Set a secret, or use None.")
     # The value is not shown: it is a secret.
     raise ConfigurationError(
-        f"{path}: expected a non-empty string, one or two of them in a list, or None, "
-        f"got a {type(value).__name__}"
+        f"{path}: Must be a non-empty string, a list of one or two non-empty strings, or None."
     )
 
 
@@ -264,6 +282,7 @@ _TOP_KEYS: Mapping[str, Callable[[Any, str], Any]] = {
     "SECRET": _secret,
     "ALLOW_LOOPBACK": _boolean,
     "REDACT": _callable,
+    "TENANT_NAMES": _mapping_or_callable,
     "METRICS_TENANTS": _whole(0, MOST_METRICS_TENANTS),
     "LONG_POLLS": _whole(0, _MOST_LONG_POLLS, optional=True),
 }
@@ -276,7 +295,7 @@ def parse(value: Any) -> Settings:
         ConfigurationError: it is wrong; the message names the path.
     """
     if not isinstance(value, Mapping):
-        raise _expected("VTRR", "a mapping", value)
+        raise ConfigurationError(f"VTRR: Must be a dictionary, not {value!r}.")
     _refuse_unknown(value, [*_TOP_KEYS, "QUEUES"], "VTRR")
     top = {
         key: _parse_one(parser, value[key], f"VTRR[{key!r}]")
@@ -292,6 +311,7 @@ def parse(value: Any) -> Settings:
         redact=top.get("REDACT"),
         metrics_tenants=top.get("METRICS_TENANTS", 0),
         long_polls=top.get("LONG_POLLS"),
+        tenant_names=top.get("TENANT_NAMES"),
     )
 
 
@@ -302,14 +322,16 @@ def queue_names(value: Any) -> list[Any]:
         ConfigurationError: it cannot be told.
     """
     if not isinstance(value, Mapping):
-        raise _expected("VTRR", "a mapping", value)
+        raise ConfigurationError(f"VTRR: Must be a dictionary, not {value!r}.")
     return list(_queues(value))
 
 
 def _queues(value: Mapping[Any, Any]) -> Mapping[Any, Any]:
     queues = value.get("QUEUES", {DEFAULT_QUEUE: {}})
     if not isinstance(queues, Mapping) or not queues:
-        raise _expected("VTRR['QUEUES']", "a mapping with at least one queue", queues)
+        raise ConfigurationError(
+            f"VTRR['QUEUES']: Must be a dictionary with at least one queue, not {queues!r}."
+        )
     return queues
 
 
@@ -317,7 +339,7 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any]) -> QueueConfi
     path = f"VTRR['QUEUES'][{name!r}]"
     _parse_one(check_queue_name, name, path)
     if not isinstance(value, Mapping):
-        raise _expected(path, "a mapping", value)
+        raise ConfigurationError(f"{path}: Must be a dictionary, not {value!r}.")
     _refuse_unknown(value, [*_QUEUE_KEYS, *_ENGINE_OPTIONS], path)
     fields: dict[str, Any] = dict(common)
     options: dict[str, Any] = {}
@@ -332,10 +354,9 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any]) -> QueueConfi
         fields.setdefault("retry", None)
     config = QueueConfig(**fields, options=options)
     if config.reserve >= config.max_concurrency:
-        raise _expected(
-            f"{path}['RESERVE']",
-            f"less than MAX_CONCURRENCY ({config.max_concurrency})",
-            config.reserve,
+        raise ConfigurationError(
+            f"{path}['RESERVE']: Must be less than MAX_CONCURRENCY ({config.max_concurrency}), "
+            f"not {config.reserve}."
         )
     return config
 
@@ -352,7 +373,7 @@ def _import(path: str, where: str) -> Any:
         return import_string(path)
     except ImportError as error:
         raise ConfigurationError(
-            f"{where}: expected the dotted path of something importable, got {path!r}: {error}"
+            f"{where}: Could not import {path!r} ({error}). Check the dotted path."
         ) from error
 
 
@@ -361,16 +382,12 @@ def _refuse_unknown(value: Mapping[Any, Any], known: Iterable[str], path: str) -
     for key in value:
         if key not in names:
             raise ConfigurationError(
-                f"{path}[{key!r}]: expected one of {', '.join(sorted(names))}, got an unknown "
-                f"key{_nearest(str(key), names)}"
+                f"{path}[{key!r}]: Unknown setting.{_nearest(str(key), names)} "
+                f"Valid settings are {', '.join(sorted(names))}."
             )
 
 
 def _nearest(name: str, known: Iterable[str]) -> str:
     by_lower = {one.lower(): one for one in known}
     close = difflib.get_close_matches(name.lower(), list(by_lower), n=1)
-    return f"; did you mean {by_lower[close[0]]!r}?" if close else ""
-
-
-def _expected(path: str, what: str, value: Any, more: str = "") -> ConfigurationError:
-    return ConfigurationError(f"{path}: expected {what}, got {value!r}{more}")
+    return f" Did you mean {by_lower[close[0]]!r}?" if close else ""
