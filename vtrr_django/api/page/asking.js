@@ -2,7 +2,7 @@
 
 class Refused extends Error {
   constructor(status, body) {
-    super(typeof body?.error === "string" ? body.error : `the server answered ${status}`);
+    super(typeof body?.error === "string" ? body.error : `The server returned HTTP ${status}.`);
     this.status = status;
     this.path = typeof body?.path === "string" ? body.path : "";
   }
@@ -39,7 +39,7 @@ const api = {
     });
     const answer = await response.json().catch(() => null);
     if (!response.ok) throw new Refused(response.status, answer);
-    if (answer === null) throw new Error("That was no answer of the API.");
+    if (answer === null) throw new Error("The response is not JSON.");
     this.ahead = (Date.parse(response.headers.get("date")) || Date.now()) - Date.now();
     return answer;
   },
@@ -62,7 +62,7 @@ const sentence = (text) => {
 };
 
 const whatWentWrong = (error) =>
-  sentence(error instanceof Refused ? error.message : "the server does not answer");
+  sentence(error instanceof Refused ? error.message : "The server is unavailable.");
 
 const complain = (error) =>
-  say($("trouble"), error ? `${whatWentWrong(error)} This page goes on by itself.` : "");
+  say($("trouble"), error ? `${whatWentWrong(error)} This page will keep retrying.` : "");

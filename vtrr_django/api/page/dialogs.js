@@ -48,7 +48,7 @@ const asJson = ({ name, value }) => {
     JSON.parse(value);
     return value; // as it is: parsed, a large number would lose digits
   } catch (error) {
-    throw new Wrong(name, `expected JSON: ${error.message}`);
+    throw new Wrong(name, `Enter valid JSON. ${error.message}`);
   }
 };
 const WRITTEN = {
@@ -95,15 +95,15 @@ const enqueueing = {
       const { ids } = await api.ask(`${queuePage.name}/jobs`, { body });
       this.id = newId();
       $("enqueue").close();
-      tell(`Job ${ids[0]} is enqueued.`);
+      tell(`Job ${ids[0]} was enqueued.`);
     } catch (error) {
       if (error instanceof Wrong) this.blame(error.field, error.message);
       else if (error instanceof Refused) {
         if (error.status === 401 && keptOut(error)) return;
         this.blame(/^(?:jobs\[0\]\.)?(\w+)/.exec(error.path)?.[1], error.message);
       } else {
-        this.blame("", "The server did not answer. If you press Enqueue again, the job is still "
-          + "enqueued only once.");
+        this.blame("", "The server is unavailable. You can safely press Enqueue again: the job "
+          + "will be enqueued only once.");
       }
     }
     looking.now();

@@ -41,7 +41,7 @@ const listPage = {
     },
     figure("Ready", (row) => number(row.ready)),
     figure("Scheduled", (row) => number(row.scheduled)),
-    figure("Leased", (row) => number(row.claimed)),
+    figure("Running", (row) => number(row.claimed)),
     figure("Failed", (row) => number(row.failed)),
     figure("Completed", (row) => number(row.completed)),
     figure("Oldest wait", oldestWait),
@@ -55,7 +55,7 @@ const listPage = {
         return ({ queue }) => {
           const { minutes } = minutesOf.get(queue) ?? { minutes: [] };
           plot(svg, times(minutes), ended(minutes));
-          mark(svg, "aria-label", `Jobs ended per minute: ${endedInWords(minutes)}`);
+          mark(svg, "aria-label", `Jobs finished per minute: ${endedInWords(minutes)}`);
           say(total, number(minutes.reduce((sum, one) => sum + one.completed, 0)));
         };
       },

@@ -25,15 +25,15 @@ const looking = {
     if (show === null) return;
     show();
     mark(document.querySelector("main"), "aria-busy", null);
-    say($("as-of"), `as of ${clock(Date.now(), true)}`);
+    say($("as-of"), `Updated ${clock(Date.now(), true)}`);
     complain(null);
   },
 };
 
 const keptOut = (error) => {
   if (![401, 403].includes(error.status)) return false;
-  askForSecret(error.status === 403 ? `${error.message} Or enter the secret.`
-    : api.secret === null ? "" : "This secret is not accepted any more.");
+  askForSecret(error.status === 403 ? `${error.message} You can log in with the secret instead.`
+    : api.secret === null ? "" : "The secret is no longer valid.");
   return true;
 };
 

@@ -18,7 +18,7 @@ const plot = (svg, times, series) => {
     const told = series.filter(({ values }) => values[index]).map(
       ({ label, values }) => `${label} ${number(values[index])}`);
     const x = index * STEP;
-    const column = draw("g", {}, draw("title", {}, `${time}: ${told.join(", ") || "nothing"}`),
+    const column = draw("g", {}, draw("title", {}, `${time}: ${told.join(", ") || "no jobs recorded"}`),
       draw("rect", { class: "hit", x, y: 0, width: STEP, height: HEIGHT }));
     let top = HEIGHT;
     for (const { css, values } of series) {
@@ -37,16 +37,14 @@ const canvas = (css) =>
   draw("svg", { class: css, role: "img", preserveAspectRatio: "none", focusable: "false" });
 
 const ended = (minutes) => [
-  { label: "completed", css: "s1", values: minutes.map((one) => one.completed) },
-  { label: "failed", css: "bad", values: minutes.map((one) => one.failed) },
+  { label: "Completed", css: "s1", values: minutes.map((one) => one.completed) },
+  { label: "Failed", css: "bad", values: minutes.map((one) => one.failed) },
 ];
 
 const endedInWords = (minutes) => {
   const [completed, failed] = ended(minutes).map(
     ({ values }) => values.reduce((sum, one) => sum + one, 0));
-  const most = highest(minutes, ended(minutes));
-  return `${number(completed)} completed and ${number(failed)} failed; `
-    + `at most ${number(most)} in one minute`;
+  return `${number(completed)} completed and ${number(failed)} failed in the last hour.`;
 };
 
 const times = (minutes) => minutes.map((one) => clock(one.at));
@@ -64,7 +62,7 @@ class Figure {
     this.legend = make("ul", { class: "legend" });
     const region = { class: "scroll", tabindex: 0, role: "region", "aria-label": this.title };
     this.numbers = make("div", region);
-    this.details = make("details", {}, make("summary", {}, "Numbers"), this.numbers);
+    this.details = make("details", {}, make("summary", {}, "Show data"), this.numbers);
     this.details.addEventListener("toggle", () => this.tabulate());
     root.append(this.top, this.svg, make("p", { class: "ends", "aria-hidden": "true" },
       ...this.ends), this.legend, this.details);
@@ -76,7 +74,7 @@ class Figure {
     plot(this.svg, labels, series);
     mark(this.svg, "aria-label", `${this.title}. ${about}`);
     say(this.about, about);
-    say(this.top, `${number(highest(labels, series))} ${unit}`);
+    say(this.top, `Peak: ${number(highest(labels, series))} ${unit}`);
     this.ends.forEach((one, index) => say(one, labels.at(-index) ?? ""));
     const names = series.map(({ label, css }) => make("li", {},
       draw("svg", { viewBox: "0 0 10 10", "aria-hidden": "true" },
@@ -89,11 +87,11 @@ class Figure {
     if (!this.details.open || !this.data || this.tabulated === this.svg.vtrrDrawn) return;
     this.tabulated = this.svg.vtrrDrawn;
     const [labels, series] = this.data;
-    const heads = ["time", ...series.map(({ label }) => label)];
+    const heads = ["Time", ...series.map(({ label }) => label)];
     const rows = labels.map((label, index) => make("tr", {},
       make("th", { scope: "row" }, label),
       ...series.map(({ values }) => make("td", { class: "n" }, number(values[index])))));
-    this.numbers.replaceChildren(make("table", { "aria-label": `${this.title}: numbers` },
+    this.numbers.replaceChildren(make("table", { "aria-label": `${this.title}: data` },
       make("thead", {}, make("tr", {}, ...heads.map((head) => make("th", { scope: "col" }, head)))),
       make("tbody", {}, ...rows)));
   }

@@ -1,31 +1,31 @@
 // -- the page of one queue --------------------------------------------------------
 
 const FACTS = {
-  ready: (row) => number(row.ready),
-  scheduled: (row) => number(row.scheduled),
-  leased: (row) => number(row.claimed),
-  failed: (row) => number(row.failed),
-  completed: (row) => number(row.completed),
-  "oldest wait": oldestWait,
-  workers: (row) => number(row.workers),
+  Ready: (row) => number(row.ready),
+  Scheduled: (row) => number(row.scheduled),
+  Running: (row) => number(row.claimed),
+  Failed: (row) => number(row.failed),
+  Completed: (row) => number(row.completed),
+  "Oldest wait": oldestWait,
+  Workers: (row) => number(row.workers),
 };
 
 const noteOf = (row) => {
   if (row.trouble) return row.trouble;
-  if (row.paused) return "Paused: its jobs wait until somebody resumes it.";
+  if (row.paused) return "Running jobs will finish. No new jobs will start.";
   const stuck = row.ready && !row.workers;
-  return stuck ? `${number(row.ready)} ready, and no worker was seen lately.` : "";
+  return stuck ? `No active workers for ${count(row.ready, "ready job")}.` : "";
 };
 
 const steer = async (name, verb, key = null) => {
   await api.send(name, verb, { partition_key: key });
-  const what = key === null ? `Queue ${name}` : `Partition ${quoted(keyName(key))}`;
-  return `${what} is ${verb}d.`;
+  const what = key === null ? `Queue ${name}` : `Tenant ${quoted(keyName(key))}`;
+  return `${what} was ${verb}d.`;
 };
 
 const requeueOne = async (name, id) => {
   const { ids } = await api.send(name, "requeue", { ids: [id] });
-  return `Job ${quoted(id)} ${ids.length ? "is requeued" : "is no dead letter any more"}.`;
+  return `Job ${quoted(id)} ${ids.length ? "was requeued" : "is no longer a failed job"}.`;
 };
 
 // As many as were asked about, the oldest first: what fails again meanwhile is not among them.
@@ -36,14 +36,14 @@ const requeueAll = async (name, wanted) => {
     const { ids } = await api.send(name, "requeue", { limit });
     done += ids.length;
     more = ids.length > 0;
-    if (more) tell(`Queue ${name}: ${number(done)} of ${number(wanted)} requeued…`);
+    if (more) tell(`Requeued ${number(done)} of ${number(wanted)} in queue ${name}…`);
   }
-  return `Queue ${name}: ${count(done, "dead letter")} requeued.`;
+  return `Requeued ${count(done, "failed job")} in queue ${name}.`;
 };
 
 const jobId = named("Job", (row) => row.id, "id");
 const task = named("Task", (row) => row.task_name);
-const partition = named("Partition", (row) => keyName(row.partition_key));
+const partition = named("Tenant", (row) => keyName(row.partition_key));
 const ago = (head, of) => figure(head, (row) => `${duration(age(of(row)))} ago`);
 
 // How many jobs of a partition were ready; null: nobody looked, or its line was not kept.
@@ -68,13 +68,13 @@ const queuePage = {
     state("State", (row) => (row.paused ? "paused" : row.ready || row.leased ? "active" : "idle")),
     figure("Ready", (row) => number(row.ready)),
     figure("Scheduled", (row) => number(row.scheduled)),
-    figure("Leased / limit", (row) =>
+    figure("Running / limit", (row) =>
       number(row.leased) + (row.limit === null ? "" : ` / ${number(row.limit)}`)),
     figure("Share", (row) => number(row.share)),
     figure("Oldest wait", (row) =>
       row.oldest_ready_at ? duration(age(row.oldest_ready_at)) : NOTHING),
     button((row) => (row.paused ? "Resume" : "Pause"),
-      (row) => `partition ${keyName(row.partition_key)}`,
+      (row) => `tenant ${keyName(row.partition_key)}`,
       (row) => steer(queuePage.name, row.paused ? "resume" : "pause", row.partition_key)),
   ]),
   failures: new Table("failures", (row) => row.id, [
@@ -91,7 +91,7 @@ const queuePage = {
     partition,
     named("Worker", (row) => row.worker_id || NOTHING),
     ago("Completed", (row) => row.completed_at),
-    figure("Ran for", (row) => duration(row.runtime)),
+    figure("Run time", (row) => duration(row.runtime)),
   ]),
 
   open(name) {
@@ -118,31 +118,29 @@ const queuePage = {
   show(row, partitions, minutes) {
     this.row = row;
     showState($("state"), stateOf(row));
-    say($("engine"), `engine ${row.engine}${row.celery_queue ? ", run by Celery" : ""}`);
+    say($("engine"), `Engine: ${row.engine}${row.celery_queue ? ", run by Celery" : ""}`);
     say($("pause"), row.paused ? "Resume queue" : "Pause queue");
     say($("requeue"), `Requeue all failed (${number(row.failed)})…`);
     mark($("requeue"), "aria-disabled", row.failed ? null : "true");
     say($("note"), noteOf(row));
     for (const show of this.facts) show(row);
-    this.ended.show(minutes, ended(minutes), endedInWords(minutes), "a minute");
-    this.waiting.show(minutes, this.lines(minutes), "Ready jobs at each minute: those who waited "
-      + `most, and all others together. Of a minute the ${LONGEST_LINES} longest lines are kept: the `
-      + "jobs of a partition that was not among them are with all others, and its own number is "
-      + "not known. A gap: nobody looked.", "ready");
+    this.ended.show(minutes, ended(minutes), endedInWords(minutes), "per minute");
+    this.waiting.show(minutes, this.lines(minutes),
+      "Ready jobs for the busiest tenants. Gaps mean no data.", "ready");
     this.partitions.show(partitions);
     this.failures.show(row.recent_failures);
     this.runs.show(row.recent_runs);
     say($("partitions-about"), this.about(partitions.length));
-    say($("failures-about"), row.recent_failures.length ? "" : "Nothing failed.");
-    say($("runs-about"), row.recent_runs.length ? "" : "No job has completed.");
+    say($("failures-about"), row.recent_failures.length ? "" : "No failed jobs.");
+    say($("runs-about"), row.recent_runs.length ? "" : "No completed jobs.");
     const tasks = new Set([...row.recent_runs, ...row.recent_failures].map((one) => one.task_name));
     offerTasks([...tasks].sort());
   },
 
   about(shown) {
-    if (this.key) return shown ? "" : "This partition has no jobs and no settings.";
-    if (shown < MOST_PARTITIONS) return shown ? "" : "No partition has jobs.";
-    return `The ${shown} with most ready jobs. Any other is found by its key.`;
+    if (this.key) return shown ? "" : "No matching tenants.";
+    if (shown < MOST_PARTITIONS) return shown ? "" : "No tenants have jobs.";
+    return `Showing the ${shown} tenants with the most ready jobs. Search by key to find others.`;
   },
 
   // Who waited, a line for each: a partition keeps its colour as long as it has one.
@@ -163,7 +161,9 @@ const queuePage = {
     const rest = minutes.map((one, index) => one.ready === null ? null
       : Math.max(0, one.ready - series.reduce((sum, { values }) => sum + values[index], 0)));
     if (rest.some((value) => value) || !series.length)
-      series.push({ label: "all others", css: "rest", values: rest });
+      series.push({
+        label: series.length ? "Other tenants" : "All tenants", css: "rest", values: rest,
+      });
     return series;
   },
 };
@@ -174,9 +174,9 @@ $("pause").addEventListener("click", ({ currentTarget }) =>
 $("requeue").addEventListener("click", async ({ currentTarget }) => {
   const { name, row } = queuePage;
   if (currentTarget.ariaBusy || currentTarget.ariaDisabled) return;
-  const what = count(row.failed, "dead letter");
-  const text = "They run again, each with a fresh budget of attempts.";
-  if (await isSure(`Requeue ${what} of queue ${name}?`, text, `Requeue ${what}`))
+  const what = count(row.failed, "failed job");
+  const text = "Each job will run again with its retry count reset.";
+  if (await isSure(`Requeue ${what} in queue ${name}?`, text, `Requeue ${what}`))
     act($("requeue"), () => requeueAll(name, row.failed));
 });
 

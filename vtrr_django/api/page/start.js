@@ -18,7 +18,7 @@ const askForSecret = (problem) => {
   complain(null);
   tell("");
   say($("as-of"), "");
-  show("login", "The secret, please");
+  show("login", "Log in");
   say($("secret-error"), problem);
   mark($("secret"), "aria-invalid", problem ? "true" : null);
   $("secret").focus();
@@ -29,7 +29,7 @@ const enter = async () => {
   try {
     await api.ask("queues");
   } catch (error) {
-    if ([401, 403].includes(error.status)) return askForSecret("This is not the secret.");
+    if ([401, 403].includes(error.status)) return askForSecret("The secret is incorrect.");
     return say($("secret-error"), whatWentWrong(error));
   }
   if ($("keep").checked) kept((storage) => storage.setItem(KEPT, api.secret));

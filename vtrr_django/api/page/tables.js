@@ -35,7 +35,7 @@ const state = (head, of) => ({
 });
 
 const showState = (one, now) => {
-  say(one, now);
+  say(one, now === "trouble" ? "unavailable" : now);
   mark(one, "class", `state ${now}`);
 };
 
