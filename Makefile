@@ -1,15 +1,15 @@
-# Needs nothing but make and a Python: `make PYTHON=python3.13 test` picks another one.
+# Requires make and Python 3.11 or newer. To choose a Python: make PYTHON=python3.13 test
 PYTHON ?= python3
 ARGS ?=
 
 VENV := .venv
 BIN := $(VENV)/bin
-# The stamps carry the version, so that another Python makes the environment anew.
+# Stamp files include the Python version, so changing it recreates the environment.
 VERSION := $(shell $(PYTHON) -c 'import sys; print("%d.%d.%d" % sys.version_info[:3])')
 BASE := $(VENV)/.base-$(VERSION)
 DEV := $(VENV)/.dev-$(VERSION)
 REDIS := $(VENV)/.redis-$(VERSION)
-# What the example needs: VTRR_ENGINE=redis make demo, and serve, run it on Redis and Celery.
+# With VTRR_ENGINE=redis, the example also needs the redis and celery extras.
 EXAMPLE := $(if $(filter redis,$(VTRR_ENGINE)),$(REDIS),$(BASE))
 PIP := $(BIN)/python -m pip --disable-pip-version-check --no-input -qq
 PYTEST := $(BIN)/python -m pytest --numprocesses auto
@@ -43,7 +43,7 @@ lint: $(DEV) ## check style, types, imports and migrations
 bench: $(DEV) ## measure speed and fairness against other queues
 	$(BIN)/python -m benchmarks $(ARGS)
 
-clean: ## remove what make and the tools have made
+clean: ## remove virtual environments, builds and caches
 	rm -rf $(VENV) .bench-venv build dist .coverage .coverage.* htmlcov .hypothesis .import_linter_cache \
 		.mypy_cache .pytest_cache .ruff_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
@@ -52,19 +52,19 @@ help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 $(BASE): pyproject.toml
-	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("expected Python 3.11 or newer, got $(VERSION): say which one to use with make PYTHON=...")'
-	@echo "Making $(VENV) with Python $(VERSION) ..."
+	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("Python 3.11 or newer is required, but $(PYTHON) is $(VERSION). Choose another with: make PYTHON=python3.13")'
+	@echo "Creating $(VENV) with Python $(VERSION) ..."
 	@$(PYTHON) -m venv --clear $(VENV)
-	@$(PIP) install --upgrade 'pip>=25.1' # the first that knows --group
+	@$(PIP) install --upgrade 'pip>=25.1' # for --group
 	@$(PIP) install --editable . --group example
 	@touch $@
 
 $(DEV): $(BASE)
-	@echo "Adding what tests and checks need ..."
+	@echo "Installing test and lint dependencies ..."
 	@$(PIP) install --group dev
 	@touch $@
 
 $(REDIS): $(BASE)
-	@echo "Adding the clients of Redis and Celery ..."
+	@echo "Installing the redis and celery extras ..."
 	@$(PIP) install --editable '.[redis,celery]'
 	@touch $@

@@ -1,22 +1,20 @@
-"""Measure speed, memory and fairness beside named peers, in one run.
+"""Compare speed, memory and fairness with other queues in one run.
 
-Names of databases mean queues in them; ``redis`` means queues in a Redis server that is
-started for this run, with a history in SQLite, and its measurements have names of their own:
+--database selects where jobs are stored. "redis" starts a temporary Redis server, keeps the
+history in SQLite, and has its own benchmarks:
 
-- ``redis-lease``: lease and ack by one client, beside bare round trips of that client
-- ``redis-enqueue``: to a queue that Celery runs, beside vtrr-queue 0.1.0's ``.queue()``
-- ``redis-memory``: bytes of Redis for a waiting job
-- ``redis-backlog``: a lease while 1,000,000 jobs wait, beside one with 1,000
-- ``redis-blocking``: the longest command of the slow log
-- ``celery``: no-op jobs through a prefork worker of 2, beside plain Celery's
+  redis-lease     lease and ack, compared with bare round trips
+  redis-enqueue   enqueue to a Celery queue, compared with vtrr-queue 0.1.0
+  redis-memory    memory per waiting job
+  redis-backlog   lease time with 1,000,000 waiting jobs, compared with 1,000
+  redis-blocking  the longest Redis command
+  celery          no-op jobs on two prefork processes, compared with plain Celery
 
-``pages`` opens every page of the admin over 1,000,000 completed and 50,000 failed jobs and
-10,000 partitions, gets ``/metrics``, and requeues all that failed: it needs 3 GB of disk, and
-``--scale`` makes it smaller.
+"pages" opens every admin page with 1,000,000 completed jobs, 50,000 failed jobs and 10,000
+tenants, scrapes /metrics and requeues the failed jobs. It needs 3 GB of disk; see --scale.
 
-Every ratio is the median of pairs of runs that take turns. No ratio fails the run: the
-status is 0 whenever everything could be measured, and the summary says what fell short;
-a profile then shows where the time goes.
+Each ratio is the median of alternating pairs of runs. A missed target prints a profile but
+does not change the exit status.
 """
 
 from __future__ import annotations
@@ -148,17 +146,17 @@ def _parse() -> argparse.Namespace:
         metavar="name",
         help=f"what to measure: {', '.join(MEASUREMENTS)} (all by default), or profile",
     )
-    parser.add_argument("--quick", action="store_true", help="roughly, in under two minutes")
+    parser.add_argument("--quick", action="store_true", help="use shorter, less precise runs")
     parser.add_argument(
         "--database",
         type=lambda text: text.split(","),
         default=list(databases.KINDS),
-        help="some of sqlite,postgres,mariadb,redis; all that answer by default",
+        help="comma-separated list of sqlite,postgres,mariadb,redis (default: all available)",
     )
     parser.add_argument(
         "--scale",
         type=float,
-        help="over how much of the 1,000,000 jobs the pages are opened; 1, or 0.01 if --quick",
+        help="fraction of the data for the pages benchmark (default: 1, or 0.01 with --quick)",
     )
     parser.add_argument("--page", default="", help="open only pages with this in their names")
     options = parser.parse_args()
@@ -168,7 +166,7 @@ def _parse() -> argparse.Namespace:
     for given, allowed in ((options.names, known), (options.database, databases.KINDS)):
         wrong = [one for one in given if one not in allowed]
         if wrong:
-            parser.error(f"expected some of {', '.join(allowed)}, got {wrong[0]!r}")
+            parser.error(f"{wrong[0]!r} is not one of: {', '.join(allowed)}")
     options.names = options.names or list(MEASUREMENTS)
     return options
 
@@ -180,7 +178,7 @@ def _usable(kinds: Sequence[str]) -> list[str]:
         if reason is None:
             usable.append(kind)
         else:
-            print(f"Without {kind}: {reason}")
+            print(f"Skipping {kind}: {reason}")
     return usable
 
 
@@ -188,7 +186,7 @@ def _peer() -> Path | None:
     try:
         return peers.python()
     except peers.PeerMissing as error:
-        print(f"Without {', '.join(sorted(NEED_PEER))}: {error}")
+        print(f"Skipping {', '.join(sorted(NEED_PEER))}: {error}")
         return None
 
 
@@ -197,7 +195,7 @@ def _summary(figures: Sequence[Figure], seconds: float) -> str:
     short = [figure for figure in judged if figure.verdict != "met"]
     lines = [f"{len(judged) - len(short)} of {len(judged)} targets met in {seconds:.0f} s."]
     lines += [
-        f"Short: {figure.what} on {figure.database}: {figure.ratio:.2f}, target {figure.target}"
+        f"Missed: {figure.what} on {figure.database}: {figure.ratio:.2f}, target {figure.target}"
         for figure in short
     ]
     return "\n".join(lines)

@@ -21,7 +21,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
                 pairs += agent.call("enqueue_singly", blocks=10, size=20, idle=idle)
             yield Figure(
                 database=bench.kind,
-                what="enqueue one job" + (" to an idle partition" if idle else ""),
+                what="enqueue one job" + (" for an idle tenant" if idle else ""),
                 ours=_rate(pairs, 0, 20),
                 other=f"create() {_rate(pairs, 1, 20)}",
                 ratios=[created / enqueued for enqueued, created in pairs],

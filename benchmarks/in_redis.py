@@ -28,7 +28,7 @@ def measure_lease(bench: Bench) -> Iterator[Figure]:
                 pairs += agent.call("cycle_beside_bare", batch=batch, blocks=10, size=300)
             yield Figure(
                 database=bench.kind,
-                what=f"lease and ack, {batch} a call",
+                what=f"lease and ack, {batch} per call",
                 ours=_rate(pairs, 0, 300),
                 other=f"bare EVALSHA for each job {_rate(pairs, 1, 300)}",
                 ratios=[bare / cycle for cycle, bare in pairs],
@@ -40,7 +40,7 @@ def measure_lease(bench: Bench) -> Iterator[Figure]:
 def measure_enqueue(bench: Bench) -> Iterator[Figure]:
     """Measure enqueueing to a queue that Celery runs, beside vtrr-queue."""
     if (reason := why_no_vtrr_queue()) is not None:
-        print(f"Without {OLD}: {reason}")
+        print(f"Skipping {OLD}: {reason}")
         return
     with bench.in_redis() as agent:
         agent.call("prepare")
@@ -87,7 +87,7 @@ def measure_memory(bench: Bench) -> Iterator[Figure]:
             taken = agent.call("bytes_per_job", bulk=bulk, payload_bytes=PAYLOAD_BYTES, **size)
             yield Figure(
                 database=bench.kind,
-                what=f"bytes a waiting job of {jobs:,}, {how or f'by {bulk:,}'}",
+                what=f"bytes per waiting job of {jobs:,}, {how or f'by {bulk:,}'}",
                 ours=f"{taken:.0f} bytes",
                 other=theirs,
                 ratios=[taken],
@@ -107,7 +107,7 @@ def measure_backlog(bench: Bench) -> Iterator[Figure]:
             small, large = ([spent[name] for spent in rounds] for name in ("default", "large"))
             yield Figure(
                 database=bench.kind,
-                what=f"lease {n} of {jobs:,} ready in {partitions:,} partitions",
+                what=f"lease {n} of {jobs:,} ready in {partitions:,} tenants",
                 ours=_milliseconds(large),
                 other=f"1,000 in 100: {_milliseconds(small)}",
                 ratios=[median(of) / median(to) for of, to in zip(large, small, strict=True)],

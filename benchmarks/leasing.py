@@ -24,9 +24,9 @@ def measure(bench: Bench) -> Iterator[Figure]:
             )
             yield Figure(
                 database=bench.kind,
-                what=f"lease and ack, {batch} a call",
+                what=f"lease and ack, {batch} per call",
                 ours=rate(jobs / seconds),
-                other=f"{statements} statements a call",
+                other=f"{statements} statements per call",
             )
 
 

@@ -172,7 +172,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
     jobs = 500 if bench.quick else 2000
     why_not = why_no_vtrr_queue()
     if why_not is not None:
-        print(f"Without {OLD}: {why_not}")
+        print(f"Skipping {OLD}: {why_not}")
     with contextlib.ExitStack() as stack:
         sides = {
             label: stack.enter_context(Side(bench, name, db, drain=drain))

@@ -37,7 +37,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
             pairs.append((spent[ours], spent[peer]))
     yield Figure(
         database=bench.kind,
-        what=f"work off {jobs:,} no-op jobs",
+        what=f"run {jobs:,} no-op jobs",
         ours=_rate(pairs, 0, "work", jobs),
         other=f"{PEER} {_rate(pairs, 1, 'work', jobs)}",
         ratios=[theirs["work"] / ours["work"] for ours, theirs in pairs],
@@ -53,7 +53,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
     )
     yield Figure(
         database=bench.kind,
-        what="  memory of the process after it",
+        what="  worker memory afterward",
         ours=f"{pairs[-1][0]['megabytes']:.1f} MB",
         other=f"{PEER} {pairs[-1][1]['megabytes']:.1f} MB",
         ratios=[pairs[-1][0]["megabytes"] / (pairs[-1][1]["megabytes"] or 1)],

@@ -1,10 +1,7 @@
-"""Two tenants upload real files at the same time; see how long each waits: ``make demo``.
+"""Upload files as two tenants and report how long each one waited.
 
-Web server and worker are real processes on a fresh SQLite file; the files go over HTTP
-through the sign-in and the upload form. Everything is removed at the end. With
-``VTRR_ENGINE=redis make demo`` the jobs are in a Redis of its own and Celery runs them.
-
-The exit status is 0 only if the small tenant was served as the fairness bound promises.
+The demo starts a web server and a worker on a temporary SQLite database. Set VTRR_ENGINE=redis
+to use a temporary Redis server and Celery. It fails if the fairness bound is exceeded.
 """
 
 from __future__ import annotations
@@ -71,11 +68,11 @@ def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
     # More processes have to start, which a busy machine takes its time for.
     deadline = 80.0 if environment.engine() == "redis" else 50.0
     parser = argparse.ArgumentParser(prog="python -m example_project.demo", description=__doc__)
-    parser.add_argument("--big", type=int, default=320, help="files of the big tenant")
-    parser.add_argument("--small", type=int, default=3, help="files of the small tenant")
-    parser.add_argument("--workers", type=int, default=2, help="jobs at once")
-    parser.add_argument("--deadline", type=float, default=deadline, help="seconds it may take")
-    parser.add_argument("--keep", action="store_true", help="keep the database and the files")
+    parser.add_argument("--big", type=int, default=320, help="Files the big tenant uploads.")
+    parser.add_argument("--small", type=int, default=3, help="Files the small tenant uploads.")
+    parser.add_argument("--workers", type=int, default=2, help="Jobs to run at the same time.")
+    parser.add_argument("--deadline", type=float, default=deadline, help="Time limit in seconds.")
+    parser.add_argument("--keep", action="store_true", help="Keep the database and files.")
     return parser.parse_args(argv)
 
 
@@ -86,7 +83,7 @@ def _data_dir(*, keep: bool) -> Iterator[Path]:
         yield path
     finally:
         if keep:
-            print(f"\nKept: {path}")
+            print(f"\nThe database and files are in {path}")
         else:
             shutil.rmtree(path, ignore_errors=True)
 
@@ -94,11 +91,12 @@ def _data_dir(*, keep: bool) -> Iterator[Path]:
 def _run(options: argparse.Namespace, data_dir: Path, processes: Processes) -> None:
     _say("Creating a fresh SQLite database and two tenants")
     site_processes.prepare(processes, data_dir, _say, fresh=True)
-    _say(f"Making {options.big + options.small} files: pictures and texts")
+    _say(f"Generating {options.big + options.small} image and text files")
     big_files = sample_files("big", options.big)
     small_files = sample_files("small", options.small)
 
-    _say(f"Starting a web server and a worker that runs {options.workers} jobs at once")
+    runner = "a Celery worker" if environment.engine() == "redis" else "vtrr_worker"
+    _say(f"Starting a web server and {runner} with concurrency {options.workers}")
     address = site_processes.start(processes, data_dir, workers=options.workers)
     browsers = {account: Browser(address) for account in (BIG_TENANT, SMALL_TENANT, OPERATOR)}
     for account, browser in browsers.items():
@@ -134,8 +132,8 @@ def _upload(
     small.upload(small_files)
     waiting = big.state()["counts"]["waiting"]
     _say(
-        f"bigcorp has posted {len(big_files)} files, solo {len(small_files)} a moment later: "
-        f"{waiting} of bigcorp's still wait"
+        f"bigcorp uploaded {len(big_files)} files, then solo uploaded {len(small_files)} "
+        f"while {waiting} were still waiting"
     )
     return waiting
 
@@ -149,7 +147,7 @@ def _wait_until_done(browser: Browser, processes: Processes) -> None:
 def _check(browser: Browser, expected: int) -> None:
     counts = browser.state()["counts"]
     if counts["done"] != expected or sum(counts.values()) != expected:
-        raise DemoFailed(f"expected {expected} files to be done, got {counts}")
+        raise DemoFailed(f"Not all {expected} files were processed: {counts}")
 
 
 def _wait_for_history(expected: int, processes: Processes) -> None:
@@ -160,7 +158,7 @@ def _wait_for_history(expected: int, processes: Processes) -> None:
         queue.archive()
         time.sleep(0.1)
     if found != expected:
-        raise DemoFailed(f"expected {expected} finished jobs, got {found}")
+        raise DemoFailed(f"The history has {found} finished jobs instead of {expected}.")
 
 
 def _report(options: argparse.Namespace, big_waiting: int) -> None:
@@ -175,7 +173,7 @@ def _report(options: argparse.Namespace, big_waiting: int) -> None:
         f"and the same number of workers ({options.workers})."
     )
     if not big_waiting:
-        print("Nothing waited on this machine when the small tenant came: try --big 1000.")
+        print("There was no backlog to compare. Try: make demo ARGS='--big 1000'")
     check_fairness(options, runs)
 
 
@@ -183,15 +181,13 @@ def check_fairness(options: argparse.Namespace, runs: Sequence[fairness_report.R
     """Raise :class:`DemoFailed` if the small tenant was overtaken more often than it may be."""
     overtaken = fairness_report.overtaken(runs, SMALL_TENANT.username)
     most = fairness_report.most_overtaken(options.small, options.workers)
-    if overtaken > most:
-        raise DemoFailed(
-            f"expected at most {most} jobs of the big tenant to start while the small one waited, "
-            f"got {overtaken}"
-        )
-    print(
-        f"While the small tenant waited, {overtaken} jobs of the big one began; the fairness bound "
-        f"is {most}."
+    result = (
+        f"Jobs that the big tenant started while the small one waited: {overtaken}. "
+        f"The fairness bound is {most}."
     )
+    if overtaken > most:
+        raise DemoFailed(result)
+    print(result)
 
 
 def _runs() -> list[fairness_report.Run]:

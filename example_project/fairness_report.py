@@ -99,7 +99,7 @@ def overtaken(runs: Sequence[Run], tenant: str) -> int:
 def most_overtaken(jobs: int, workers: int) -> int:
     """Return how often a tenant with ``jobs`` jobs may be overtaken by one other tenant.
 
-    This is the bound that the README states, ``|W_f − W_g| ≤ (D + 1) · (c_f + c_g)``, for
+    This is the bound in docs/tenants.md, ``|W_f − W_g| ≤ (D + 1) · (c_f + c_g)``, for
     equal shares and jobs of weight 1.
     """
     return jobs + 2 * (workers + 1)
@@ -129,7 +129,7 @@ def picture(lines: Sequence[Line], *, unicode: bool = True) -> str:
     scale = max(max(line.fair.p95, line.fifo.p95) for line in lines)
     rows = []
     for line in lines:
-        rows.append(f"{line.tenant}: 95 % of the files waited at most")
+        rows.append(f"{line.tenant}: 95th-percentile wait")
         for label, waits in (("fair", line.fair), ("FIFO", line.fifo)):
             drawn = bar(waits.p95 / scale if scale else 0.0, unicode=unicode)
             rows.append(f"  {label}  {drawn} {waits.p95:.2f} s")

@@ -86,7 +86,7 @@ class Processes:
         """Raise :class:`ProcessEnded` unless all of them run."""
         for name, process in self.running.items():
             if _has_ended(process):
-                raise ProcessEnded(f"the {name} ended with exit status {process.returncode}")
+                raise ProcessEnded(f"The {name} exited with status {process.returncode}.")
 
     def wait_for(self, path: Path) -> str:
         """Return what one of them writes to ``path``, as soon as it is there."""
@@ -152,7 +152,7 @@ def time_limit(seconds: float) -> Iterator[None]:
     """Raise :class:`DeadlinePassed` inside the block after ``seconds``, whatever it does then."""
 
     def ring(signum: int, frame: FrameType | None) -> None:
-        raise DeadlinePassed(f"not finished within {seconds:g} seconds")
+        raise DeadlinePassed(f"Timed out after {seconds:g} seconds.")
 
     with _handling(ring, signal.SIGALRM):
         signal.setitimer(signal.ITIMER_REAL, seconds)

@@ -61,7 +61,7 @@ def use_or_start(
     if _listens(place):
         return _claim(place, str(data_dir), say)
     if place.hostname not in HERE or place.password:
-        raise CommandError(f"expected a Redis at {_name(place)}, got none: nothing listens there.")
+        raise CommandError(f"Could not connect to Redis at {_name(place)}. Check {REDIS_VARIABLE}.")
     return start(processes, kept, place.port or 0, say, lasting=True)
 
 
@@ -83,9 +83,9 @@ def start(
     program = next(filter(None, map(shutil.which, PROGRAMS)), None)
     if program is None:
         raise CommandError(
-            f"expected {PROGRAMS[0]} to be installed, got none in PATH: install it (apt-get "
-            "install redis-server, brew install redis), or say where make serve finds a Redis "
-            f"with {REDIS_VARIABLE}=redis://host:port."
+            f"{PROGRAMS[0]} is not installed. Install it (apt-get install redis-server, or "
+            "brew install redis). For make serve, you can also set "
+            f"{REDIS_VARIABLE}=redis://host:port."
         )
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     port = _free_port(port)
@@ -126,8 +126,8 @@ def _lock(folder: Path) -> int:
     except OSError as error:
         os.close(lock)
         raise CommandError(
-            f"expected no Redis to run on {folder}, got one (its process id is in the file pid "
-            "there): is the example running already?"
+            f"Redis is already running in {folder}. Stop the other copy of the example, "
+            f"or the process whose id is in {folder}/pid."
         ) from error
     return lock
 
@@ -140,7 +140,7 @@ def _free_port(wanted: int) -> int:
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
             return port
     raise CommandError(
-        f"expected a free port on 127.0.0.1, got none of {OTHER_PORTS[0]} to {OTHER_PORTS[-1]}."
+        f"Could not start Redis: ports {OTHER_PORTS[0]} to {OTHER_PORTS[-1]} are all in use."
     )
 
 
@@ -157,24 +157,24 @@ def _claim(place: SplitResult, owner: str, say: Callable[[str], None]) -> str:
                 client.set(OWNER, owner, nx=True)
                 if client.get(OWNER) == owner:
                     number = urlsplit(url).path[1:]
-                    say(f"Using the Redis that runs at {_name(place)}, its database {number}")
+                    say(f"Using database {number} of the Redis server at {_name(place)}")
                     return url
     except redis.AuthenticationError as error:
         raise CommandError(
-            f"expected to be let in by the Redis at {_name(place)}, got: {error}; say the password "
-            f"with {REDIS_VARIABLE}=redis://:password@host:port, or start one with "
-            f"{REDIS_VARIABLE}=redis://127.0.0.1:6380."
+            f"Redis at {_name(place)} refused the login ({error}). Pass the password with "
+            f"{REDIS_VARIABLE}=redis://:password@host:port. "
+            f"To start a separate server, set {REDIS_VARIABLE}=redis://127.0.0.1:6380."
         ) from error
     except redis.RedisError as error:
         raise CommandError(
-            f"expected a Redis at {_name(place)}, got: {error}; start one elsewhere with "
-            f"{REDIS_VARIABLE}=redis://127.0.0.1:6380."
+            f"Could not use Redis at {_name(place)} ({error}). "
+            f"To start a separate server, set {REDIS_VARIABLE}=redis://127.0.0.1:6380."
         ) from error
-    where = f"in {place.path[1:]}" if place.path[1:] else f"among {NUMBERS[-1]} to {NUMBERS[0]}"
+    where = f"number {place.path[1:]}" if place.path[1:] else f"from {NUMBERS[-1]} to {NUMBERS[0]}"
     raise CommandError(
-        f"expected an empty database {where} of the Redis at {_name(place)}, got only others' "
-        f"data: give another number with {REDIS_VARIABLE}=redis://host:port/number, or start a "
-        f"Redis with {REDIS_VARIABLE}=redis://127.0.0.1:6380."
+        f"Redis at {_name(place)} has no empty database {where}. Choose another with "
+        f"{REDIS_VARIABLE}=redis://host:port/number. "
+        f"To start a separate server, set {REDIS_VARIABLE}=redis://127.0.0.1:6380."
     )
 
 
@@ -198,8 +198,9 @@ def _check_version(client: redis.Redis, place: SplitResult) -> None:
     version = str(client.info("server")["redis_version"])
     if tuple(int(part) for part in version.split(".")[:2]) < OLDEST:
         raise CommandError(
-            f"expected Redis {'.'.join(map(str, OLDEST))} or newer at {_name(place)}, got "
-            f"{version}: start another with {REDIS_VARIABLE}=redis://127.0.0.1:6380."
+            f"Redis at {_name(place)} is version {version}, but "
+            f"{'.'.join(map(str, OLDEST))} or newer is required. "
+            f"To start a separate server, set {REDIS_VARIABLE}=redis://127.0.0.1:6380."
         )
 
 
@@ -222,7 +223,9 @@ def _parse(url: str) -> SplitResult:
     number = place.path.strip("/")
     if place.scheme != "redis" or not place.hostname or not (number or "0").isdecimal():
         # The value is not shown: it may hold a password.
-        raise CommandError(f"{REDIS_VARIABLE}: expected redis://[:password@]host:port[/number].")
+        raise CommandError(
+            f"{REDIS_VARIABLE} must have the form redis://[:password@]host:port[/number]."
+        )
     netloc = place.netloc if place.port else f"{place.netloc.rstrip(':')}:{port}"
     return place._replace(netloc=netloc, path=f"/{number}" if number else "")
 

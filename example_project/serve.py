@@ -1,7 +1,7 @@
-"""Run the example until it is stopped: ``make serve``.
+"""Run the example site until you press Ctrl-C.
 
-The data stay in ``.example-data/`` (or where ``VTRR_EXAMPLE_DATA`` says) for the next time.
-``VTRR_ENGINE=redis make serve`` runs it on Redis and Celery: see ``redis_server.py``.
+Data is kept in .example-data/, or in the folder that VTRR_EXAMPLE_DATA names.
+Set VTRR_ENGINE=redis to use Redis and Celery.
 """
 
 from __future__ import annotations
@@ -29,8 +29,10 @@ START_SECONDS = 60.0
 
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m example_project.serve", description=__doc__)
-    parser.add_argument("--port", type=int, default=8000, help="taken: any free one (default 8000)")
-    parser.add_argument("--workers", type=int, default=2, help="jobs at once (default 2)")
+    parser.add_argument("--port", type=int, default=8000, help="Preferred port. Default: 8000.")
+    parser.add_argument(
+        "--workers", type=int, default=2, help="Jobs to run at the same time. Default: 2."
+    )
     options = parser.parse_args(argv)
     with signals_end_this_process():
         try:
@@ -54,7 +56,7 @@ def _serve(data_dir: Path, port: int, workers: int) -> int:
                 processes.check()
                 time.sleep(0.5)
         except (ProcessEnded, DeadlinePassed) as error:
-            print(f"Stopping: {error}. Its last words are above.", file=sys.stderr)
+            print(f"{error} See the output above.", file=sys.stderr)
             return 1
 
 
@@ -66,9 +68,9 @@ def _welcome(address: str, data_dir: Path, processes: Processes) -> None:
     print(f"\nThe example runs at {address} (data in {data_dir}).")
     print(f"Started: {', '.join(processes.running)}.\n")
     for account in ACCOUNTS:
-        role = f"staff: who waits, and why, at {address}admin/" if account.is_staff else "a tenant"
+        role = f"admin: {address}admin/" if account.is_staff else "tenant"
         print(f"  sign in as  {account.username:10} password  {account.password:15} {role}")
-    print("\nCtrl-C stops it.", flush=True)
+    print("\nPress Ctrl-C to stop.", flush=True)
 
 
 if __name__ == "__main__":

@@ -43,10 +43,9 @@ INSTALLED_APPS = [
 _UPLOADS: dict[str, Any] = {
     "ENGINE": environment.engine(),
     "COMPLETED_RETENTION": 10_000,
-    # A job takes a good part of a second: leasing several at once saves nothing
-    # and would make the last of them wait for the first.
+    # These jobs are too long to gain from batching, which would only delay some of them.
     "PREFETCH": 1,
-    # The default, but under Celery: said here, it is the same whoever runs the jobs.
+    # Celery queues have no retries by default. This makes both runners behave the same.
     "RETRY": {"max_retries": 3},
 }
 if _UPLOADS["ENGINE"] == "redis":
@@ -54,7 +53,7 @@ if _UPLOADS["ENGINE"] == "redis":
     CELERY_BROKER_URL = environment.redis_url()
     CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True
     CELERY_WORKER_HIJACK_ROOT_LOGGER = False  # LOGGING below is meant for workers, too
-VTRR = {"QUEUES": {"uploads": _UPLOADS}}
+VTRR = {"QUEUES": {"uploads": _UPLOADS}, "TENANT_NAMES": "example_project.uploads.tenants.names"}
 
 DATABASES = {
     "default": {

@@ -36,6 +36,8 @@ def prepare(
         CommandError: the settings are wrong, or something is not installed; the message
             says how.
     """
+    if environment.engine() not in ("orm", "redis"):
+        raise CommandError(f"VTRR_ENGINE must be 'orm' or 'redis', not {environment.engine()!r}.")
     os.environ["DJANGO_SETTINGS_MODULE"] = "example_project.settings"
     os.environ["VTRR_EXAMPLE_DATA"] = str(data_dir)
     if environment.engine() == "redis":
@@ -52,8 +54,8 @@ def _prepare_redis(
     missing = [name for name in ("redis", "celery") if find_spec(name) is None]
     if missing:
         raise CommandError(
-            f"VTRR_ENGINE=redis: expected {' and '.join(missing)} to be installed: "
-            "pip install 'vtrr-django[redis,celery]', or start the example with make, which does."
+            f"VTRR_ENGINE=redis requires {' and '.join(missing)}. Start the example with make, "
+            "or run: pip install -e '.[redis,celery]'"
         )
     from example_project import redis_server  # noqa: PLC0415 - now that redis is there
 

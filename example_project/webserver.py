@@ -48,9 +48,9 @@ def announce(address: str, path: Path) -> None:
 
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m example_project.webserver")
-    parser.add_argument("--port", type=int, default=0, help="default: any free port")
-    parser.add_argument("--or-any", action="store_true", help="a free port if that one is taken")
-    parser.add_argument("--announce", type=Path, help="file to write the address to")
+    parser.add_argument("--port", type=int, default=0, help="Default: any free port.")
+    parser.add_argument("--or-any", action="store_true", help="Use a free port if --port is taken.")
+    parser.add_argument("--announce", type=Path, help="File to write the server's URL to.")
     options = parser.parse_args(argv)
 
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "example_project.settings")

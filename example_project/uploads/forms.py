@@ -45,7 +45,8 @@ class MultipleFileField(forms.FileField):
 def _check_number(number: int) -> None:
     if number > settings.UPLOADS_MAX_FILES:
         raise ValidationError(
-            f"These are {number} files. Please send at most {settings.UPLOADS_MAX_FILES} at a time."
+            f"You selected {number} files. "
+            f"Please send at most {settings.UPLOADS_MAX_FILES} at a time."
         )
 
 
@@ -53,14 +54,14 @@ def _check_size(file: UploadedFile | None) -> None:
     if file is not None and (file.size or 0) > settings.UPLOADS_MAX_FILE_BYTES:
         raise ValidationError(
             f"“{file.name}” is {filesizeformat(file.size)}. "
-            f"A file may have at most {filesizeformat(settings.UPLOADS_MAX_FILE_BYTES)}."
+            f"The limit per file is {filesizeformat(settings.UPLOADS_MAX_FILE_BYTES)}."
         )
 
 
 def _check_total(total: int) -> None:
     if total > settings.UPLOADS_MAX_REQUEST_BYTES:
         raise ValidationError(
-            f"Together these are {filesizeformat(total)}. Please send at most "
+            f"These files total {filesizeformat(total)}. Please send at most "
             f"{filesizeformat(settings.UPLOADS_MAX_REQUEST_BYTES)} at a time."
         )
 

@@ -119,7 +119,7 @@ def facts_of(upload: Upload, ahead: int = 0) -> list[str]:
         facts.append(_number(upload.words or 0, "word"))
     facts.append(filesizeformat(upload.size))
     if ahead:
-        facts.append(f"{_number(ahead, 'file')} of yours before it")
+        facts.append(f"behind {intcomma(ahead)} of your files")
     if upload.started_at and upload.finished_at:
         facts.append(f"waited {(upload.started_at - upload.created_at).total_seconds():.1f} s")
     return facts

@@ -39,8 +39,8 @@ BROKEN_IMAGE = (
     zlib.error,
 )
 
-DAMAGED = "This image is damaged or of an unusual kind and cannot be read."
-TOO_LARGE = f"This image is too large: {MAX_PIXELS // 1_000_000} megapixels are the most."
+DAMAGED = "This image is damaged or in an unsupported format."
+TOO_LARGE = f"This image is too large. The limit is {MAX_PIXELS // 1_000_000} megapixels."
 
 EMPTY, UNKNOWN, TEXT = "application/x-empty", "application/octet-stream", "text/plain"
 IMAGE_FORMATS = {

@@ -11,7 +11,7 @@ from django.utils import timezone
 from example_project.uploads.models import Upload
 from vtrr_django.signals import job_finished, job_reclaimed
 
-GIVEN_UP = "This file could not be processed. Please ask the operator to try it again."
+GIVEN_UP = "This file could not be processed. Please ask an administrator to retry it."
 
 
 def connect() -> None:

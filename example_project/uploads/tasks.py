@@ -25,7 +25,7 @@ def process_upload(self: Any, upload_id: int) -> None:
     """
     upload = Upload.objects.filter(pk=upload_id).first()
     if upload is None:
-        logger.info("upload %s was deleted before its job ran", upload_id)
+        logger.info("Upload %s was deleted before its job ran.", upload_id)
         return
     upload.set_state(
         Upload.State.PROCESSING,

@@ -72,6 +72,14 @@ def test_a_demo_that_fails_says_so_and_leaves_nothing(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+def test_a_mistyped_engine_is_reported_without_a_traceback():
+    result = run_demo(VTRR_ENGINE="reddis")
+
+    assert result.returncode == 1
+    assert "VTRR_ENGINE" in result.stderr
+    assert "Traceback" not in result.stderr
+
+
 def test_the_site_processes_uploads_until_it_is_stopped(tmp_path):
     with serve(tmp_path) as site:
         for account in ACCOUNTS:

@@ -23,7 +23,7 @@ BEFORE, AFTER = "small-before", "small-after"
 WORKERS = 1
 
 BOUND = (WORKERS + 1) * 2
-"""By how much the work of two tenants that wait may differ, with weight 1; see the README.
+"""By how much the work of two tenants that wait may differ, with weight 1; see docs/tenants.md.
 
 A share is 1 at least.
 """

@@ -93,7 +93,7 @@ async function poll() {
     showConnection("");
     if (state.counts.waiting + state.counts.processing > 0) pause = BUSY_MS;
   } catch {
-    showConnection("The server does not answer. Trying again…");
+    showConnection("The server is unavailable. Trying again…");
   } finally {
     polling = false;
   }
@@ -169,7 +169,7 @@ function post(batch, onProgress) {
 
 async function send(files) {
   if (sending) {
-    showErrors(["Please wait until the files before are sent."]);
+    showErrors(["Please wait for the current upload to finish."]);
     return;
   }
   const tooLarge = files.filter((file) => file.size > limits.fileBytes);
@@ -235,7 +235,7 @@ document.addEventListener("drop", (event) => {
   const entries = [...event.dataTransfer.items].map((item) => item.webkitGetAsEntry?.());
   const files = [...event.dataTransfer.files].filter((_, place) => !entries[place]?.isDirectory);
   if (files.length) send(files);
-  else showErrors(["Folders cannot be sent. Please drop the files in them."]);
+  else showErrors(["Folders cannot be uploaded. Please drop individual files."]);
 });
 
 for (const element of document.querySelectorAll(".script-only")) element.hidden = false;

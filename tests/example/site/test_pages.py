@@ -24,6 +24,13 @@ def test_strangers_are_sent_to_the_login(client, db, path):
     assert response.url == f"/login/?next={path}"
 
 
+def test_the_admin_shows_tenants_by_username(admin_client, bob):
+    process_upload.enqueue(1, partition_key=str(bob.pk))
+    process_upload.enqueue(1, partition_key="not a user")
+
+    assert ">bob<" in admin_client.get("/admin/vtrr_django/queuestate/uploads/").text
+
+
 def test_strangers_cannot_upload(client, db):
     response = client.post("/", {"files": []})
 
