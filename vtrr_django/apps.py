@@ -5,13 +5,14 @@ from __future__ import annotations
 import sys
 
 from django.apps import AppConfig, apps
+from django.utils.translation import gettext_lazy
 
 
 class VTRRConfig(AppConfig):
     """``INSTALLED_APPS += ["vtrr_django"]`` finds this class by itself."""
 
     name = "vtrr_django"
-    verbose_name = "Fair queues"
+    verbose_name = gettext_lazy("Fair queues")
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:

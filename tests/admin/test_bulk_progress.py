@@ -280,7 +280,7 @@ def test_action_is_logged_for_each_queue(alias, root):
 
     [one], [two] = logged(object_id="one"), logged(object_id="two")
     # The queue's jobs, all jobs, the skipped jobs, and the queue's discarded jobs.
-    assert (numbers(one), numbers(two)) == ([5, 7, 1, 4], [2, 7, 1, 2])
+    assert (numbers(one), numbers(two)) == ([7, 1, 5, 4], [7, 1, 2, 2])
     assert logged(object_id="legacy") == []
     assert one in get_page(root, queue_url(get_queue("one"), "history")).text
     entry = log_entry()

@@ -11,8 +11,11 @@ from tests.admin.helpers import (
     NOW,
     add,
     add_failed,
+    failed_ids,
     get_page,
+    ids,
     on_databases,
+    run,
 )
 from tests.admin.html import numbers
 from vtrr_django import get_queue
@@ -80,6 +83,28 @@ def test_search(alias, root):
         "q=%00": [task, tenant, named, plain],
     }
     assert_lists(root, FAILED, expected)
+
+
+@on_databases()
+def test_search_by_error_class(alias, root):
+    [value] = add_failed(alias, "one", error_class="builtins.ValueError", partition_key="3")
+    [http] = add_failed(alias, "two", error_class="urllib3.exceptions.HTTPError")
+    [task] = add_failed(alias, "one", task_name="shop.http_get", error_class="shop.Überlauf")
+
+    expected = {
+        "q=+valueERROR+": [value],
+        "q=builtins.ValueError": [value],
+        "q=urllib3.HTTPError": [http],
+        "q=urllib3.ValueError": [],
+        "q=http": [task, http],
+        "q=Error&queue=two": [http],
+        "q=Überlauf": [task],
+        "q=%25": [],
+        "q=3": [value],  # A tenant key takes precedence.
+    }
+    assert_lists(root, FAILED, expected)
+    run(root, "discard", "?q=valueerror")
+    assert failed_ids(alias) == ids([http, task])
 
 
 @on_databases()
@@ -196,7 +221,7 @@ def test_only_page_links_keep_the_position(alias, root, small_windows, limits):
 
 @on_databases(slow=True)
 def test_filters_without_an_index_scan_a_few_rows_at_a_time(alias, root, small_windows):
-    rare = {"task_name": "rare", "error_class": "rare", "failed_at": NOW.replace(year=2024)}
+    rare = {"task_name": "rare", "error_class": "Odd", "failed_at": NOW.replace(year=2024)}
     first, _, second, third = [
         add_failed(alias, "one", parent_id="order-1", **fields)[0].id
         for fields in (rare, {}, rare, rare)
@@ -204,8 +229,9 @@ def test_filters_without_an_index_scan_a_few_rows_at_a_time(alias, root, small_w
     add_failed(alias, "one", partition_key="globex")
 
     for query in (
-        *("?task=rare&queue=one", "?q=rare", "?error_class=rare", "?partition=acme&q=rare"),
-        *("?partition=acme&queue=one&error_class=rare", "?partition=acme&failed_at__year=2024"),
+        *("?task=rare&queue=one", "?q=rare", "?error_class=Odd", "?partition=acme&q=rare"),
+        *("?partition=acme&queue=one&error_class=Odd", "?partition=acme&failed_at__year=2024"),
+        *("?q=odd", "?q=odd&partition=acme"),
         *("?parent=order-1&task=rare", "?q=acme&task=rare", "?q=acme&failed_at__year=2024"),
     ):
         newer, older = windows(root, query)

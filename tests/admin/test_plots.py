@@ -9,6 +9,7 @@ import pytest
 from tests.admin.html import Page, numbers
 from vtrr_django.admin import charts, plots
 from vtrr_django.admin.plots import Bar, Series
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.admin.tenants import Row
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
@@ -62,7 +63,7 @@ def test_columns_are_stacked_to_scale():
         Series(label="two", values=[3, 0, None], css="b"),
     ]
 
-    plot = plots.columns("p", "Title", "Words", ["0:00", "0:01", "0:02"], series, what="jobs")
+    plot = plots.columns("p", "Title", "Words", ["0:00", "0:01", "0:02"], series)
 
     drawn = [one for one in rects(plot.svg) if one[0] != "vtrr-hit"]
     assert drawn == [("a", 1, 90, 8, 30), ("b", 1, 0, 8, 90), ("a", 11, 60, 8, 60)]
@@ -119,9 +120,9 @@ def test_nothing_is_drawn_where_there_is_nothing():
     assert plots.columns("p", "T", "D", [], []).empty
     assert plots.lying("p", "T", "D", [], []).empty
     assert charts.throughput([]).empty
-    assert charts.waiting([]).empty
-    assert charts.waits({}).empty
-    assert charts.work([], {}).empty
+    assert charts.waiting([], TenantNames()).empty
+    assert charts.waits({}, TenantNames()).empty
+    assert charts.work([], {}, TenantNames()).empty
     assert rects(plots.spark("p", "T", "D", nothing)) == []
 
 
@@ -131,7 +132,7 @@ def test_nothing_is_drawn_where_there_is_nothing():
 def test_the_longest_lines_have_a_colour_and_the_rest_is_together():
     lines = {f"t{n}": 100 - n for n in range(charts.LINES)} | {"small": 1, "-": 5}
 
-    plot = charts.waiting(minutes(lines, None, {"t0": 7}))
+    plot = charts.waiting(minutes(lines, None, {"t0": 7}), TenantNames())
 
     assert [str(head).count("bdi") for head in plot.heads] == [0] + [2] * (charts.LINES + 1)
     first, gap, last = plot.rows
@@ -145,7 +146,7 @@ def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
     others = {f"o{n}": 50 for n in range(LONGEST_LINES)}
     known = {"acme": 9_000}
 
-    plot = charts.waiting(minutes(known, others | {"-": 40}, known | {"-": 0}))
+    plot = charts.waiting(minutes(known, others | {"-": 40}, known | {"-": 0}), TenantNames())
 
     assert Page(str(plot.heads[1])).text == "acme"
     first, full, last = plot.rows
@@ -158,7 +159,7 @@ def test_those_who_waited_longest_have_the_bars():
     past[REST] = Tenant(waits=waits(1000))
     past["never"] = Tenant()
 
-    plot = charts.waits(past)
+    plot = charts.waits(past, TenantNames())
 
     names = [Page(str(row[0])).text for row in plot.rows]
     assert names[0] not in past, "The combined bar has a label of its own."
@@ -170,7 +171,7 @@ def test_worker_time_is_set_against_what_is_due():
     rows = [row("a", 60, 100, 0.25), row("b", 30, 100, 0.75)]
     past = {"a": Tenant(worker_seconds=60), "b": Tenant(worker_seconds=30)}
 
-    plot = charts.work(rows, past | {REST: Tenant(worker_seconds=10)})
+    plot = charts.work(rows, past | {REST: Tenant(worker_seconds=10)}, TenantNames())
 
     assert [numbers(" ".join(r[1:])) for r in plot.rows] == [[60, 25, 60], [30, 75, 30], [10, 10]]
     assert len(Page(plot.svg).select("line")) == 2, "what all others are due is not known"
@@ -179,7 +180,7 @@ def test_worker_time_is_set_against_what_is_due():
 def test_beyond_the_bars_the_rest_is_together():
     rows = [row(f"t{n:02}", 5, 100, 0.05) for n in range(20)]
 
-    plot = charts.work(rows, {one.key: one.past for one in rows})
+    plot = charts.work(rows, {one.key: one.past for one in rows}, TenantNames())
 
     assert [numbers(r[1]) for r in plot.rows] == [[5]] * charts.BARS + [[50]]
     assert numbers(plot.rows[-1][2]) == [50]

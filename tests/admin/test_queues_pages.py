@@ -110,6 +110,18 @@ def test_statistics(queue, root):
         assert f"{base}?queue={queue.name}&partition=acme" in page.urls
 
 
+def test_charts_have_a_legend_with_one_tenant_or_none(queue, root):
+    def legends():
+        page = get_page(root, queue_url(queue))
+        return [chart.texts(".vtrr-legend li") for chart in page.select("figure")]
+
+    assert [len(legend) for legend in legends()] == [1, 2, 2, 2]
+    fill(queue)
+    QueueSample.objects.update(ready=1, waiting='{"acme": 1}')
+    assert [len(legend) for legend in legends()] == [1, 2, 2, 2]
+    assert legends()[0] == ["acme"]
+
+
 def test_invalid_urls_are_not_found(queue, root):
     pages = ("", "partition/", "jobs/ready/", "job/x/", "purge/", "history/", "do/pause/")
     for url in (
@@ -228,7 +240,7 @@ def test_paused_tenants_with_ready_jobs_are_listed(queue, root):
     assert note() == (["acme"], [3])
     for key in "abcd":
         queue.pause(key)
-    assert note() == (["acme", "a", "b"], [5, 7, 2])
+    assert note() == (["acme", "a", "b"], [2, 7])
 
 
 def test_tenants_are_searched_by_prefix_with_the_exact_match_first(queue, root):

@@ -130,8 +130,6 @@ def test_numbers_are_grouped_and_parts_are_percents():
     assert [markup.percent(one) for one in (None, 0.0, 0.004, 0.5, 1.0)] == [
         *("–", "0 %", "< 1 %", "50 %", "100 %")
     ]
-    assert markup.count(1, "job") == "1 job"
-    assert markup.count(0, "job") == "0 jobs"
 
 
 def test_moments_are_those_of_the_readers_clock(settings):
@@ -161,5 +159,4 @@ def test_names_stand_for_themselves():
     assert f'title="{long}"' in markup.name(long)
     assert len(markup.cut(long)) == markup.LONGEST_NAME
     assert markup.cut(long).endswith("zz")
-    assert '""' in markup.key_name("")
     assert markup.spoken("") == '\u2068""\u2069'

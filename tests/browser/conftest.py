@@ -58,6 +58,7 @@ def redis_server():
 def vtrr(redis_server):
     return {
         "SECRET": SECRET,
+        "TENANT_NAMES": {"42": "The International Very Long Company Name Corporation"},
         "QUEUES": {
             "orders": {"ENGINE": "orm", "LEASE_SECONDS": 60, "PARTITION_LIMIT": 700},
             "uploads": {"ENGINE": "redis", "URL": redis_server.url(), "SHARES": {"acme": 2}},

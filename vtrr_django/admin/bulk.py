@@ -10,15 +10,20 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from django.contrib.admin.models import CHANGE, DELETION
 from django.core import signing
+from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.admin.history_search import Selection, database_of
+from vtrr_django.admin.markup import number
 from vtrr_django.conf import get_settings
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.queue import Queue
+
+if TYPE_CHECKING:
+    from django.utils.functional import _StrOrPromise
 
 SALT: Final = "vtrr_django.admin.bulk"
 
@@ -37,7 +42,8 @@ class Action:
     Attributes:
         name: as the admin calls it.
         label: what is on its button.
-        done: what is said of those it was done with.
+        confirm: returns the label of the button that confirms it for a number of jobs.
+        done: returns the message that reports it for a number of jobs.
         does: does it once, however often it is asked for the same letters of a queue under
             the same name, and returns one id for each letter that was there.
         stays: whether letters are still there when it was done.
@@ -46,9 +52,10 @@ class Action:
     """
 
     name: str
-    label: str
-    done: str
-    explains: str
+    label: _StrOrPromise
+    confirm: Callable[[int], str]
+    done: Callable[[int], str]
+    explains: _StrOrPromise
     does: Callable[[Queue, Sequence[str], str], list[str]]
     stays: bool = False
     flag: int = CHANGE
@@ -57,26 +64,50 @@ class Action:
 
 REQUEUE: Final = Action(
     name="requeue",
-    label="Requeue",
-    done="requeued",
-    explains=(
-        "They run again, with all their attempts, at the end of the lines of their partitions."
+    label=gettext_lazy("Requeue"),
+    confirm=lambda n: (
+        ngettext("Requeue %(count)s failed job", "Requeue %(count)s failed jobs", n)
+        % {"count": number(n)}
+    ),
+    done=lambda n: (
+        ngettext("Requeued %(count)s failed job.", "Requeued %(count)s failed jobs.", n)
+        % {"count": number(n)}
+    ),
+    explains=gettext_lazy(
+        "Each job will run again with its retry count reset. It goes to the end of its "
+        "tenant's backlog."
     ),
     does=lambda queue, ids, once: queue.requeue(ids),
 )
 COPY: Final = Action(
     name="copy",
-    label="Requeue as a copy",
-    done="copied",
-    explains="A new job like each of them is enqueued. They stay here as they are.",
+    label=gettext_lazy("Requeue as a copy"),
+    confirm=lambda n: (
+        ngettext("Copy %(count)s failed job", "Copy %(count)s failed jobs", n)
+        % {"count": number(n)}
+    ),
+    done=lambda n: (
+        ngettext("Copied %(count)s failed job.", "Copied %(count)s failed jobs.", n)
+        % {"count": number(n)}
+    ),
+    explains=gettext_lazy(
+        "A copy of each job will be enqueued. The original stays in the list of failed jobs."
+    ),
     does=lambda queue, ids, once: queue.copy(ids, once=once),
     stays=True,
 )
 DISCARD: Final = Action(
     name="discard",
-    label="Discard",
-    done="discarded",
-    explains="They are deleted, will never run, and nothing of them is kept.",
+    label=gettext_lazy("Discard"),
+    confirm=lambda n: (
+        ngettext("Discard %(count)s failed job", "Discard %(count)s failed jobs", n)
+        % {"count": number(n)}
+    ),
+    done=lambda n: (
+        ngettext("Discarded %(count)s failed job.", "Discarded %(count)s failed jobs.", n)
+        % {"count": number(n)}
+    ),
+    explains=gettext_lazy("Each job will be deleted. This cannot be undone."),
     does=lambda queue, ids, once: queue.discard(ids),
     flag=DELETION,
     css="vtrr-danger",
@@ -135,7 +166,9 @@ class Run:
         """
         run = cls.kept(text, lasts=LASTS)
         if not run.is_of(user):
-            raise NotOurs("This was asked for by somebody else; choose the jobs yourself.")
+            raise NotOurs(
+                gettext("This confirmation belongs to another user. Select the jobs again.")
+            )
         return run
 
     def is_of(self, user: Any) -> bool:
@@ -152,9 +185,13 @@ class Run:
         try:
             values: dict[str, Any] = signing.loads(text, salt=SALT, max_age=lasts)
         except signing.SignatureExpired as error:
-            raise NotOurs("This page is more than a day old; choose the jobs again.") from error
+            raise NotOurs(
+                gettext("This confirmation has expired. Select the jobs again.")
+            ) from error
         except signing.BadSignature as error:
-            raise NotOurs("This was not sent from a page of this site.") from error
+            raise NotOurs(
+                gettext("This confirmation is not valid. Select the jobs again.")
+            ) from error
         values["action"] = ACTIONS[values["action"]]
         values["selection"] = Selection.from_json(values["selection"])
         return cls(**values)
@@ -167,13 +204,19 @@ def why_not(queue: str, alias: str) -> str | None:
     """Return why nothing can be done with a queue's letters in a database; None: it can."""
     config = get_settings().queues.get(queue)
     if config is None:
-        return (
-            f"settings do not declare queue {queue} any more, so nobody would run its jobs; "
-            "declare it in VTRR['QUEUES'] and try again"
-        )
+        return gettext(
+            "Queue %(queue)s is no longer configured. Add it to VTRR['QUEUES'] and try again."
+        ) % {"queue": queue}
     if config.database != alias:
-        return (
-            f"queue {queue} keeps its dead letters in database {config.database!r} now, and "
-            f"these are in {alias!r}; move the rows, or set its DATABASE to {alias!r}"
-        )
+        return gettext(
+            "Queue %(queue)s now uses database %(current)s, but these jobs are in %(old)s. "
+            "Move the rows, or set the queue's DATABASE to %(old)s."
+        ) % {"queue": queue, "current": repr(config.database), "old": repr(alias)}
     return None
+
+
+def skipped(n: int) -> str:
+    """Return the message for jobs that an action left unchanged."""
+    return ngettext("Skipped %(count)s failed job.", "Skipped %(count)s failed jobs.", n) % {
+        "count": number(n)
+    }

@@ -18,9 +18,10 @@ from django.contrib.admin.models import CHANGE, LogEntry
 from django.contrib.auth import get_user_model
 from django.contrib.contenttypes.models import ContentType
 from django.db import router
+from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from vtrr_django.admin.bulk import NotOurs, Run
-from vtrr_django.admin.markup import count
+from vtrr_django.admin import markup
+from vtrr_django.admin.bulk import NotOurs, Run, skipped
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.models import FailedJob, QueueState
 
@@ -28,11 +29,15 @@ RUNNING: Final = "running"
 DONE: Final = "done"
 STOPPED: Final = "stopped"
 
-_ENDED: Final = {RUNNING: "Not ended yet", DONE: "Done", STOPPED: "Stopped"}
-_GONE: Final = "The log entry of this run was deleted; choose the jobs again."
-_UNREADABLE: Final = (
-    "The log entry of this run cannot be read any more, as when SECRET_KEY has changed; "
-    "choose the jobs again."
+_ENDED: Final = {
+    RUNNING: gettext_lazy("In progress."),
+    DONE: gettext_lazy("Finished."),
+    STOPPED: gettext_lazy("Stopped."),
+}
+_GONE: Final = gettext_lazy("The log entry for this action was deleted. Select the jobs again.")
+_UNREADABLE: Final = gettext_lazy(
+    "The log entry for this action cannot be read, possibly because SECRET_KEY has "
+    "changed. Select the jobs again."
 )
 _MARK: Final = "[run "
 _LONGEST_REPR: Final = 200
@@ -131,17 +136,17 @@ class Ledger:
         text = entries.values_list("change_message", flat=True).first() or ""
         _, mark, tail = text.rpartition(_MARK)
         if not mark:
-            raise NotOurs(_GONE)
+            raise NotOurs(str(_GONE))
         try:
             return cls(Run.kept(tail.split(" ")[1]), number)
         except (NotOurs, IndexError) as error:
-            raise NotOurs(_UNREADABLE) from error
+            raise NotOurs(str(_UNREADABLE)) from error
 
     def who(self) -> str:
         """Return the name of the user whose run it is."""
         users = get_user_model()._base_manager.using(router.db_for_read(LogEntry))
         user = users.filter(pk=self.run.user).first()
-        return "somebody who is gone" if user is None else str(user.get_username())
+        return gettext("a deleted user") if user is None else str(user.get_username())
 
     def read(self) -> Progress:
         """Return how far the run has come.
@@ -178,7 +183,7 @@ class Ledger:
     def _read(self) -> str:
         text = _entries(self.number).values_list("change_message", flat=True).first()
         if text is None:
-            raise NotOurs(_GONE)
+            raise NotOurs(str(_GONE))
         return str(text)
 
 
@@ -234,16 +239,18 @@ def _parsed(text: str) -> Progress:
 def _text(run: Run, progress: Progress) -> str:
     """Return a sentence, and then in brackets what the next batch reads."""
     told = f"{run.action.label}: {run.words}. {_ENDED[progress.state]}"
-    told += f": {progress.all_done:,} {run.action.done}"
+    told += f" {run.action.done(progress.all_done)}"
     refused = sum(progress.refused.values())
     if refused:
-        told += f", nothing was done with {refused:,}"
-    return f"{told}. {_MARK}{run.key} {run.signed()} {json.dumps(asdict(progress))}]"
+        told += f" {skipped(refused)}"
+    return f"{told} {_MARK}{run.key} {run.signed()} {json.dumps(asdict(progress))}]"
 
 
 def _text_of_queue(run: Run, queue: str, progress: Progress) -> str:
-    letters = count(run.counts[queue], "failed job")
-    told = f"{run.action.label}: {letters} of this queue, of {run.words}. {_ENDED[progress.state]}"
+    here = ngettext(
+        "%(count)s is in this queue.", "%(count)s are in this queue.", run.counts[queue]
+    ) % {"count": markup.number(run.counts[queue])}
+    told = f"{run.action.label}: {run.words}. {here} {_ENDED[progress.state]}"
     if progress.state == RUNNING:
-        return f"{told}."
-    return f"{told}: {progress.done.get(queue, 0):,} {run.action.done}."
+        return told
+    return f"{told} {run.action.done(progress.done.get(queue, 0))}"

@@ -12,9 +12,10 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, JsonRes
 from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils.cache import add_never_cache_headers
+from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.bulk import NotOurs, Run, why_not
+from vtrr_django.admin.bulk import NotOurs, Run, skipped, why_not
 from vtrr_django.admin.bulk_ledger import DONE, RUNNING, STOPPED, Ledger, Progress
 from vtrr_django.admin.bulk_step import step, stop
 from vtrr_django.exceptions import VTRRError
@@ -38,7 +39,9 @@ def show(model_admin: Any, request: HttpRequest, number: int) -> HttpResponse:
         ledger = Ledger.find(number)
         if request.method == "POST":
             if not ledger.run.is_of(request.user):
-                raise NotOurs("This was asked for by somebody else, and only they go on with it.")
+                raise NotOurs(
+                    gettext("Only the user who started this action can continue or stop it.")
+                )
             return go_on(model_admin, request, ledger)
         return _page(model_admin, request, ledger)
     except NotOurs as error:
@@ -56,7 +59,9 @@ def go_on(model_admin: Any, request: HttpRequest, ledger: Ledger) -> HttpRespons
     if progress.state != RUNNING:
         _tell(request, run, progress, again=before.state != RUNNING)
         return _lead(request, list_url(model_admin, run.back))
-    told = f"{trouble.rstrip('.')}. Press Continue to go on." if trouble else ""
+    told = ""
+    if trouble:
+        told = gettext("%(error)s. Click Continue to try again.") % {"error": trouble.rstrip(".")}
     if request.accepts("text/html"):
         if told:
             messages.error(request, told)
@@ -67,8 +72,10 @@ def go_on(model_admin: Any, request: HttpRequest, ledger: Ledger) -> HttpRespons
 
 def refuse(model_admin: Any, request: HttpRequest, error: NotOurs) -> HttpResponse:
     """Say why nothing was done, on the list."""
-    begin = "Nothing was done. " if request.method == "POST" else ""
-    messages.error(request, f"{begin}{error}")
+    text = str(error)
+    if request.method == "POST":
+        text = gettext("Nothing was changed. %(error)s") % {"error": text}
+    messages.error(request, text)
     return _lead(request, list_url(model_admin))
 
 
@@ -89,50 +96,74 @@ def _advance(ledger: Ledger, *, wanted: bool) -> tuple[Progress, str]:
 
 def jobs(n: int) -> str:
     """Return ``1 failed job``, ``20 failed jobs``."""
-    return markup.count(n, "failed job")
+    return ngettext("%(count)s failed job", "%(count)s failed jobs", n) % {
+        "count": markup.number(n)
+    }
 
 
 def _numbers(run: Run, progress: Progress) -> dict[str, Any]:
     return {
         "percent": min(99, progress.taken * 100 // (run.total + sum(run.left.values()))),
-        "text": f"{progress.all_done:,} of {jobs(run.total)} {run.action.done}",
+        "text": ngettext(
+            "Processed %(done)s of %(count)s failed job.",
+            "Processed %(done)s of %(count)s failed jobs.",
+            run.total,
+        )
+        % {"count": markup.number(run.total), "done": markup.number(progress.all_done)},
     }
 
 
 def _tell(request: HttpRequest, run: Run, progress: Progress, *, again: bool) -> None:
     for level, text in _outcome(run, progress):
-        said = level
         if again and level == messages.SUCCESS:
-            said, text = messages.INFO, f"This had ended already: {text}"  # noqa: PLW2901
-        messages.add_message(request, said, text)
+            messages.info(
+                request, gettext("This action had already ended. %(result)s") % {"result": text}
+            )
+        else:
+            messages.add_message(request, level, text)
 
 
 def _outcome(run: Run, progress: Progress) -> Iterator[tuple[int, str]]:
     """Return how a run has ended, as messages with their levels."""
-    done, verb = progress.all_done, run.action.done
+    done = progress.all_done
     if progress.state == STOPPED:
-        yield messages.SUCCESS, f"Stopped: {done:,} of {jobs(run.total)} {verb}."
+        text = ngettext(
+            "Stopped after %(done)s of %(count)s failed job.",
+            "Stopped after %(done)s of %(count)s failed jobs.",
+            run.total,
+        ) % {"count": markup.number(run.total), "done": markup.number(done)}
+        yield messages.SUCCESS, text
     else:
-        yield messages.SUCCESS, f"{jobs(done)} {verb}."
+        yield messages.SUCCESS, run.action.done(done)
     for queue, n in progress.refused.items():
-        why = why_not(queue, run.alias) or f"settings had no place for queue {queue} then"
-        yield messages.ERROR, f"Nothing was done with {jobs(n)}: {why}."
+        why = why_not(queue, run.alias) or gettext(
+            "Queue %(queue)s was not configured for this database at the time."
+        ) % {"queue": queue}
+        yield messages.ERROR, f"{skipped(n)} {why}"
     if progress.state != DONE:
         return
     refused = sum(n for queue, n in progress.refused.items() if queue not in run.left)
     missing = max(0, run.total - done - refused)
     kept = min(progress.kept, missing)
     if kept:
-        whose, them = ("its", "it") if kept == 1 else ("their", "them")
-        why = f"{whose} record is spoilt, or others held {them}"
-        yield messages.WARNING, f"{jobs(kept)} could not be {verb}: {why}."
+        text = ngettext(
+            "Skipped %(count)s failed job that has invalid data or was locked by another process.",
+            "Skipped %(count)s failed jobs that have invalid data or were locked by another "
+            "process.",
+            kept,
+        ) % {"count": markup.number(kept)}
+        yield messages.WARNING, text
     if gone := missing - kept:
-        were, them = ("was", "it") if gone == 1 else ("were", "them")
-        told = f"{jobs(gone)} {were} gone when the run came to {them}: "
-        told += "requeued or discarded by others"
+        text = ngettext(
+            "%(count)s failed job had already been requeued or discarded.",
+            "%(count)s failed jobs had already been requeued or discarded.",
+            gone,
+        ) % {"count": markup.number(gone)}
         if not run.action.stays:
-            told += ", or by this run before its server process or the store failed"
-        yield messages.WARNING, f"{told}."
+            text += " " + gettext(
+                "Either another user did that, or this action did before an interruption."
+            )
+        yield messages.WARNING, text
 
 
 # -- the page ----------------------------------------------------------------------
@@ -174,7 +205,7 @@ def page(
         "opts": model_admin.opts,
         "title": run.action.label,
         "asked": run,
-        "jobs": jobs(run.total),
+        "confirm": run.action.confirm(run.total),
         "list_url": list_url(model_admin),
         "back_url": list_url(model_admin, run.back),
         **context,

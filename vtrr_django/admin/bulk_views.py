@@ -11,9 +11,10 @@ from django.db.models import Count, F, Max, Value
 from django.db.models.functions import Coalesce
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import reverse
+from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import history_names, markup
-from vtrr_django.admin.bulk import Action, NotOurs, Run, why_not
+from vtrr_django.admin.bulk import Action, NotOurs, Run, skipped, why_not
 from vtrr_django.admin.bulk_ledger import Ledger, last_entry
 from vtrr_django.admin.bulk_page import go_on, jobs, list_url, page, refuse
 from vtrr_django.admin.history_job import key_of
@@ -33,7 +34,9 @@ def ask(
     alias = database_of(selection.queue)
     tasks = history_names.recent(FailedJob, alias, selection.queue).tasks if selection.term else ()
     selection = selection.knowing({*tasks, *history_names.known_tasks(selection.queue)})
-    rows = selection.rows(FailedJob)
+    queues = history_names.queue_names(FailedJob, alias) if selection.term else None
+    selection = selection.with_error_search(FailedJob, queues or ())
+    rows = selection.rows(FailedJob, queues)
     # Rows that have to be read are read as they lie in the table: MariaDB would go by an index
     # of queues, from which it looks up one after the other, all over the table.
     name = Coalesce("queue", Value("")) if selection.reads else F("queue")
@@ -45,9 +48,9 @@ def ask(
     counts = [one for one in counts if one[0] not in left]
     if not counts:
         for n, why in refusals:
-            messages.error(request, f"Nothing was done with {jobs(n)}: {why}.")
+            messages.error(request, f"{skipped(n)} {why}")
         if not refusals:
-            messages.info(request, "No failed job matches any more: there was nothing to do.")
+            messages.info(request, gettext("No failed jobs match the selection."))
         return HttpResponseRedirect(list_url(model_admin, request.GET.urlencode()))
     total = sum(n for _, n, _ in counts)
     run = Run(
@@ -65,7 +68,15 @@ def ask(
     site = model_admin.admin_site.name
     context = {
         "counts": [(queue, markup.number(n)) for queue, n, _ in counts],
-        "refusals": [(markup.number(n), why) for n, why in refusals],
+        "refusals": [
+            ngettext(
+                "%(count)s failed job will be skipped. %(reason)s",
+                "%(count)s failed jobs will be skipped. %(reason)s",
+                n,
+            )
+            % {"count": markup.number(n), "reason": why}
+            for n, why in refusals
+        ],
         "signed": run.signed(),
         "run_url": reverse("admin:vtrr_django_failedjob_run", current_app=site),
     }
@@ -93,12 +104,16 @@ def _words(selection: Selection, total: int, rows: Any, left: Mapping[str, int])
     if selection.seqs is None:
         told = [words] if (words := selection.in_words()) else []
         if left:
-            told.append(f"without {sum(left.values()):,} of queues with which nothing can be done")
-        return f"{jobs(total)} ({', '.join(told)})" if told else f"all {jobs(total)}"
+            n = sum(left.values())
+            told.append(
+                ngettext("excluding %(count)s skipped job", "excluding %(count)s skipped jobs", n)
+                % {"count": markup.number(n)}
+            )
+        filters = ", ".join(told) or gettext("no filters")
+        return f"{jobs(total)} ({filters})"
     rows = rows.exclude(queue__in=left)
-    named = [key_of(*row) for row in rows.order_by("seq").values_list("queue", "id")[: NAMED + 1]]
-    more = f" and {total - NAMED:,} more" if len(named) > NAMED else ""
-    return f"{jobs(total)}: {', '.join(named[:NAMED])}{more}"
+    named = [key_of(*row) for row in rows.order_by("seq").values_list("queue", "id")[:NAMED]]
+    return f"{jobs(total)}: {markup.listing(named, total)}"
 
 
 def _subject(asked: Run) -> Mapping[str, str] | None:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext
 
 from vtrr_django.admin import plots
-from vtrr_django.admin.markup import NO_KEY, REST_NAME, clock, count, duration, number, percent
+from vtrr_django.admin.markup import clock, duration, number, percent
 from vtrr_django.admin.plots import REST_CLASS, Bar, Plot, Series, colour
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.admin.tenants import Row
 from vtrr_django.figures.keeping import LONGEST_LINES
 from vtrr_django.figures.reading import REST, Minute, Tenant
@@ -21,15 +24,45 @@ BARS: Final = 10
 """Partitions that have a bar."""
 
 
-def shown(partition_key: str) -> str:
-    """Return a partition's key as a plot has it."""
-    return REST_NAME if partition_key == REST else partition_key or NO_KEY
+def shown(partition_key: str, names: TenantNames) -> str:
+    """Return a tenant's label in a chart."""
+    return gettext("Other tenants") if partition_key == REST else names.label(partition_key)
+
+
+def tenant_keys(
+    minutes: Sequence[Minute], rows: Sequence[Row], past: Mapping[str, Tenant]
+) -> list[str]:
+    """Return the keys of the tenants that the charts show."""
+    keys = [
+        *_largest_backlogs(minutes),
+        *_longest_waits(past),
+        *(row.key for row in _busiest(rows)[:BARS]),
+    ]
+    return [key for key in keys if key != REST]
+
+
+def _largest_backlogs(minutes: Sequence[Minute]) -> list[str]:
+    sums: Counter[str] = Counter()
+    for minute in minutes:
+        sums.update(minute.waiting)
+    return sorted(sums, key=lambda key: (-sums[key], key))[:LINES]
+
+
+def _longest_waits(past: Mapping[str, Tenant]) -> list[str]:
+    keys = (key for key, one in past.items() if one.waits)
+    return sorted(keys, key=lambda key: (-(past[key].waits.quantile(0.95) or 0.0), key))[:BARS]
+
+
+def _busiest(rows: Sequence[Row]) -> list[Row]:
+    return sorted((row for row in rows if row.used), key=lambda row: (-(row.used or 0), row.key))
 
 
 def _ended(minutes: Sequence[Minute]) -> list[Series]:
     return [
-        Series(label="completed", values=[one.completed for one in minutes], css="vtrr-s1"),
-        Series(label="failed", values=[one.failed for one in minutes], css="vtrr-bad"),
+        Series(
+            label=gettext("Completed"), values=[one.completed for one in minutes], css="vtrr-s1"
+        ),
+        Series(label=gettext("Failed"), values=[one.failed for one in minutes], css="vtrr-bad"),
     ]
 
 
@@ -37,37 +70,36 @@ def throughput_in_words(minutes: Sequence[Minute]) -> str:
     """Return what the plots of the throughput show."""
     completed, failed = sum(m.completed for m in minutes), sum(m.failed for m in minutes)
     most = max((m.completed + m.failed for m in minutes), default=0)
-    return f"{completed:,} completed and {failed:,} failed; at most {most:,} in one minute"
+    return gettext("Completed: %(completed)s. Failed: %(failed)s. Peak: %(peak)s per minute.") % {
+        "completed": number(completed),
+        "failed": number(failed),
+        "peak": number(most),
+    }
 
 
 def small_throughput(ident: str, minutes: Sequence[Minute]) -> SafeString:
     """Return the throughput of the last hour as a small plot."""
     told = throughput_in_words(minutes)
-    return plots.spark(ident, "Jobs ended per minute, last hour", told, _ended(minutes))
+    return plots.spark(ident, gettext("Jobs finished per minute"), told, _ended(minutes))
 
 
 def throughput(minutes: Sequence[Minute]) -> Plot:
     """Return how many jobs ended, minute by minute."""
     return plots.columns(
         "throughput",
-        "Jobs ended per minute",
+        gettext("Jobs finished per minute"),
         throughput_in_words(minutes),
         [clock(one.at) for one in minutes],
         _ended(minutes),
-        what="a minute",
     )
 
 
-def waiting(minutes: Sequence[Minute]) -> Plot:
+def waiting(minutes: Sequence[Minute], names: TenantNames) -> Plot:
     """Return how many jobs were ready, minute by minute: the longest lines, and the rest."""
-    sums: dict[str, int] = {}
-    for minute in minutes:
-        for key, ready in minute.waiting.items():
-            sums[key] = sums.get(key, 0) + ready
-    longest = sorted(sums, key=lambda key: (-sums[key], key))[:LINES]
+    longest = _largest_backlogs(minutes)
     series = [
         Series(
-            label=shown(key),
+            label=shown(key, names),
             values=[_waited(minute, key) for minute in minutes],
             css=colour(index),
         )
@@ -78,17 +110,14 @@ def waiting(minutes: Sequence[Minute]) -> Plot:
         for m in minutes
     ]
     if any(rest) or not series:
-        series.append(Series(label=REST_NAME, values=rest, css=REST_CLASS))
+        label = shown(REST, names) if series else gettext("All tenants")
+        series.append(Series(label=label, values=rest, css=REST_CLASS))
     return plots.columns(
         "waiting",
-        "Jobs that wait, by partition",
-        f"Ready jobs at each minute of the last hour: the {count(LINES, 'partition')} that "
-        f"waited most, and all others together. Of a minute the {LONGEST_LINES} longest lines are "
-        "kept: the jobs of a partition that was not among them are with all others, and its "
-        "own number is not known. A gap: nobody looked.",
+        gettext("Backlog by tenant"),
+        gettext("Ready jobs for the busiest tenants. Gaps mean no data."),
         [clock(one.at) for one in minutes],
         series,
-        what="ready",
     )
 
 
@@ -100,16 +129,16 @@ def _waited(minute: Minute, key: str) -> int | None:
     return minute.waiting.get(key, rest)
 
 
-def waits(past: Mapping[str, Tenant]) -> Plot:
+def waits(past: Mapping[str, Tenant], names: TenantNames) -> Plot:
     """Return how long jobs waited: the partitions that waited longest."""
-    found = [(one.waits.quantile(0.95) or 0.0, key, one) for key, one in past.items() if one.waits]
-    longest = sorted(found, key=lambda each: (-each[0], each[1]))[:BARS]
     bars = []
-    for p95, key, tenant in longest:
+    for key in _longest_waits(past):
+        tenant = past[key]
+        p95 = tenant.waits.quantile(0.95) or 0.0
         p50 = tenant.waits.quantile(0.5) or 0.0
         bars.append(
             Bar(
-                label=shown(key),
+                label=shown(key, names),
                 value=p95,
                 inner=p50,
                 text=f"{duration(p50)} / {duration(p95)}",
@@ -118,32 +147,40 @@ def waits(past: Mapping[str, Tenant]) -> Plot:
         )
     return plots.lying(
         "waits",
-        "Wait before a job starts, by partition",
-        "Last hour, the longest first. Full colour: half of the jobs waited no longer (p50); pale: "
-        "95 of 100 (p95).",
+        gettext("Wait time by tenant"),
+        gettext("How long jobs were ready before they started."),
         bars,
-        ["partition", "p50", "p95", "jobs"],
+        [gettext("Tenant"), gettext("Median"), gettext("95th percentile"), gettext("Jobs")],
+        legend=[("vtrr-s1", gettext("Median")), ("vtrr-s1 vtrr-outer", gettext("95th percentile"))],
     )
 
 
-def work(rows: Sequence[Row], past: Mapping[str, Tenant]) -> Plot:
+def work(rows: Sequence[Row], past: Mapping[str, Tenant], names: TenantNames) -> Plot:
     """Return who had the workers, beside what each partition's share is due."""
     total = sum(one.worker_seconds for one in past.values())
-    busy = sorted((r for r in rows if r.used), key=lambda r: (-(r.used or 0), r.key))
-    bars = [_work(shown(r.key), r.past.worker_seconds, r.used or 0.0, r.due) for r in busy[:BARS]]
+    busy = _busiest(rows)
+    bars = [
+        _work(shown(r.key, names), r.past.worker_seconds, r.used or 0.0, r.due) for r in busy[:BARS]
+    ]
     seconds = total - sum(r.past.worker_seconds for r in busy[:BARS])
     if bars and seconds > 0.0005 * total:
         due = sum(r.due or 0.0 for r in busy[BARS:])
         exact = REST not in past
-        bars.append(_work(REST_NAME, seconds, seconds / total, due if exact else None, REST_CLASS))
+        bars.append(
+            _work(shown(REST, names), seconds, seconds / total, due if exact else None, REST_CLASS)
+        )
     return plots.lying(
         "work",
-        "Worker time against share, by partition",
-        "Last hour. Bar: the part of all worker time that its jobs took. Mark: the part its share "
-        "is due among the partitions that were active. Who asks for less than that leaves the "
-        "rest to others.",
+        gettext("Worker time by tenant"),
+        gettext("A tenant can exceed its fair share when others need less."),
         bars,
-        ["partition", "took", "due", "worker time"],
+        [
+            gettext("Tenant"),
+            gettext("Worker time used"),
+            gettext("Fair share"),
+            gettext("Duration"),
+        ],
+        legend=[("vtrr-s1", gettext("Worker time used")), ("vtrr-mark", gettext("Fair share"))],
     )
 
 

@@ -52,7 +52,7 @@ def check_year(year: int) -> int:
         ValueError: it is none.
     """
     if year not in _YEARS:
-        raise ValueError(f"expected a year from {_YEARS[0]} to {_YEARS[-1]}, got {year}")
+        raise ValueError(f"The year must be from {_YEARS[0]} to {_YEARS[-1]}, not {year}.")
     return year
 
 

@@ -114,6 +114,6 @@ def _relative(queue: str, job_id: str, task: str, state: str, there: str) -> dic
         "queue": markup.name(queue),
         "queue_name": queue,
         "task": markup.name(task),
-        "state": state,
+        "state": markup.state_label(state),
         "url": there,
     }

@@ -19,6 +19,7 @@ from django.urls import URLPattern, path, reverse
 from django.utils.html import format_html
 from django.utils.module_loading import import_string
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import (
     bulk_ledger,
@@ -37,6 +38,7 @@ from vtrr_django.admin.history_outage import or_say_why
 from vtrr_django.admin.history_search import lookups
 from vtrr_django.admin.history_window import Place
 from vtrr_django.admin.permissions import REQUEUE, SEE_PAYLOADS, may
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.connections import outside_transactions
 from vtrr_django.models import CompletedJob, FailedJob
 
@@ -58,7 +60,9 @@ class HistoryAdmin(_ModelAdmin):
     sortable_by = ()
     ordering = ("-seq",)
     search_fields = ("id", "msg_id", "partition_key", "task_name")
-    search_help_text = "A whole id, msg_id or partition, or a part of the name of a task."
+    search_help_text = gettext_lazy(
+        "Search by exact job ID, msg_id or tenant key, or by part of a task name."
+    )
 
     # -- who may do what -----------------------------------------------------------
 
@@ -88,21 +92,22 @@ class HistoryAdmin(_ModelAdmin):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[HistoryList]:
         return HistoryList
 
-    @admin.display(description="job")
+    @admin.display(description=gettext_lazy("Job"))
     def job(self, row: Any) -> str:
         return str(row.id)
 
-    @admin.display(description="queue")
+    @admin.display(description=gettext_lazy("Queue"))
     def queue_name(self, row: Any) -> str | SafeString:
         return markup.name(row.queue)
 
-    @admin.display(description="task")
+    @admin.display(description=gettext_lazy("Task"))
     def task(self, row: Any) -> str | SafeString:
         return markup.name(row.task_name)
 
-    @admin.display(description="partition")
+    @admin.display(description=gettext_lazy("Tenant"))
     def partition(self, row: Any) -> str | SafeString:
-        return markup.key_name(row.partition_key)
+        names: TenantNames = getattr(row, "tenant_names", TenantNames())
+        return names.html(row.partition_key)
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
@@ -112,9 +117,9 @@ class HistoryAdmin(_ModelAdmin):
         response = or_say_why(self, request, request.GET.get("queue"), view)
         context = getattr(response, "context_data", None) or {}
         if "cl" in context and context["cl"].older:
-            beyond = f"{self.opts.verbose_name_plural} and the rest that match"
-            context["module_name"] = beyond
-            context["selection_note_all"] = "All that match selected"
+            # Translators: This completes Django's link "Select all 10000 ...".
+            context["module_name"] = gettext("listed jobs and all other matches")
+            context["selection_note_all"] = gettext("All matching jobs selected")
         return response
 
     # -- one job -------------------------------------------------------------------
@@ -191,15 +196,15 @@ class CompletedJobAdmin(HistoryAdmin):
         ("completed_at", admin.DateFieldListFilter),
     )
 
-    @admin.display(description="worker")
+    @admin.display(description=gettext_lazy("Worker"))
     def worker(self, row: CompletedJob) -> str | SafeString:
         return markup.name(row.worker_id)
 
-    @admin.display(description="ran for")
+    @admin.display(description=gettext_lazy("Run time"))
     def ran(self, row: CompletedJob) -> str:
         return markup.duration(row.runtime)
 
-    @admin.display(description="completed")
+    @admin.display(description=gettext_lazy("Completed at"))
     def completed(self, row: CompletedJob) -> str | SafeString:
         return markup.when(row.completed_at)
 
@@ -208,6 +213,9 @@ class CompletedJobAdmin(HistoryAdmin):
 class FailedJobAdmin(HistoryAdmin):
     """Dead letters, and what can be done with them."""
 
+    search_help_text = gettext_lazy(
+        "Search by exact job ID, msg_id or tenant key, or by part of a task name or error class."
+    )
     date_hierarchy = "failed_at"
     list_display = ("job", "failed", "queue_name", "task", "partition", "error_class_name")
     list_filter = (
@@ -226,11 +234,11 @@ class FailedJobAdmin(HistoryAdmin):
             shown[shown.index("error_class_name")] = "error"
         return shown
 
-    @admin.display(description="error class")
+    @admin.display(description=gettext_lazy("Error class"))
     def error_class_name(self, row: FailedJob) -> str | SafeString:
         return markup.name(row.error_class)
 
-    @admin.display(description="error")
+    @admin.display(description=gettext_lazy("Error"))
     def error(self, row: Any) -> SafeString:
         text = row.reason_begins
         shown = f"{text[:REASON_SHOWN]}…" if len(text) > REASON_SHOWN else text
@@ -240,7 +248,7 @@ class FailedJobAdmin(HistoryAdmin):
             shown,
         )
 
-    @admin.display(description="failed")
+    @admin.display(description=gettext_lazy("Failed at"))
     def failed(self, row: FailedJob) -> str | SafeString:
         return markup.when(row.failed_at)
 
@@ -284,7 +292,9 @@ class FailedJobAdmin(HistoryAdmin):
             if request.POST.get("select_across") != "1":
                 selection = replace(selection, seqs=_chosen_rows(request))
             elif ERROR_FLAG in request.GET:
-                messages.error(request, f"Nothing was done. {UNREADABLE}")
+                messages.error(
+                    request, gettext("Nothing was changed. %(error)s") % {"error": UNREADABLE}
+                )
                 return HttpResponseRedirect(request.path)
         except (IncorrectLookupParameters, ValueError) as error:
             raise BadRequest(str(error)) from error

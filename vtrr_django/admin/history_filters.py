@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from django.contrib.admin import SimpleListFilter
 from django.http import HttpRequest
+from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.history_list import Facts
@@ -44,21 +45,23 @@ class _Filter(SimpleListFilter):
 class QueueFilter(_Filter):
     """By queue, also those that settings do not declare any more."""
 
-    title = "queue"
+    title = gettext_lazy("queue")
     parameter_name = "queue"
 
     def names(self, facts: Facts) -> set[str]:
         return {*get_settings().queues, *(span.queue for span in facts.spans)}
 
     def title_of(self, name: str) -> str:
-        gone = "" if name in get_settings().queues else " (not in settings)"
-        return super().title_of(name) + gone
+        title = super().title_of(name)
+        if name in get_settings().queues:
+            return title
+        return gettext("%(queue)s (not configured)") % {"queue": title}
 
 
 class TaskFilter(_Filter):
     """By task: those this process knows and those of the newest jobs."""
 
-    title = "task"
+    title = gettext_lazy("task")
     parameter_name = "task"
 
     def names(self, facts: Facts) -> set[str]:
@@ -68,7 +71,7 @@ class TaskFilter(_Filter):
 class ErrorClassFilter(_Filter):
     """By the class of the error: those of the newest dead letters."""
 
-    title = "error class"
+    title = gettext_lazy("error class")
     parameter_name = "error_class"
 
     def names(self, facts: Facts) -> set[str]:
@@ -88,12 +91,17 @@ class _GivenFilter(_Filter):
 class PartitionFilter(_GivenFilter):
     """By partition."""
 
-    title = "partition"
+    title = gettext_lazy("tenant")
     parameter_name = "partition"
+
+    def lookups(self, request: HttpRequest, model_admin: Any) -> list[tuple[str, str]]:
+        facts: Facts = request.vtrr_facts  # type: ignore[attr-defined]
+        key = self.value()
+        return [] if key is None else [(key, facts.names.text(key))]
 
 
 class ParentFilter(_GivenFilter):
     """By the job that made them."""
 
-    title = "parent"
+    title = gettext_lazy("parent job")
     parameter_name = "parent"

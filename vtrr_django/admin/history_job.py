@@ -10,7 +10,7 @@ from django.contrib.admin import AdminSite
 from django.contrib.admin.utils import quote
 from django.http import HttpRequest, HttpResponseRedirect
 from django.urls import NoReverseMatch, reverse
-from django.utils.text import capfirst
+from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.attempts import earlier_attempts
@@ -19,6 +19,7 @@ from vtrr_django.admin.history_names import rows_in
 from vtrr_django.admin.history_search import database_of
 from vtrr_django.admin.links import quoted, with_query
 from vtrr_django.admin.permissions import SEE_PAYLOADS, may, may_view
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import VTRRError
@@ -74,18 +75,23 @@ def find(model: type[Ended], key: str) -> Ended | None:
 def page(request: HttpRequest, site: AdminSite, row: Ended) -> dict[str, Any]:
     """Return what the template shows."""
     may_see = may(request, SEE_PAYLOADS)
-    texts = [("Arguments", arguments_for_people(row.task_name, row.payload) if may_see else "")]
+    texts = [
+        (gettext("Arguments"), arguments_for_people(row.task_name, row.payload) if may_see else "")
+    ]
     if isinstance(row, FailedJob) and may_see:
-        texts = [("Reason", row.reason), ("Traceback", row.traceback), *texts]
+        texts = [(gettext("Reason"), row.reason), (gettext("Traceback"), row.traceback), *texts]
     store = Store(str(row._state.db))
     family = Family(row.queue, store.alias, partial(_address, request, site))
+    title = (
+        gettext("Failed job {id}") if isinstance(row, FailedJob) else gettext("Completed job {id}")
+    )
     return {
-        "title": f"{capfirst(row._meta.verbose_name)} {markup.cut(row.id)}",
+        "title": title.format(id=markup.cut(row.id)),
         "original": row,
         "row": row,
         "may_see": may_see,
         "facts": _facts(request, site, row),
-        "texts": [(title, _shortened(text)) for title, text in texts if text],
+        "texts": [(head, markup.shortened(text, LONGEST_TEXT)) for head, text in texts if text],
         "attempts": earlier_attempts(row.queue, store, row.id, may_see=may_see),
         "parents": family.parents(row.parent_id),
         "parent_id": row.parent_id,
@@ -103,26 +109,30 @@ def _facts(request: HttpRequest, site: AdminSite, row: Ended) -> list[tuple[str,
     same = {"queue": row.queue, "partition": row.partition_key}
     facts = [
         (
-            "Queue",
+            gettext("Queue"),
             markup.name(row.queue),
             page_at(site, "queuestate_detail", row.queue) if seen else "",
         ),
-        ("Task", markup.name(row.task_name), ""),
-        ("Partition", markup.key_name(row.partition_key), with_query(changelist, same)),
+        (gettext("Task"), markup.name(row.task_name), ""),
+        (
+            gettext("Tenant"),
+            TenantNames([row.partition_key]).html(row.partition_key),
+            with_query(changelist, same),
+        ),
         ("msg_id", markup.name(row.msg_id), ""),
-        ("Weight", markup.number(row.weight), ""),
-        ("Priority", markup.number(row.priority), ""),
-        ("Retries used", markup.number(row.delivery_count), ""),
-        ("Timeouts", markup.number(row.timeouts), ""),
-        ("Worker", markup.name(row.worker_id), ""),
-        ("Enqueued", markup.when(row.created_at), ""),
-        ("Joined its line", markup.when(row.ready_at), ""),
-        ("Leased", markup.when(row.claimed_at), ""),
-        ("Failed" if dead else "Completed", markup.when(ended), ""),
-        ("Ran for", markup.duration(row.runtime), ""),
+        (gettext("Weight"), markup.number(row.weight), ""),
+        (gettext("Priority"), markup.number(row.priority), ""),
+        (gettext("Retries used"), markup.number(row.delivery_count), ""),
+        (gettext("Expired leases"), markup.number(row.timeouts), ""),
+        (gettext("Worker"), markup.name(row.worker_id), ""),
+        (gettext("Enqueued at"), markup.when(row.created_at), ""),
+        (gettext("Ready at"), markup.when(row.ready_at), ""),
+        (gettext("Started at"), markup.when(row.claimed_at), ""),
+        (gettext("Failed at") if dead else gettext("Completed at"), markup.when(ended), ""),
+        (gettext("Run time"), markup.duration(row.runtime), ""),
     ]
     if isinstance(row, FailedJob):
-        facts.append(("Error class", markup.name(row.error_class), ""))
+        facts.append((gettext("Error class"), markup.name(row.error_class), ""))
     return facts
 
 
@@ -152,14 +162,19 @@ def elsewhere(
     there = ""
     if may_view(request, site, other) and find(other, key):
         there = address_of(site, other, queue, job_id)
-        text = "it is a dead letter" if other is FailedJob else "it was completed"
+        text = (
+            gettext("Job {id} has failed.")
+            if other is FailedJob
+            else gettext("Job {id} has completed.")
+        )
     elif queue in get_settings().queues and _is_live(queue, job_id):
         there = live_address(request, site, queue, job_id)
-        text = "it is to run, or runs"
+        text = gettext("Job {id} is now waiting or running.")
     else:
-        text = "it was discarded, its history was trimmed, or there never was one"
-    kind = model._meta.verbose_name
-    messages.info(request, f"There is no {kind} {markup.spoken(job_id or key)} (any more): {text}.")
+        text = gettext(
+            "Job {id} was not found. It may have been discarded or removed from the history."
+        )
+    messages.info(request, text.format(id=markup.spoken(job_id or key)))
     return HttpResponseRedirect(there or page_at(site, f"{model._meta.model_name}_changelist"))
 
 
@@ -168,9 +183,3 @@ def _is_live(queue: str, job_id: str) -> bool:
         return get_queue(queue).job(job_id) is not None
     except VTRRError:
         return False
-
-
-def _shortened(text: str) -> str:
-    if len(text) <= LONGEST_TEXT:
-        return text
-    return f"{text[:LONGEST_TEXT]}\n… and {len(text) - LONGEST_TEXT:,} characters more"

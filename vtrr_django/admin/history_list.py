@@ -21,11 +21,13 @@ from django.contrib.admin.views.main import (
 from django.core.paginator import InvalidPage, Paginator
 from django.db.models.functions import Left
 from django.http import HttpRequest
+from django.utils.translation import gettext_lazy
 
 from vtrr_django.admin import dates, markup
 from vtrr_django.admin.history_names import History, Recent, Span, known_tasks, recent, spans
 from vtrr_django.admin.history_search import Selection, database_of, lookups
 from vtrr_django.admin.history_window import Place, Window, newest
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.models import FailedJob
 
@@ -34,7 +36,9 @@ REASON_SHOWN: Final = 200
 BEFORE: Final = "before"
 """The parameter with the number of the row before which the list begins."""
 
-UNREADABLE: Final = "Something in the address could not be read, so this is the whole list."
+UNREADABLE: Final = gettext_lazy(
+    "The URL contained an invalid filter, so the list is not filtered."
+)
 
 
 def chosen_in(model: History, params: Mapping[str, str]) -> Selection:
@@ -47,14 +51,14 @@ def chosen_in(model: History, params: Mapping[str, str]) -> Selection:
     known = {*lookups(model), *IGNORED_PARAMS, PAGE_VAR, BEFORE, ERROR_FLAG}
     strange = sorted(params.keys() - known)
     if strange:
-        raise IncorrectLookupParameters(f"expected no parameter {strange[0]!r}")
+        raise IncorrectLookupParameters(f"Unknown query parameter {strange[0]!r}.")
     if "\0" in params.get(SEARCH_VAR, ""):
-        raise IncorrectLookupParameters("expected a search without NUL")
+        raise IncorrectLookupParameters("The search must not contain null characters.")
     selection = Selection.of(model, params)
     if BEFORE in params:
         place = Place.of(params[BEFORE])
         if place.at is None and selection.sorted_by_time:
-            raise IncorrectLookupParameters("expected a place in a list sorted by time")
+            raise IncorrectLookupParameters("The 'before' parameter must include a timestamp.")
     return selection
 
 
@@ -67,7 +71,9 @@ class Facts:
         self.queues = [span.queue for span in self.spans]
         self.recent: Recent = recent(model, self.alias, selection.queue)
         self.tasks = known_tasks(selection.queue) | self.recent.tasks
-        self.selection = selection.knowing(self.tasks)
+        self.selection = selection.knowing(self.tasks).with_error_search(model, self.queues)
+        # With a tenant filter, every row has this key and needs no second lookup.
+        self.names = TenantNames([selection.partition])
 
 
 class HistoryList(ChangeList):
@@ -151,6 +157,9 @@ class HistoryList(ChangeList):
             long += ["reason", "traceback"]
             rows = rows.annotate(reason_begins=Left("reason", REASON_SHOWN + 1))
         found = {row.seq: row for row in rows.defer(*long)}
+        self.facts.names.load(row.partition_key for row in found.values())
+        for row in found.values():
+            row.tenant_names = self.facts.names
         return [found[seq] for seq in seqs if seq in found]
 
     def _place(self) -> None:

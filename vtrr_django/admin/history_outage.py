@@ -14,6 +14,7 @@ from django.template.response import TemplateResponse
 from django.urls import reverse
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.text import capfirst
+from django.utils.translation import gettext
 
 from vtrr_django.admin.history_search import database_of
 from vtrr_django.engines.sql.store import is_missing_table
@@ -32,16 +33,24 @@ def answering(alias: str) -> Iterator[None]:
     try:
         yield
     except ConnectionDoesNotExist as error:
-        raise StoreUnavailable(f"settings.DATABASES has no database {alias!r}") from error
+        raise StoreUnavailable(
+            gettext("Database %(alias)s is not in settings.DATABASES.") % {"alias": repr(alias)}
+        ) from error
     except (DatabaseError, InterfaceError) as error:
         if is_missing_table(error):
             raise StoreUnavailable(
-                f"database {alias!r} lacks tables of vtrr_django; run "
-                f"manage.py migrate --database {alias} ({error})"
+                gettext(
+                    "Database '%(alias)s' is missing the vtrr_django tables (%(error)s). Run "
+                    "“manage.py migrate --database %(alias)s”."
+                )
+                % {"alias": alias, "error": error}
             ) from error
         if isinstance(error, _OURS):  # a statement of ours is wrong
             raise
-        raise StoreUnavailable(f"database {alias!r} did not answer: {error}") from error
+        raise StoreUnavailable(
+            gettext("Database %(alias)s is unavailable: %(error)s")
+            % {"alias": repr(alias), "error": error}
+        ) from error
 
 
 def or_say_why(

@@ -15,11 +15,14 @@ from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.views.main import SEARCH_VAR
 from django.core.exceptions import ValidationError
 from django.db import models, router
-from django.db.models import Q
-from django.db.models.functions import Coalesce
+from django.db.models import Exists, Q
+from django.db.models.functions import Coalesce, Lower
+from django.db.models.lookups import Contains
+from django.utils.translation import gettext
 
 from vtrr_django.admin import dates
 from vtrr_django.admin.history_names import MOST_QUEUES, History, moment_of, queue_names, rows_in
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.models import FailedJob
 
@@ -65,6 +68,7 @@ class Selection:
     Attributes:
         term: what is searched for: an id, msg_id or partition, or a part of a task's name.
         tasks: the tasks whose names have ``term`` in them.
+        search_errors: whether ``term`` is matched against error classes instead of keys.
         seqs: rows chosen one by one.
     """
 
@@ -77,6 +81,7 @@ class Selection:
     until: datetime | None = None
     term: str = ""
     tasks: tuple[str, ...] = ()
+    search_errors: bool = False
     seqs: tuple[int, ...] | None = None
 
     @classmethod
@@ -90,7 +95,7 @@ class Selection:
         if model is not FailedJob:
             chosen.pop("error_class", None)
         if any("\0" in value for value in chosen.values()):
-            raise IncorrectLookupParameters("expected names without NUL")
+            raise IncorrectLookupParameters("Filters must not contain null characters.")
         since, until = _period(moment_of(model), params)
         term = params.get(SEARCH_VAR, "")
         if "\0" in term:
@@ -104,6 +109,22 @@ class Selection:
             return self
         return replace(self, tasks=tuple(sorted(name for name in tasks if wanted in name.lower())))
 
+    def with_error_search(self, model: History, queues: Sequence[str]) -> Selection:
+        """Search error classes too, unless the term is a job ID, msg_id or tenant key.
+
+        Those are found through an index anywhere in the table, while error classes need a scan.
+        Also, a search for tenant "3" must not select the urllib3 errors of other tenants.
+        """
+        if model is not FailedJob or not 0 < len(self.term.strip()) <= _LONGEST:
+            return self
+        table = rows_in(model, database_of(self.queue))
+        rows = table.filter(_some_queue(queues if self.queue is None else [self.queue]))
+        exact = [
+            Exists(rows.filter(**{f"{column}__in": {self.term, self.term.strip()}}))
+            for column in ("id", "msg_id", "partition_key")
+        ]
+        return replace(self, search_errors=not any(table.values_list(*exact).first() or ()))
+
     @property
     def narrow(self) -> bool:
         """Whether an index leads to the rows of one tenant, of one parent, or to given ones."""
@@ -112,7 +133,7 @@ class Selection:
     @property
     def looked_up(self) -> bool:
         """Whether an index finds the rows, which then may lie anywhere in the table."""
-        return self.narrow or (bool(self.term) and not self.tasks)
+        return self.narrow or (bool(self.term) and not self.tasks and not self.search_errors)
 
     @property
     def sorted_by_time(self) -> bool:
@@ -171,6 +192,8 @@ class Selection:
         Few rows have an id: they are looked up first, as no database uses one index for each
         side of an OR dependably.
         """
+        if self.search_errors:
+            return _error_class_contains(self.term) | Q(task_name__in=self.tasks)
         terms = [one for one in {self.term, self.term.strip()} if len(one) <= _LONGEST]
         indexed = rows_in(model, alias).filter(some)
         seqs: set[int] = set()
@@ -186,16 +209,20 @@ class Selection:
 
     def in_words(self) -> str:
         """Return the selection as people say it; "" for everything."""
-        told = [
-            (name.replace("_", " "), getattr(self, name))
-            for name in FILTERS
-            if getattr(self, name) is not None
+        key = self.partition
+        filters = [
+            (gettext("queue"), self.queue),
+            (gettext("task"), self.task),
+            (gettext("error class"), self.error_class),
+            (gettext("tenant"), None if key is None else TenantNames([key]).label(key)),
+            (gettext("parent job"), self.parent),
+            (gettext("failed since"), self.since and f"{self.since:%Y-%m-%d %H:%M}"),
+            (gettext("failed before"), self.until and f"{self.until:%Y-%m-%d %H:%M}"),
+            (gettext("search term"), self.term or None),
         ]
-        words = [f"{name} {value or repr('')}" for name, value in told]
-        words += [f"from {self.since:%Y-%m-%d %H:%M}"] if self.since else []
-        words += [f"before {self.until:%Y-%m-%d %H:%M}"] if self.until else []
-        words += [f"search “{self.term}”"] if self.term else []
-        return ", ".join(words)
+        return ", ".join(
+            f"{label}: {value or repr('')}" for label, value in filters if value is not None
+        )
 
     def to_json(self) -> dict[str, Any]:
         """Return it as values that JSON can carry."""
@@ -216,6 +243,20 @@ class Selection:
             if name in read:
                 read[name] = tuple(read[name])
         return cls(**read)
+
+
+def _error_class_contains(term: str) -> Q:
+    """Match part of an error class, ignoring case.
+
+    The module and the name are matched separately, so that ``json.JSONDecodeError`` finds
+    ``json.decoder.JSONDecodeError``.
+    """
+    module, dot, name = term.strip().rpartition(".")
+    parts = [module + dot, dot + name] if dot else [name]
+    # icontains would be case-sensitive with the column's binary collation on MariaDB.
+    lowered = Q(*(Contains(Lower("error_class"), part.lower()) for part in parts))
+    # Some databases only lowercase ASCII letters.
+    return lowered if term.isascii() else lowered | Q(error_class__icontains=term.strip())
 
 
 def _some_queue(queues: Sequence[str]) -> Q:
@@ -242,7 +283,7 @@ def _period(moment: str, params: Mapping[str, str]) -> tuple[datetime | None, da
 def _moment(text: str) -> datetime:
     try:
         if not text:  # Django reads it as None
-            raise ValueError("expected a time")
+            raise ValueError("The date filter is empty.")
         value: datetime = models.DateTimeField().to_python(text)
         dates.check_year(value.year)
         return dates.as_stored(value)

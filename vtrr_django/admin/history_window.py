@@ -55,7 +55,7 @@ class Place:
         """
         seq, tilde, at = text.partition("~")
         if not (seq.isascii() and seq.isdecimal() and len(seq) <= _DIGITS):
-            raise ValueError("expected the place of a row")
+            raise ValueError("The row number is not valid.")
         if not tilde:
             return cls(seq=int(seq))
         moment = datetime.fromisoformat(at)
@@ -148,7 +148,7 @@ class _Line:
             self.parts = [rows.filter(seq__lt=before.seq) for rows in self.parts]
             return
         if before.at is None:
-            raise ValueError("expected a place in a list sorted by time")
+            raise ValueError("The 'before' parameter must include a timestamp.")
         past = {f"{self.moment}__lte": before.at}
         same = {self.moment: before.at, "seq__gte": before.seq}
         self.parts = [rows.filter(**past).exclude(**same) for rows in self.parts]

@@ -6,9 +6,10 @@ from datetime import datetime
 from typing import Any, Final
 
 from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin.links import partition_query, with_query
-from vtrr_django.admin.markup import key_name, name, number, relative, since
+from vtrr_django.admin.markup import name, number, relative, since, state_label
 from vtrr_django.admin.permissions import PURGE
 from vtrr_django.admin.visit import Visit
 from vtrr_django.domain.job import JobInfo, JobPage
@@ -20,20 +21,27 @@ PER_PAGE: Final = 50
 
 STATES: Final = ("ready", "scheduled", "leased")
 
+_TITLES: Final = {
+    "ready": gettext_lazy("Ready jobs"),
+    "scheduled": gettext_lazy("Scheduled jobs"),
+    "leased": gettext_lazy("Running jobs"),
+}
+
 _HEADS: Final = {
-    "ready": ("Ready for", "Attempts", "Timeouts"),
-    "scheduled": ("Due", "Attempts", "Timeouts"),
-    "leased": ("Leased for", "Lease ends", "Worker", "Attempts", "Timeouts"),
+    "ready": [gettext_lazy("Wait time")],
+    "scheduled": [gettext_lazy("Due")],
+    "leased": [gettext_lazy("Run time"), gettext_lazy("Lease expires"), gettext_lazy("Worker")],
 }
 
 
 def jobs(model_admin: Any, request: HttpRequest, name: str, state: str) -> HttpResponse:
     """Show a page of the jobs in one state."""
     if state not in STATES:
-        raise Http404(f"expected one of {', '.join(STATES)}, got {state!r}")
+        raise Http404(gettext("Unknown job state: %(state)s") % {"state": state})
     visit = Visit(model_admin, request, name)
     key = "" if "none" in request.GET else request.GET.get("partition") or None
     page, now, trouble = _look_at_page(visit, state, key)
+    visit.names.load([key, *(job.partition_key for job in page.jobs)])
     links = visit.links
     onward = ""
     if page.next is not None:
@@ -42,18 +50,18 @@ def jobs(model_admin: Any, request: HttpRequest, name: str, state: str) -> HttpR
         )
     return visit.render(
         "jobs.html",
-        f"{state.capitalize()} jobs",
+        str(_TITLES[state]),
         {
             "state": state,
-            "states": [(one, links.jobs(name, one, key)) for one in STATES],
+            "states": [(one, state_label(one), links.jobs(name, one, key)) for one in STATES],
             "key": key,
-            "key_name": None if key is None else key_name(key),
+            "key_name": None if key is None else visit.names.html(key),
             "key_url": None if key is None else links.partition(name, key),
             "all_url": links.jobs(name, state),
             "first_url": links.jobs(name, state, key) if "after" in request.GET else "",
             "next_url": onward,
             "trouble": trouble,
-            "heads": _HEADS[state],
+            "heads": [*_HEADS[state], gettext("Retries used"), gettext("Expired leases")],
             "jobs": [_line(visit, job, now) for job in page.jobs],
             "may_cancel": state != "leased" and visit.may(PURGE) and bool(page.jobs),
             "cancel_url": links.to("do", name, "cancel"),
@@ -91,7 +99,7 @@ def _line(visit: Visit, job: JobInfo, now: datetime | None) -> dict[str, Any]:
         "name": name(job.id),
         "url": visit.links.job(visit.queue.name, job.id),
         "task": name(job.task_name),
-        "partition": key_name(job.partition_key),
+        "partition": visit.names.html(job.partition_key),
         "partition_url": visit.links.partition(visit.queue.name, job.partition_key),
         "priority": number(job.priority),
         "weight": number(job.weight),

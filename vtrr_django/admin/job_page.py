@@ -7,12 +7,22 @@ from functools import partial
 from typing import Any, Final
 
 from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext
 
 from vtrr_django.admin.attempts import earlier_attempts
 from vtrr_django.admin.family import Family
 from vtrr_django.admin.history_job import key_of
 from vtrr_django.admin.links import Button, unquoted
-from vtrr_django.admin.markup import aware, cut, duration, key_name, name, number, when
+from vtrr_django.admin.markup import (
+    aware,
+    cut,
+    duration,
+    name,
+    number,
+    shortened,
+    state_label,
+    when,
+)
 from vtrr_django.admin.permissions import PURGE, REQUEUE, SEE_PAYLOADS
 from vtrr_django.admin.visit import Visit
 from vtrr_django.conf import get_settings
@@ -61,7 +71,8 @@ def job(model_admin: Any, request: HttpRequest, name: str, quoted_id: str) -> Ht
     elif ended is not None:
         context |= _common(visit, ended) | _past(visit, ended, now)
     found = live is not None or ended is not None or bool(trouble)
-    return visit.render("job.html", f"Job {cut(job_id)}", context, status=200 if found else 404)
+    title = gettext("Job %(id)s") % {"id": cut(job_id)}
+    return visit.render("job.html", title, context, status=200 if found else 404)
 
 
 def _ended(store: Store, queue: str, job_id: str) -> Ended | None:
@@ -95,19 +106,20 @@ def _common(visit: Visit, one: JobInfo | Ended) -> dict[str, Any]:
     """Return what is shown of any job."""
     queue, may_see = visit.queue.name, visit.may(SEE_PAYLOADS)
     arguments = arguments_for_people(one.task_name, one.payload) if may_see else ""
+    visit.names.load([one.partition_key])
     return {
         "known": True,
         "may_see": may_see,
-        "arguments": shortened(arguments),
-        "partition": key_name(one.partition_key),
+        "arguments": shortened(arguments, LONGEST_TEXT),
+        "partition": visit.names.html(one.partition_key),
         "partition_url": visit.links.partition(queue, one.partition_key),
         "parent": name(one.parent_id) if one.parent_id else "",
         "task": name(one.task_name),
         "numbers": [
-            ("Priority", number(one.priority)),
-            ("Weight", number(one.weight)),
-            ("Retries used", number(one.delivery_count)),
-            ("Timeouts", number(one.timeouts)),
+            (gettext("Priority"), number(one.priority)),
+            (gettext("Weight"), number(one.weight)),
+            (gettext("Retries used"), number(one.delivery_count)),
+            (gettext("Expired leases"), number(one.timeouts)),
             ("msg_id", name(one.msg_id)),
         ],
     }
@@ -115,22 +127,27 @@ def _common(visit: Visit, one: JobInfo | Ended) -> dict[str, Any]:
 
 def _live(visit: Visit, live: JobInfo, now: datetime | None) -> dict[str, Any]:
     """Return what is shown of a live job besides."""
-    joined = "Due" if live.state is State.SCHEDULED else "Joined its line"
-    facts = [("Enqueued", when(live.enqueued_at, now)), (joined, when(live.ready_at, now))]
+    joined = gettext("Due at") if live.state is State.SCHEDULED else gettext("Ready at")
+    facts = [
+        (gettext("Enqueued at"), when(live.enqueued_at, now)),
+        (joined, when(live.ready_at, now)),
+    ]
     buttons, state = [], live.state.name.lower()
     if live.state is State.LEASED:
         facts += [
-            ("Worker", name(live.worker_id)),
-            ("Leased", when(live.leased_at, now)),
-            ("Lease ends", when(live.lease_expires_at, now)),
+            (gettext("Worker"), name(live.worker_id)),
+            (gettext("Started at"), when(live.leased_at, now)),
+            (gettext("Lease expires"), when(live.lease_expires_at, now)),
         ]
     elif visit.may(PURGE):
         # A job that was cancelled has no page to come back to.
         onward = visit.links.jobs(visit.queue.name, state, live.partition_key)
         buttons.append(
-            _button(visit, "cancel", "Cancel", live.id, onward=onward, css="vtrr-danger")
+            _button(
+                visit, "cancel", gettext("Cancel job"), live.id, onward=onward, css="vtrr-danger"
+            )
         )
-    return {"state": state, "facts": facts, "buttons": buttons}
+    return {"state": state, "state_label": state_label(state), "facts": facts, "buttons": buttons}
 
 
 def _past(visit: Visit, ended: Ended, now: datetime | None) -> dict[str, Any]:
@@ -138,21 +155,24 @@ def _past(visit: Visit, ended: Ended, now: datetime | None) -> dict[str, Any]:
     dead = isinstance(ended, FailedJob)
     at = ended.failed_at if isinstance(ended, FailedJob) else ended.completed_at
     facts = [
-        ("Enqueued", when(aware(ended.created_at), now)),
-        ("Joined its line", when(aware(ended.ready_at), now)),
-        ("Leased", when(aware(ended.claimed_at), now)),
-        ("Failed" if dead else "Completed", when(aware(at), now)),
-        ("Ran for", duration(ended.runtime)),
-        ("Worker", name(ended.worker_id)),
+        (gettext("Enqueued at"), when(aware(ended.created_at), now)),
+        (gettext("Ready at"), when(aware(ended.ready_at), now)),
+        (gettext("Started at"), when(aware(ended.claimed_at), now)),
+        (gettext("Failed at") if dead else gettext("Completed at"), when(aware(at), now)),
+        (gettext("Run time"), duration(ended.runtime)),
+        (gettext("Worker"), name(ended.worker_id)),
     ]
     shown: dict[str, Any] = {"state": _state(type(ended)), "facts": facts, "buttons": []}
+    shown["state_label"] = state_label(shown["state"])
     key = key_of(visit.queue.name, ended.id)
     shown["row_url"] = visit.links.ended_job(type(ended), key)
     if isinstance(ended, FailedJob):
-        facts.append(("Error", name(ended.error_class)))
-        shown["reason"] = shortened(ended.reason) if visit.may(SEE_PAYLOADS) else ""
+        facts.append((gettext("Error class"), name(ended.error_class)))
+        shown["reason"] = shortened(ended.reason, LONGEST_TEXT) if visit.may(SEE_PAYLOADS) else ""
         if visit.may(REQUEUE):
-            shown["buttons"] = [_button(visit, "requeue", "Requeue", ended.id, onward=visit.here)]
+            shown["buttons"] = [
+                _button(visit, "requeue", gettext("Requeue"), ended.id, onward=visit.here)
+            ]
     return shown
 
 
@@ -161,10 +181,3 @@ def _button(
 ) -> Button:
     url = visit.links.to("do", visit.queue.name, verb)
     return Button(label=label, url=url, fields={"id": job_id, "next": onward}, css=css)
-
-
-def shortened(text: str) -> str:
-    """Return the beginning of a text that is too long for a page, and how much is missing."""
-    if len(text) <= LONGEST_TEXT:
-        return text
-    return f"{text[:LONGEST_TEXT]}\n… and {len(text) - LONGEST_TEXT:,} characters more"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from itertools import groupby
 from operator import itemgetter
@@ -11,7 +11,8 @@ from typing import Final
 
 from django.utils import timezone
 from django.utils.html import format_html, format_html_join
-from django.utils.safestring import SafeString, mark_safe
+from django.utils.safestring import SafeString
+from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.domain import durations
 from vtrr_django.overview import COUNTED
@@ -23,7 +24,18 @@ NOTHING: Final = "–"
 NO_KEY: Final = '""'
 """How the partition of jobs that were published without one is written."""
 
-REST_NAME: Final = "all others"
+_STATES: Final = {
+    "ready": gettext_lazy("Ready"),
+    "scheduled": gettext_lazy("Scheduled"),
+    "leased": gettext_lazy("Running"),
+    "running": gettext_lazy("Running"),
+    "failed": gettext_lazy("Failed"),
+    "completed": gettext_lazy("Completed"),
+    "paused": gettext_lazy("Paused"),
+    "waiting": gettext_lazy("Waiting"),
+    "at its limit": gettext_lazy("At limit"),
+    "idle": gettext_lazy("Idle"),
+}
 
 _JOINERS: Final = "\u200c\u200d"
 _BLANK: Final = "\u034f\u115f\u1160\u17b4\u17b5\u2800\u3164\uffa0"
@@ -49,9 +61,31 @@ def counted(value: int | None) -> str:
     return f"{COUNTED:,}+"
 
 
-def count(value: int, what: str, plural: str = "") -> str:
-    """Return ``1 job``, ``1,200 jobs``."""
-    return f"{value:,} {what if value == 1 else plural or what + 's'}"
+def state_label(state: str) -> str:
+    """Return the translated label of a job's or a tenant's state."""
+    return str(_STATES[state])
+
+
+def listing(items: Sequence[str], total: int) -> str:
+    """Return ``a, b`` or, if there are more than these, ``a, b and 3 more``."""
+    joined, more = ", ".join(items), total - len(items)
+    if more <= 0:
+        return joined
+    return ngettext("%(items)s and %(count)s more", "%(items)s and %(count)s more", more) % {
+        "count": number(more),
+        "items": joined,
+    }
+
+
+def shortened(text: str, longest: int) -> str:
+    """Truncate a long text, and add how many characters were left out."""
+    more = len(text) - longest
+    if more <= 0:
+        return text
+    note = ngettext("… and %(count)s more character", "… and %(count)s more characters", more) % {
+        "count": number(more)
+    }
+    return f"{text[:longest]}\n{note}"
 
 
 def percent(part: float | None) -> str:
@@ -105,7 +139,8 @@ def since(moment: datetime | None, now: datetime | None) -> str | SafeString:
 def distance(moment: datetime, now: datetime) -> str:
     """Return ``in 3 min`` or ``3 min ago``."""
     apart = duration(abs((moment - now).total_seconds()))
-    return f"in {apart}" if moment > now else f"{apart} ago"
+    text = gettext("in {duration}") if moment > now else gettext("{duration} ago")
+    return text.format(duration=apart)
 
 
 def relative(moment: datetime | None, now: datetime | None) -> str | SafeString:
@@ -185,13 +220,6 @@ def name(text: str | None) -> str | SafeString:
     if len(text) <= LONGEST_NAME:
         return format_html('<bdi dir="auto">{}</bdi>', _marked(text))
     return format_html('<bdi dir="auto" title="{}">{}</bdi>', visible(text), _marked(cut(text)))
-
-
-def key_name(partition_key: str) -> str | SafeString:
-    """Return a partition's key; what stands for no key says so."""
-    if partition_key:
-        return name(partition_key)
-    return mark_safe('<bdi title="jobs that were published without a partition key">""</bdi>')
 
 
 def spoken(text: str) -> str:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext
 
 from vtrr_django.admin.buttons import partition_buttons
-from vtrr_django.admin.markup import LONGEST_NAME, NOTHING, duration, key_name, number, spoken
+from vtrr_django.admin.markup import LONGEST_NAME, NOTHING, duration, number, state_label
 from vtrr_django.admin.permissions import STEER
 from vtrr_django.admin.queue_pages import Fact
 from vtrr_django.admin.tenants import Row, rows_of
@@ -32,17 +33,19 @@ def partition(model_admin: Any, request: HttpRequest, name: str) -> HttpResponse
         raise Http404(str(error)) from error
     row, trouble, history_trouble, notes = _look(visit, key)
     stats = row.stats
+    visit.names.load([key])
     return visit.render(
         "partition.html",
-        f"Partition {spoken(key)}",
+        gettext("Tenant %(tenant)s") % {"tenant": visit.names.text(key)},
         {
             "key": key,
-            "key_name": key_name(key),
+            "key_name": visit.names.html(key),
             "key_is_long": len(key) > LONGEST_NAME,
             "trouble": trouble,
             "history_trouble": history_trouble,
             "notes": notes,
             "state": "" if trouble else row.state,
+            "state_label": state_label(row.state),
             "facts": [*_live(visit, row, trouble), *_past(visit, row, history_trouble)],
             "buttons": [] if trouble else partition_buttons(visit, name, stats),
             "may_steer": visit.may(STEER) and not trouble,
@@ -81,7 +84,10 @@ def _as_declared(queue: Queue, key: str) -> tuple[list[PartitionStats], list[str
         share = declared_shares(queue.config.shares, [key]).get(key, 1.0)
     except (ConfigurationError, ValidationError):  # what it says may quote anything
         notes.append(
-            "SHARES did not tell its share, so 1 is shown. It can be steered all the same."
+            gettext(
+                "The SHARES setting failed for this tenant, so its share is shown as 1. You can "
+                "still pause the tenant or change its settings."
+            )
         )
     limit = queue.config.default_limit
     return [PartitionStats(partition_key=key, share=share, limit=limit)], notes
@@ -91,40 +97,44 @@ def _live(visit: Visit, row: Row, trouble: str) -> list[Fact]:
     stats, links, name = row.stats, visit.links, visit.queue.name
     if trouble:
         return []
-    limit = "no limit" if stats.limit is None else f"limit {stats.limit:,}"
+    limit = gettext("No limit") if stats.limit is None else number(stats.limit)
     counts = [("ready", stats.ready), ("scheduled", stats.scheduled), ("leased", stats.leased)]
     return [
         *(
-            Fact(label=state, value=number(n), url=links.jobs(name, state, row.key) if n else None)
+            Fact(
+                label=state_label(state),
+                value=number(n),
+                url=links.jobs(name, state, row.key) if n else None,
+            )
             for state, n in counts
         ),
-        Fact(label="share", value=number(stats.share)),
-        Fact(label="at once", value=limit),
-        Fact(label="oldest wait", value=duration(row.oldest_wait)),
-        Fact(label="virtual-time lag", value=number(round(stats.lag, 2))),
+        Fact(label=gettext("Share"), value=number(stats.share)),
+        Fact(label=gettext("Concurrency limit"), value=limit),
+        Fact(label=gettext("Oldest ready job"), value=duration(row.oldest_wait)),
+        Fact(label=gettext("Virtual time lag"), value=number(round(stats.lag, 2))),
     ]
 
 
 def _past(visit: Visit, row: Row, trouble: str) -> list[Fact]:
     past: Tenant = row.past
     links, query = visit.links, {"queue": visit.queue.name, "partition": row.key}
-    hour = "in the last hour"
+    hour = gettext("in the last hour")
     return [
-        Fact(label="p50 wait", value=duration(row.wait(0.5)), about=hour),
-        Fact(label="p95 wait", value=duration(row.p95), about=hour),
+        Fact(label=gettext("Median wait"), value=duration(row.wait(0.5)), about=hour),
+        Fact(label=gettext("95th percentile wait"), value=duration(row.p95), about=hour),
         Fact(
-            label="worker time",
+            label=gettext("Worker time"),
             value=duration(past.worker_seconds) if past.leases else NOTHING,
             about=hour,
         ),
         Fact(
-            label="failed",
+            label=gettext("Failed"),
             value=number(None if trouble else past.failed),
             url=links.ended(FailedJob, **query),
             about=hour,
         ),
         Fact(
-            label="completed",
+            label=gettext("Completed"),
             value=number(None if trouble else past.completed),
             url=links.ended(CompletedJob, **query),
             about=hour,

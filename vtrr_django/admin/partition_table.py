@@ -4,30 +4,52 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final
 
 from django.core.paginator import Page, Paginator
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext_lazy, ngettext
 
 from vtrr_django.admin.buttons import pause_button
 from vtrr_django.admin.links import Button, with_query
-from vtrr_django.admin.markup import NOTHING, count, duration, key_name, number, percent
+from vtrr_django.admin.markup import NOTHING, duration, number, percent, state_label
 from vtrr_django.admin.tenants import DEFAULT_SORT, SORTS, Row, matching, ordered
 from vtrr_django.admin.visit import Visit
 
 PER_PAGE: Final = 50
 
 _COLUMNS: Final = (
-    ("key", "Partition", ""),
-    ("", "State", ""),
-    ("ready", "Ready", "jobs that could run now"),
-    ("", "Scheduled", "jobs that are due later"),
-    ("leased", "Leased / limit", "jobs that run, and how many may at once"),
-    ("share", "Share", "how much of the queue it is due, relative to the others"),
-    ("oldest", "Oldest wait", "how long its longest-waiting job has been ready"),
-    ("p95", "Wait p50 / p95", "half, and 95 of 100, of the last hour's jobs waited no longer"),
-    ("lag", "Lag", "how far its virtual time is ahead of the queue's: the larger, the later"),
-    ("seconds", "Worker time / due", "its part of the last hour's, and the part it was due"),
+    ("key", gettext_lazy("Tenant"), gettext_lazy("Sort by tenant key")),
+    ("ready", gettext_lazy("Ready"), gettext_lazy("Jobs that are due and waiting for a worker")),
+    ("", gettext_lazy("Scheduled"), gettext_lazy("Jobs that are due later")),
+    (
+        "leased",
+        gettext_lazy("Running / limit"),
+        gettext_lazy("Running jobs and the concurrency limit"),
+    ),
+    ("", gettext_lazy("State"), ""),
+    (
+        "share",
+        gettext_lazy("Share"),
+        gettext_lazy("The tenant's share of the queue, relative to other tenants"),
+    ),
+    ("oldest", gettext_lazy("Oldest ready job"), gettext_lazy("Age of the oldest ready job")),
+    (
+        "p95",
+        gettext_lazy("Wait p50 / p95"),
+        gettext_lazy("Median and 95th percentile wait time in the last hour"),
+    ),
+    (
+        "lag",
+        gettext_lazy("Lag"),
+        gettext_lazy("Virtual time lag. A tenant with a higher lag gets its next turn later."),
+    ),
+    (
+        "seconds",
+        gettext_lazy("Worker time / fair share"),
+        gettext_lazy("Worker time used in the last hour, and the tenant's fair share of it"),
+    ),
 )
 
 
@@ -48,12 +70,13 @@ class Line:
     key: str | SafeString
     url: str
     state: str
+    state_label: str
     cells: Sequence[str | SafeString]
     button: Button | None
 
 
 class PartitionTable:
-    """What the address asks for: ``q`` begins the keys, ``o`` sorts, ``p`` is the page."""
+    """What the address asks for: ``q`` searches, ``o`` sorts, ``p`` is the page."""
 
     def __init__(self, visit: Visit, rows: Sequence[Row]) -> None:
         asked = visit.request.GET
@@ -61,10 +84,20 @@ class PartitionTable:
         self.searched = asked.get("q", "")
         sort = asked.get("o", "")
         self._sort = sort if sort.removeprefix("-") in SORTS else DEFAULT_SORT
-        found = ordered(rows, self._sort)
+        self._rows = ordered(rows, self._sort)
+
+    @property
+    def tenant_keys(self) -> list[str]:
+        """The keys whose names must be loaded first. A search needs all of them."""
+        return [row.key for row in (self._rows if self.searched else self.page.object_list)]
+
+    @cached_property
+    def page(self) -> Page[Row]:
+        """The requested page of matching tenants."""
+        rows = self._rows
         if self.searched:
-            found = matching(found, self.searched)
-        self.page: Page[Row] = Paginator(found, PER_PAGE).get_page(asked.get("p"))
+            rows = matching(rows, self.searched, self._visit.names)
+        return Paginator(rows, PER_PAGE).get_page(self._visit.request.GET.get("p"))
 
     @property
     def total(self) -> int:
@@ -74,12 +107,14 @@ class PartitionTable:
     @property
     def counted(self) -> str:
         """How many match, in words."""
-        return count(self.total, "partition")
+        return ngettext("%(count)s tenant", "%(count)s tenants", self.total) % {
+            "count": number(self.total)
+        }
 
     @property
     def heads(self) -> list[Head]:
         """The heads of the columns; those that sort lead to it."""
-        return [self._head(*column) for column in _COLUMNS]
+        return [self._head(sort, str(label), str(about)) for sort, label, about in _COLUMNS]
 
     def _head(self, sort: str, label: str, about: str) -> Head:
         if not sort:
@@ -128,9 +163,10 @@ class PartitionTable:
         visit, stats = self._visit, row.stats
         name = visit.queue.name
         return Line(
-            key=key_name(row.key),
+            key=visit.names.html(row.key),
             url=visit.links.partition(name, row.key),
             state=row.state,
+            state_label=state_label(row.state),
             cells=[
                 number(stats.ready),
                 number(stats.scheduled),

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin.markup import name, number
 
@@ -99,8 +100,6 @@ def columns(
     description: str,
     times: Sequence[str],
     series: Sequence[Series],
-    *,
-    what: str = "",
 ) -> Plot:
     """Return a plot of stacked columns, one for each time.
 
@@ -110,21 +109,22 @@ def columns(
         description: how to read it.
         times: the labels of the columns.
         series: what is stacked, the lowest first, each with one value per time.
-        what: of what the highest column is so many.
     """
     highest = _highest(series)
+    legend = [(one.css, name(one.label)) for one in series]
     if not highest:
-        return Plot(ident=ident, title=title, description=description)
+        return Plot(ident=ident, title=title, description=description, legend=legend)
     return Plot(
         ident=ident,
         title=title,
         description=description,
         svg=_columns(ident, title, description, series, css="vtrr-columns", times=times),
-        top=f"{number(highest)} {what}".strip(),
+        top=ngettext("%(count)s job", "%(count)s jobs", int(highest))
+        % {"count": number(int(highest))},
         first=times[0],
         last=times[-1],
-        legend=[(one.css, name(one.label)) for one in series] if len(series) > 1 else (),
-        heads=["time", *(name(one.label) for one in series)],
+        legend=legend,
+        heads=[gettext("Time"), *(name(one.label) for one in series)],
         rows=[
             [time, *(number(one.values[index]) for one in series)]
             for index, time in enumerate(times)
@@ -133,12 +133,18 @@ def columns(
 
 
 def lying(
-    ident: str, title: str, description: str, bars: Sequence[Bar], heads: Sequence[str]
+    ident: str,
+    title: str,
+    description: str,
+    bars: Sequence[Bar],
+    heads: Sequence[str],
+    *,
+    legend: Sequence[tuple[str, str]] = (),
 ) -> Plot:
     """Return a plot of lying bars; ``heads`` names the columns of its table."""
     most = max([max(bar.value, bar.mark or 0.0) for bar in bars], default=0.0)
     if not most:
-        return Plot(ident=ident, title=title, description=description)
+        return Plot(ident=ident, title=title, description=description, legend=legend)
     drawn = _join(_lying(index, bar, 100 / most) for index, bar in enumerate(bars))
     return Plot(
         ident=ident,
@@ -154,6 +160,7 @@ def lying(
             lines=len(bars),
         ),
         labels=[(name(bar.label), bar.text) for bar in bars],
+        legend=legend,
         heads=heads,
         rows=[[name(bar.label), *bar.cells] for bar in bars],
     )
@@ -192,9 +199,12 @@ def _column(
     if not times:
         return _join(parts)
     told = ", ".join(f"{one.label} {one.values[index]:,}" for one in series if one.values[index])
+    if not told:
+        known = any(one.values[index] is not None for one in series)
+        told = gettext("No jobs") if known else gettext("No data")
     return format_html(
         "<g><title>{}</title>{}{}</g>",
-        f"{times[index]}: {told or 'nothing'}",
+        f"{times[index]}: {told}",
         _rect("vtrr-hit", x, 0, STEP, HEIGHT),
         _join(parts),
     )

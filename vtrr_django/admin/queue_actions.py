@@ -16,9 +16,11 @@ from django.http import (
     HttpResponse,
     HttpResponseRedirect,
 )
+from django.utils.translation import gettext, ngettext
 
+from vtrr_django.admin import bulk
 from vtrr_django.admin.links import back
-from vtrr_django.admin.markup import count, counted, key_name, number, spoken
+from vtrr_django.admin.markup import counted, listing, number, spoken
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER
 from vtrr_django.admin.visit import Visit
 from vtrr_django.engines.sql.store import Store
@@ -45,7 +47,7 @@ class Done:
     """What an action did.
 
     Attributes:
-        told: what the user is told.
+        told: the message for the user, without the name of the queue or tenant.
         logged: what is written down; "": nothing was changed.
         stopped: what stopped it half way; None: it was done to its end.
         level: of the message.
@@ -83,21 +85,19 @@ def _as_far_as_it_goes(verb: Callable[[], T]) -> tuple[T | int, VTRRError | None
 
 def _pause(queue: Queue, visit: Visit) -> Done:
     key = _key(visit)
-    what = _what(queue, key)
     if _is_paused(queue, key):
-        return _no_change(f"{what} was paused already.")
+        return _no_change(gettext("Already paused."))
     _, stopped = _as_far_as_it_goes(lambda: queue.pause(key))
-    told = f"{what} is paused: what runs, ends; nothing new starts."
-    return Done(told=told, logged="Paused", stopped=stopped)
+    told = gettext("Paused. Running jobs will finish. No new jobs will start.")
+    return Done(told=told, logged=gettext("Paused."), stopped=stopped)
 
 
 def _resume(queue: Queue, visit: Visit) -> Done:
     key = _key(visit)
-    what = _what(queue, key)
     if not _is_paused(queue, key):
-        return _no_change(f"{what} was not paused.")
+        return _no_change(gettext("Not paused, so there is nothing to resume."))
     _, stopped = _as_far_as_it_goes(lambda: queue.resume(key))
-    return Done(told=f"{what} is resumed.", logged="Resumed", stopped=stopped)
+    return Done(told=gettext("Resumed."), logged=gettext("Resumed."), stopped=stopped)
 
 
 def _reclaim(queue: Queue, visit: Visit) -> Done:
@@ -105,10 +105,11 @@ def _reclaim(queue: Queue, visit: Visit) -> Done:
     with suppress(*TROUBLE):  # what is counted is kept for the next time
         queue.measure()
     if not back:
-        return _no_change(f"Queue {queue.name}: no lease had run out.")
-    told = f"{count(back, 'lease')} that had run out came back"
-    told_of = f"Queue {queue.name}: {told}."
-    return Done(told=told_of, logged=f"Reclaimed: {told}", stopped=stopped)
+        return _no_change(gettext("There are no expired leases to reclaim."))
+    told = ngettext(
+        "Reclaimed %(count)s expired lease.", "Reclaimed %(count)s expired leases.", back
+    ) % {"count": number(back)}
+    return Done(told=told, logged=told, stopped=stopped)
 
 
 def _requeue(queue: Queue, visit: Visit) -> Done:
@@ -116,9 +117,9 @@ def _requeue(queue: Queue, visit: Visit) -> Done:
     if ids:
         requeued, stopped = _as_far_as_it_goes(lambda: queue.requeue(ids))
         if not requeued:
-            return _no_change("It was no dead letter any more: requeued already, or discarded.")
-        told = f"{_counted(requeued)} requeued."
-        return Done(told=told, logged=f"Requeued {_named(requeued)}", stopped=stopped)
+            return _no_change(gettext("The job has already been requeued or discarded."))
+        told = bulk.REQUEUE.done(_count(requeued))
+        return Done(told=told, logged=_with_ids(told, requeued), stopped=stopped)
     return _requeue_all(queue)
 
 
@@ -127,13 +128,16 @@ def _requeue_all(queue: Queue) -> Done:
     queue.archive()  # so that the dead letters on their way count
     requeued, stopped = _as_far_as_it_goes(lambda: _requeue_some(queue, _failed(queue, store)))
     if not requeued:
-        return _no_change(f"Queue {queue.name} has no dead letters to requeue.")
-    letters, left = count(requeued, "dead letter"), 0
+        return _no_change(gettext("There are no failed jobs to requeue."))
+    told = logged = bulk.REQUEUE.done(requeued)
+    left = 0
     with suppress(*TROUBLE):  # they are requeued, whatever becomes of this look
         left = _failed(queue, store)
-    rest = f"; {counted(left)} {'is' if left == 1 else 'are'} left" if left else ""
-    told = f"Queue {queue.name}: {letters} requeued{rest}."
-    return Done(told=told, logged=f"Requeued {letters}", stopped=stopped)
+    if left:
+        told += " " + ngettext(
+            "%(count)s failed job remains.", "%(count)s failed jobs remain.", left
+        ) % {"count": counted(left)}
+    return Done(told=told, logged=logged, stopped=stopped)
 
 
 def _requeue_some(queue: Queue, most: int) -> int:
@@ -152,39 +156,61 @@ def _requeue_some(queue: Queue, most: int) -> int:
 
 
 def _set_share(queue: Queue, visit: Visit) -> Done:
-    return _configure(queue, visit, "share", float, "its declared share")
+    return _configure(
+        queue,
+        visit,
+        "share",
+        float,
+        changed=gettext("Set the share to {value}."),
+        reset=gettext("Reset the share to the default."),
+    )
 
 
 def _set_limit(queue: Queue, visit: Visit) -> Done:
-    return _configure(queue, visit, "limit", int, "the queue's default limit")
+    return _configure(
+        queue,
+        visit,
+        "limit",
+        int,
+        changed=gettext("Set the concurrency limit to {value}."),
+        reset=gettext("Reset the concurrency limit to the default."),
+    )
 
 
 def _configure(
-    queue: Queue, visit: Visit, name: str, kind: Callable[[str], Any], default: str
+    queue: Queue, visit: Visit, name: str, kind: Callable[[str], Any], *, changed: str, reset: str
 ) -> Done:
     key, given = _needed_key(visit), _given(visit, name)
     value = None if given is None else _parsed(given, kind, name)
     before = _settings_of(queue, key)
     _, stopped = _as_far_as_it_goes(lambda: queue.set_partition(key, **{name: value}))
-    now = default if value is None else f"the {name} {number(value)}"
     with suppress(*TROUBLE):  # it is set, whatever becomes of this look
         if before == _settings_of(queue, key):
-            return _no_change(f"{_what(queue, key)} had {now} already.")
-    told = f"{_what(queue, key)} has {now}."
-    return Done(told=told, logged=f"Gave it {now}", stopped=stopped)
+            return _no_change(gettext("The setting already has this value."))
+    told = reset if value is None else changed.format(value=number(value))
+    return Done(told=told, logged=told, stopped=stopped)
 
 
 def _cancel(queue: Queue, visit: Visit) -> Done:
     ids = visit.request.POST.getlist("id")
     if not ids:
-        return Done(told="Choose the jobs to cancel first.", level=messages.WARNING)
+        return Done(told=gettext("Select the jobs to cancel first."), level=messages.WARNING)
     cancelled, stopped = _as_far_as_it_goes(lambda: queue.cancel(ids))
     left = len(dict.fromkeys(ids)) - len(cancelled) if isinstance(cancelled, list) else 0
-    why = f"; {left:,} did not wait any more: leased, ended or cancelled already" if left else ""
+    why = ""
+    if left:
+        why = " " + ngettext(
+            "%(count)s job was already running, finished or cancelled.",
+            "%(count)s jobs were already running, finished or cancelled.",
+            left,
+        ) % {"count": number(left)}
     if not cancelled:
-        return _no_change(f"No job was cancelled{why}.")
-    told = f"{_counted(cancelled)} cancelled{why}."
-    return Done(told=told, logged=f"Cancelled {_named(cancelled)}", stopped=stopped)
+        return _no_change(gettext("No jobs were cancelled.") + why)
+    n = _count(cancelled)
+    told = ngettext("Cancelled %(count)s job.", "Cancelled %(count)s jobs.", n) % {
+        "count": number(n)
+    }
+    return Done(told=told + why, logged=_with_ids(told, cancelled), stopped=stopped)
 
 
 VERBS: Final[Mapping[str, tuple[str, Callable[[Queue, Visit], Done]]]] = {
@@ -205,13 +231,13 @@ VERBS: Final[Mapping[str, tuple[str, Callable[[Queue, Visit], Done]]]] = {
 def do(model_admin: Any, request: HttpRequest, name: str, verb: str) -> HttpResponse:
     """Do what a button says, and lead back to its page."""
     if verb not in VERBS:
-        raise Http404(f"expected one of {', '.join(VERBS)}, got {verb!r}")
+        raise Http404(gettext("Unknown action: %(action)s") % {"action": verb})
     permission, act = VERBS[verb]
     visit = Visit(model_admin, request, name, permission)
     if request.method == "POST":
         _carry_out(visit, act)
     else:  # the log-in page leads here when a session had ended
-        messages.info(request, "Nothing was done: press the button again.")
+        messages.info(request, gettext("Nothing was changed. Click the button again."))
     return HttpResponseRedirect(back(request, visit.links.to("detail", name)))
 
 
@@ -231,15 +257,19 @@ def purge(model_admin: Any, request: HttpRequest, name: str) -> HttpResponse:
     if request.method == "POST":
         asked = _asked(visit)
         if trouble:
-            messages.error(request, f"Nothing was done: {trouble}")
+            messages.error(request, gettext("Nothing was changed. %(error)s") % {"error": trouble})
             return HttpResponseRedirect(back(request, visit.links.to("detail", name)))
         agreed = asked is not None and "since" in request.POST
         if agreed or ready + scheduled <= (asked or 0):
             _carry_out(visit, _purge)
             return HttpResponseRedirect(back(request, visit.links.to("detail", name)))
         grew = asked is not None
-        more = "more jobs wait than you were asked" if grew else "you were not asked"
-        messages.warning(request, f"Nothing was purged: {more} about.")
+        warning = (
+            gettext("Nothing was purged because more jobs have arrived. Confirm the new number.")
+            if grew
+            else gettext("Nothing was purged. Confirm the purge first.")
+        )
+        messages.warning(request, warning)
     return _question(visit, key, ready, scheduled, {"trouble": trouble, "grew": grew})
 
 
@@ -248,18 +278,19 @@ def _question(
 ) -> HttpResponse:
     """Return the page that asks whether to purge, and names the number."""
     name, links, waiting = visit.queue.name, visit.links, ready + scheduled
+    visit.names.load([key])
     context: dict[str, Any] = {
         **more,
         "key": key,
-        "key_name": None if key is None else key_name(key),
-        "jobs": count(waiting, "job"),
+        "key_name": None if key is None else visit.names.html(key),
+        "jobs": number(waiting),
         "ready": number(ready),
         "scheduled": number(scheduled),
         "seen": str(waiting),
-        "any": waiting > 0,
+        "waiting": waiting,
         "cancel_url": links.to("detail", name) if key is None else links.partition(name, key),
     }
-    return visit.render("purge.html", "Purge?", context)
+    return visit.render("purge.html", gettext("Purge waiting jobs"), context)
 
 
 def _asked(visit: Visit) -> int | None:
@@ -270,31 +301,45 @@ def _asked(visit: Visit) -> int | None:
 
 def _purge(queue: Queue, visit: Visit) -> Done:
     key = _key(visit)
-    what = _what(queue, key)
     removed, stopped = _as_far_as_it_goes(lambda: queue.purge(key))
     if not removed:
-        return _no_change(f"{what}: no job waited; nothing was purged.")
-    jobs, since = count(removed, "waiting job"), removed - (_asked(visit) or 0)
-    of_these = f", {since:,} more than you were asked about" if since > 0 else ""
-    told = f"{what}: {jobs} purged{of_these}."
-    return Done(told=told, logged=f"Purged {jobs}", stopped=stopped)
+        return _no_change(gettext("There are no waiting jobs to purge."))
+    told = logged = ngettext(
+        "Purged %(count)s waiting job.", "Purged %(count)s waiting jobs.", removed
+    ) % {"count": number(removed)}
+    if (since := removed - (_asked(visit) or 0)) > 0:
+        told += " " + ngettext(
+            "That is %(count)s more than the confirmation page showed.",
+            "That is %(count)s more than the confirmation page showed.",
+            since,
+        ) % {"count": number(since)}
+    return Done(told=told, logged=logged, stopped=stopped)
 
 
 def _carry_out(visit: Visit, act: Callable[[Queue, Visit], Done]) -> None:
     try:
         done = act(visit.queue, visit)
     except _TROUBLE as error:
-        messages.error(visit.request, f"Nothing was done: {error}")
+        messages.error(visit.request, gettext("Nothing was changed. %(error)s") % {"error": error})
         return
-    if done.logged:
-        key = _key(visit)
-        of = "" if key is None else f" (partition {spoken(key)})"
-        then = "" if done.stopped is None else ", and was then stopped by an error"
-        visit.log(f"{done.logged}{of}{then}.")
-    if done.stopped is None:
-        messages.add_message(visit.request, done.level, done.told)
+    key, told, logged, level = _key(visit), done.told, done.logged, done.level
+    if done.stopped is not None:
+        interrupted = gettext("An error then interrupted the action.")
+        told, logged = f"{told} {interrupted} {done.stopped}", f"{logged} {interrupted}"
+        level = messages.ERROR
+    if key is None:
+        told = gettext("Queue %(queue)s: %(message)s") % {
+            "queue": visit.queue.name,
+            "message": told,
+        }
     else:
-        messages.error(visit.request, f"{done.told} Then it was stopped: {done.stopped}")
+        visit.names.load([key])
+        about = gettext("Tenant {tenant}: {message}")
+        told = about.format(tenant=visit.names.text(key), message=told)
+        logged = about.format(tenant=visit.names.text(key), message=logged)
+    if done.logged:
+        visit.log(logged)
+    messages.add_message(visit.request, level, told)
 
 
 # -- what they need ----------------------------------------------------------------
@@ -309,7 +354,7 @@ def _key(visit: Visit) -> str | None:
 def _needed_key(visit: Visit) -> str:
     key = _key(visit)
     if key is None:
-        raise ValidationError("partition", "expected the key of a partition, got none")
+        raise ValidationError("partition", gettext("A tenant key is required."))
     return key
 
 
@@ -326,14 +371,12 @@ def _parsed(entered: str, kind: Callable[[str], Any], path: str) -> Any:
             raise ValueError
         return kind(entered)
     except ValueError as error:
-        what = "a whole number" if kind is int else "a number"
-        raise ValidationError(path, f"expected {what}, got {spoken(entered)}") from error
-
-
-def _what(queue: Queue, key: str | None) -> str:
-    if key is None:
-        return f"Queue {queue.name}"
-    return f"Partition {spoken(key)} of queue {queue.name}"
+        text = (
+            gettext("Must be an integer, not {value}.")
+            if kind is int
+            else gettext("Must be a number, not {value}.")
+        )
+        raise ValidationError(path, text.format(value=spoken(entered))) from error
 
 
 def _is_paused(queue: Queue, key: str | None) -> bool:
@@ -360,13 +403,15 @@ def _failed(queue: Queue, store: Store) -> int:
     return at_a_glance(store, [queue.name])[queue.name].failed
 
 
-def _counted(jobs: list[str] | int) -> str:
-    return count(jobs if isinstance(jobs, int) else len(jobs), "job")
+def _count(jobs: list[str] | int) -> int:
+    return jobs if isinstance(jobs, int) else len(jobs)
 
 
-def _named(ids: list[str] | int) -> str:
-    """Return the number of jobs and, where they are known, the ids of some."""
+def _with_ids(message: str, ids: list[str] | int) -> str:
+    """Add the first job IDs to a log message, if they are known."""
     if isinstance(ids, int):
-        return _counted(ids)
-    more = f" and {len(ids) - MOST_NAMED:,} more" if len(ids) > MOST_NAMED else ""
-    return f"{_counted(ids)}: {', '.join(ids[:MOST_NAMED])}{more}"
+        return message
+    return ngettext("%(message)s Job ID: %(ids)s.", "%(message)s Job IDs: %(ids)s.", len(ids)) % {
+        "message": message,
+        "ids": listing(ids[:MOST_NAMED], len(ids)),
+    }

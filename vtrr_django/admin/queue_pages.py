@@ -9,13 +9,21 @@ from typing import Any, Final
 
 from django.http import HttpRequest, HttpResponse
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext
 
 from vtrr_django import strays
 from vtrr_django.admin import charts
 from vtrr_django.admin.buttons import queue_buttons
-from vtrr_django.admin.markup import NOTHING, counted, duration, name, number, relative
+from vtrr_django.admin.markup import NOTHING, counted, duration, name, number, relative, state_label
 from vtrr_django.admin.partition_table import PartitionTable
-from vtrr_django.admin.standing import State, is_clueless, notes, paused_partitions, state_of
+from vtrr_django.admin.standing import (
+    State,
+    is_clueless,
+    notes,
+    paused_keys,
+    paused_partitions,
+    state_of,
+)
 from vtrr_django.admin.tenants import MOST, rows_of
 from vtrr_django.admin.visit import Visit
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
@@ -65,7 +73,7 @@ def overview(visit: Visit, extra: dict[str, Any]) -> HttpResponse:
         trouble = str(error)
     rows = [_overview_row(visit, index, one) for index, one in enumerate(found)]
     return visit.render(
-        "queues.html", "Queues", {"trouble": trouble, "left": left, "rows": rows, **extra}
+        "queues.html", gettext("Queues"), {"trouble": trouble, "left": left, "rows": rows, **extra}
     )
 
 
@@ -98,7 +106,11 @@ def _live_facts(visit: Visit, queue: Queue, stats: QueueStats | None) -> list[Fa
         for state in ("ready", "scheduled", "leased")
     }
     return [
-        Fact(label=state, value=number(n), url=visit.links.jobs(queue.name, state) if n else None)
+        Fact(
+            label=state_label(state),
+            value=number(n),
+            url=visit.links.jobs(queue.name, state) if n else None,
+        )
         for state, n in counts.items()
     ]
 
@@ -107,7 +119,7 @@ def _ended_facts(visit: Visit, queue: Queue, kept: Any) -> list[Fact]:
     """Return dead letters and completed jobs; ``kept`` has both as attributes, or is None."""
     return [
         Fact(
-            label=state,
+            label=state_label(state),
             value=counted(None if kept is None else getattr(kept, state)),
             url=visit.links.ended(model, queue=queue.name),
         )
@@ -155,10 +167,14 @@ def detail(model_admin: Any, request: HttpRequest, name: str) -> HttpResponse:
     rows = rows_of(queue, looked.partitions, looked.past, store_now)
     alive = [one for one in looked.workers if _is_alive(one, looked.now)]
     looked.due = _due(queue, looked, alive)
-    told = _notes(queue, looked, alive)
+    table, names = PartitionTable(visit, rows), visit.names
+    charted = charts.tenant_keys(looked.minutes, rows, looked.past)
+    names.load([*table.tenant_keys, *charted, *paused_keys(looked.partitions)])
+    told = _notes(visit, looked, alive)
+    more = len(looked.workers) - SHOWN_WORKERS
     return visit.render(
         "queue.html",
-        f"Queue {name}",
+        gettext("Queue %(queue)s") % {"queue": name},
         {
             "trouble": looked.trouble,
             "history_trouble": looked.history_trouble,
@@ -169,26 +185,23 @@ def detail(model_admin: Any, request: HttpRequest, name: str) -> HttpResponse:
             "facts": [
                 *_live_facts(visit, queue, looked.stats),
                 *_ended_facts(visit, queue, None if looked.failed is None else looked),
-                Fact(label="oldest wait", value=_oldest(looked.stats)),
+                Fact(label=gettext("Oldest ready job"), value=_oldest(looked.stats)),
                 Fact(
-                    label="workers alive",
+                    label=gettext("Active workers"),
                     value=NOTHING if looked.now is None else f"{len(alive):,}",
-                    about=f"seen in the last {ALIVE.seconds} s",
                 ),
             ],
             "buttons": queue_buttons(visit, name, looked.stats, looked.failed),
             "plots": [
+                charts.waiting(looked.minutes, names),
                 charts.throughput(looked.minutes),
-                charts.waiting(looked.minutes),
-                charts.waits(looked.past),
-                charts.work(rows, looked.past),
+                charts.waits(looked.past, names),
+                charts.work(rows, looked.past, names),
             ],
-            "table": PartitionTable(visit, rows),
+            "table": table,
             "most": number(MOST) if looked.more else "",
             "workers": [_worker(one, looked.now) for one in looked.workers[:SHOWN_WORKERS]],
-            "more_workers": number(more)
-            if (more := len(looked.workers) - SHOWN_WORKERS) > 0
-            else "",
+            "more_workers": max(0, more),
         },
     )
 
@@ -236,13 +249,13 @@ def _look_back(queue: Queue, looked: Looked) -> None:
     looked.workers = reader.workers()
 
 
-def _notes(queue: Queue, looked: Looked, alive: Sequence[SeenWorker]) -> list[str]:
-    kept = _kept(looked, alive)
+def _notes(visit: Visit, looked: Looked, alive: Sequence[SeenWorker]) -> list[str]:
+    queue, kept = visit.queue, _kept(looked, alive)
     if kept is None:
         return []
     told = notes(queue, looked.stats, kept, looked.due)
     if looked.stats is not None and not (looked.stats.paused or looked.due.held):
-        told += paused_partitions(looked.partitions)
+        told += paused_partitions(looked.partitions, visit.names)
     # A health check would say that first, in other words.
     return told if is_clueless(kept) else told + _idle_workers(queue, looked, alive)
 
@@ -300,7 +313,7 @@ def _idle_workers(queue: Queue, looked: Looked, alive: Sequence[SeenWorker]) -> 
         found = check_workers(queue, stats, totals, workers=alive, partitions=looked.partitions)
     except TROUBLE as error:
         return [str(error)]
-    return [] if found.status == "ok" else [f"Workers are {found.sentence}"]
+    return [] if found.status == "ok" else [found.sentence]
 
 
 def _is_alive(worker: SeenWorker, now: datetime | None) -> bool:

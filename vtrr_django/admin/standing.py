@@ -8,21 +8,23 @@ from typing import Final
 
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from vtrr_django.admin.markup import count, duration, key_name
+from vtrr_django.admin.markup import duration, number
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.figures.reading import ALIVE
 from vtrr_django.overview import Kept
 from vtrr_django.queue import Queue
 
-_HELD: Final = (
-    "All jobs that are ready are of partitions that are paused or at their limit: resume a "
-    "partition, raise its limit, or wait for its jobs that run."
+_HELD: Final = gettext_lazy(
+    "Every tenant with ready jobs is paused or at its concurrency limit. Resume a "
+    "tenant, raise its limit, or wait for its running jobs to finish."
 )
 
-_CLUELESS: Final = (
-    "Workers are given jobs whose task they do not have, and put them back. Their log names it: "
-    "see that its module is imported there, and that they run the newest code."
+_CLUELESS: Final = gettext_lazy(
+    "Workers are postponing jobs whose task is not registered. The worker log names "
+    "the task. Check that workers import its module and run the latest code."
 )
 
 _NAMED: Final = 3
@@ -39,14 +41,14 @@ class State:
 def state_of(queue: Queue, stats: QueueStats | None, kept: Kept | None, due: Due) -> State:
     """Return how a queue stands; the arguments are those of :func:`notes`."""
     if stats is None:
-        return State(label="no answer", css="vtrr-is-bad")
+        return State(label=gettext("Unavailable"), css="vtrr-is-bad")
     if stats.paused:
-        return State(label="paused", css="vtrr-is-paused")
+        return State(label=gettext("Paused"), css="vtrr-is-paused")
     if kept is not None and not kept.alive and _needs_worker(queue, stats, due):
-        return State(label="no worker", css="vtrr-is-bad")
+        return State(label=gettext("No workers"), css="vtrr-is-bad")
     if due.held:
-        return State(label="held back", css="vtrr-is-paused")
-    return State(label="running")
+        return State(label=gettext("Blocked"), css="vtrr-is-paused")
+    return State(label=gettext("Active"))
 
 
 def notes(queue: Queue, stats: QueueStats | None, kept: Kept, due: Due) -> list[str]:
@@ -61,33 +63,33 @@ def notes(queue: Queue, stats: QueueStats | None, kept: Kept, due: Due) -> list[
     if stats is None:
         return []
     if stats.paused:
-        return ["Paused: its jobs wait until somebody resumes it."]
-    told = [] if not due.held else [_HELD]
+        return [gettext("This queue is paused. Running jobs will finish. No new jobs will start.")]
+    told = [] if not due.held else [str(_HELD)]
     if is_clueless(kept):
-        told.append(_CLUELESS)
+        told.append(str(_CLUELESS))
     return told + ([] if kept.alive else _unattended(queue, stats, kept, due))
 
 
-def paused_partitions(partitions: Sequence[PartitionStats]) -> list[SafeString]:
+def paused_keys(partitions: Sequence[PartitionStats]) -> list[str]:
+    """Return the keys of the tenants that :func:`paused_partitions` names."""
+    return [one.partition_key for one in partitions if one.paused and one.ready][:_NAMED]
+
+
+def paused_partitions(partitions: Sequence[PartitionStats], names: TenantNames) -> list[SafeString]:
     """Return what is said of those that are paused and have ready jobs, the longest line first."""
     paused = [one for one in partitions if one.paused and one.ready]
     if not paused:
         return []
-    jobs = count(sum(one.ready for one in paused), "ready job")
-    keys = format_html_join(", ", "{}", ((key_name(one.partition_key),) for one in paused[:_NAMED]))
-    if len(paused) == 1:
-        waits = "partition {}, with {}, which wait until somebody resumes it."
-        return [format_html(f"Paused: {waits}", keys, jobs)]
-    more = len(paused) - _NAMED
-    return [
-        format_html(
-            "Paused: {} partitions, with {}, which wait until somebody resumes them: {}{}.",
-            f"{len(paused):,}",
-            jobs,
-            keys,
-            f" and {more:,} more" if more > 0 else "",
-        )
-    ]
+    ready = sum(one.ready for one in paused)
+    tenants = format_html_join(", ", "{}", ((names.html(key),) for key in paused_keys(paused)))
+    if (more := len(paused) - _NAMED) > 0:
+        text = ngettext("{tenants} and {count} more", "{tenants} and {count} more", more)
+        tenants = format_html(text, tenants=tenants, count=number(more))
+    who = ngettext("Paused tenant: {tenants}.", "Paused tenants: {tenants}.", len(paused))
+    jobs = ngettext(
+        "%(count)s ready job is on hold.", "%(count)s ready jobs are on hold.", ready
+    ) % {"count": number(ready)}
+    return [format_html("{} {}", format_html(who, tenants=tenants), jobs)]
 
 
 def is_clueless(kept: Kept) -> bool:
@@ -99,7 +101,7 @@ def _needing(queue: Queue, stats: QueueStats, due: Due) -> dict[str, int]:
     """Return how many jobs there are in each state that wait for a worker, or will."""
     ready = 0 if due.held or _has_time(queue, stats) else stats.ready
     counts = {"ready": ready, "scheduled": stats.scheduled, "leased": stats.leased}
-    return {state: number for state, number in counts.items() if number}
+    return {state: n for state, n in counts.items() if n}
 
 
 def _needs_worker(queue: Queue, stats: QueueStats, due: Due) -> bool:
@@ -109,23 +111,39 @@ def _needs_worker(queue: Queue, stats: QueueStats, due: Due) -> bool:
 
 def _unattended(queue: Queue, stats: QueueStats, kept: Kept, due: Due) -> list[str]:
     """Return what is said of jobs that wait where no worker is; a health check must agree."""
-    needing = [f"{number:,} {state}" for state, number in _needing(queue, stats, due).items()]
-    if not needing:
+    jobs = sum(_needing(queue, stats, due).values())
+    if not jobs:
         return []
-    seen = "none in the last day"
-    if kept.seen_at is not None:
-        seen = f"the last {duration((kept.now - kept.seen_at).total_seconds())} ago"
-    cure = f"manage.py vtrr_worker --queue {queue.name}"
-    if queue.config.celery_queue is not None:
-        cure = f"a Celery worker that consumes {queue.config.celery_queue}"
-    unseen = f"no worker was seen in the last {ALIVE.seconds} seconds ({seen})"
-    waits = _needs_worker(queue, stats, due)
-    start = "Start one" if waits else "When they fall due they need one"
-    told = [f"{', '.join(needing)}, and {unseen}. {start}: {cure}"]
+    if _needs_worker(queue, stats, due):
+        need = ngettext("%(count)s job needs a worker.", "%(count)s jobs need a worker.", jobs) % {
+            "count": number(jobs)
+        }
+    else:
+        need = ngettext(
+            "%(count)s scheduled job will need a worker.",
+            "%(count)s scheduled jobs will need a worker.",
+            jobs,
+        ) % {"count": number(jobs)}
+    if kept.seen_at is None:
+        seen = gettext("No worker was seen in the last day.")
+    else:
+        ago = duration((kept.now - kept.seen_at).total_seconds())
+        seen = gettext("A worker was last seen %(duration)s ago.") % {"duration": ago}
+    if queue.config.celery_queue is None:
+        fix = gettext("Start one with “manage.py vtrr_worker --queue %(queue)s”.") % {
+            "queue": queue.name
+        }
+    else:
+        fix = gettext("Start a Celery worker that consumes the “%(queue)s” queue.") % {
+            "queue": queue.config.celery_queue
+        }
+    told = [f"{need} {seen} {fix}"]
     if stats.leased:
         told.append(
-            "What dead workers held comes back when its lease has run out and somebody looks: a "
-            "worker, beat, or Reclaim now."
+            gettext(
+                "If a worker has died, another worker or Celery beat reclaims its jobs once their"
+                " leases expire. You can also click “Reclaim now”."
+            )
         )
     return told
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from vtrr_django.admin.markup import seconds_between
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.figures.reading import REST, Tenant
 from vtrr_django.intake import declared_shares
@@ -129,9 +130,14 @@ def _shares(queue: Queue, keys: Sequence[str]) -> dict[str, float]:
     return {} if callable(shares) else declared_shares(shares, keys)
 
 
-def matching(rows: Iterable[Row], searched: str) -> list[Row]:
-    """Return the rows whose key begins with the text, the one whose key it is first."""
-    found = [row for row in rows if row.key.startswith(searched)]
+def matching(rows: Iterable[Row], searched: str, names: TenantNames) -> list[Row]:
+    """Return the rows that match by key prefix or by part of the name, an exact key first."""
+    part = searched.casefold()
+    found = [
+        row
+        for row in rows
+        if row.key.startswith(searched) or part in names.name(row.key).casefold()
+    ]
     return sorted(found, key=lambda row: row.key != searched)
 
 

@@ -8,9 +8,11 @@ from django.contrib.admin.utils import quote
 from django.core.exceptions import PermissionDenied
 from django.http import Http404, HttpRequest, HttpResponse
 from django.template.response import TemplateResponse
+from django.utils.translation import gettext
 
 from vtrr_django.admin.links import Links
 from vtrr_django.admin.permissions import VIEW_QUEUES, may
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.models import QueueState
 from vtrr_django.queue import Queue
@@ -44,6 +46,7 @@ class Visit:
         site = model_admin.admin_site
         request.current_app = site.name
         self.links = Links(request, site)
+        self.names = TenantNames()
         self._queue = None if queue_name is None else declared(queue_name)
 
     @property
@@ -54,7 +57,7 @@ class Visit:
             LookupError: it is about none.
         """
         if self._queue is None:
-            raise LookupError("expected a request about one queue, got one about all")
+            raise LookupError("This request is not about a single queue.")
         return self._queue
 
     def need(self, permission: str) -> None:
@@ -118,4 +121,4 @@ def declared(name: str) -> Queue:
     for queue in queues:
         if queue.name == name:
             return queue
-    raise Http404(f"settings declare no queue {name!r}")
+    raise Http404(gettext("Queue %(queue)s is not configured.") % {"queue": name})

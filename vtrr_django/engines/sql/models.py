@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from django.db import models
+from django.utils.translation import gettext_lazy
 
 from vtrr_django.domain import job as limits
 from vtrr_django.domain.signature import NONCE_LENGTH
@@ -18,17 +19,18 @@ class QueueState(models.Model):
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH, primary_key=True)
     paused = models.BooleanField(default=False)
     period = models.BigIntegerField(
-        default=1, help_text="Number of the busy period; a new one makes all partitions even."
+        default=1, help_text="The current busy period. A new period resets all virtual times."
     )
 
     class Meta:
-        verbose_name = "queue"
+        verbose_name = gettext_lazy("queue")
+        verbose_name_plural = gettext_lazy("queues")
         permissions: ClassVar = [
-            ("see_payloads", "Can see arguments and error texts of jobs"),
-            ("steer_queues", "Can pause and resume, reclaim, and set shares and limits"),
-            ("requeue_jobs", "Can requeue, copy and discard dead letters"),
+            ("see_payloads", "Can view job arguments and error messages"),
+            ("steer_queues", "Can pause, resume, reclaim, and set shares and limits"),
+            ("requeue_jobs", "Can requeue, copy and discard failed jobs"),
             ("enqueue_jobs", "Can enqueue jobs over HTTP"),
-            ("purge_queues", "Can cancel and purge jobs that wait"),
+            ("purge_queues", "Can cancel and purge waiting jobs"),
         ]
 
     def __str__(self) -> str:
@@ -41,13 +43,13 @@ class Partition(models.Model):
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     partition_key = KeyField(max_length=limits.MAX_PARTITION_KEY_LENGTH, blank=True)
     share = models.FloatField(null=True, blank=True, help_text="Set by an operator.")
-    declared_share = models.FloatField(default=1.0, help_text="What SHARES says.")
+    declared_share = models.FloatField(default=1.0, help_text="The share from the SHARES setting.")
     in_flight_limit = models.IntegerField(null=True, blank=True)
     paused = models.BooleanField(default=False)
-    period = models.BigIntegerField(default=0, help_text="Busy period its times belong to.")
+    period = models.BigIntegerField(default=0, help_text="The busy period of the virtual time.")
     virtual_time = models.FloatField(default=0.0)
     leased_tag = models.FloatField(default=0.0, help_text="Largest start tag leased.")
-    eligible = models.BooleanField(default=False, help_text="Whether it is a candidate.")
+    eligible = models.BooleanField(default=False, help_text="Whether a job can be leased.")
     at_limit = models.BooleanField(default=False)
     head_id = KeyField(max_length=limits.MAX_ID_LENGTH, default="", blank=True)
     head_precedence = models.SmallIntegerField(default=0)
@@ -126,7 +128,7 @@ class Job(JobFields):
     claimed_at = InstantField(null=True, blank=True)
     lease_expires_at = InstantField(null=True, blank=True)
     token = KeyField(max_length=64, null=True, blank=True)
-    charged = models.FloatField(default=0.0, help_text="Seconds charged to the partition so far.")
+    charged = models.FloatField(default=0.0, help_text="Seconds charged to the tenant so far.")
 
     class Meta:
         constraints: ClassVar = [
@@ -149,7 +151,7 @@ class EndedJobFields(JobFields):
     priority = models.SmallIntegerField(default=0)
     worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH, blank=True)
     created_at = models.DateTimeField()
-    ready_at = models.DateTimeField(help_text="When it joined the line it was leased from.")
+    ready_at = models.DateTimeField(help_text="When the job last became ready.")
     claimed_at = models.DateTimeField(null=True, blank=True)
     runtime = models.FloatField(null=True, blank=True, help_text="Seconds.")
 
@@ -160,9 +162,11 @@ class EndedJobFields(JobFields):
 class CompletedJob(EndedJobFields):
     """A job that ran to its end. Both engines keep their history here."""
 
-    completed_at = models.DateTimeField()
+    completed_at = models.DateTimeField(gettext_lazy("completion date"))
 
     class Meta:
+        verbose_name = gettext_lazy("completed job")
+        verbose_name_plural = gettext_lazy("completed jobs")
         constraints: ClassVar = [
             models.UniqueConstraint(fields=["queue", "id"], name="vtrr_completed_id"),
         ]
@@ -177,12 +181,14 @@ class CompletedJob(EndedJobFields):
 class FailedJob(EndedJobFields):
     """A dead letter: it will not run again unless somebody requeues it."""
 
-    failed_at = models.DateTimeField()
+    failed_at = models.DateTimeField(gettext_lazy("failure date"))
     reason = ExactTextField(blank=True)
     error_class = KeyField(max_length=255, blank=True)
     traceback = ExactTextField(blank=True)
 
     class Meta:
+        verbose_name = gettext_lazy("failed job")
+        verbose_name_plural = gettext_lazy("failed jobs")
         constraints: ClassVar = [
             models.UniqueConstraint(fields=["queue", "id"], name="vtrr_failed_id"),
         ]
@@ -203,20 +209,20 @@ class QueueTotals(models.Model):
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH, primary_key=True)
     leases = models.BigIntegerField(default=0)
     completed = models.BigIntegerField(default=0)
-    failed = models.BigIntegerField(default=0, help_text="Became dead letters.")
+    failed = models.BigIntegerField(default=0, help_text="Jobs that failed permanently.")
     retried = models.BigIntegerField(default=0)
     snoozed = models.BigIntegerField(default=0)
     released = models.BigIntegerField(default=0)
-    reclaimed = models.BigIntegerField(default=0, help_text="Leases that ran out.")
-    refused = models.BigIntegerField(default=0, help_text="Ends of leases that were gone.")
+    reclaimed = models.BigIntegerField(default=0, help_text="Leases that expired.")
+    refused = models.BigIntegerField(default=0, help_text="Results reported for lost leases.")
     waits = models.TextField(blank=True, help_text="Histogram of waits before a lease.")
     runs = models.TextField(blank=True, help_text="Histogram of run times.")
     leased_at = InstantField(null=True, help_text="The last lease.")
-    reclaimed_at = InstantField(null=True, help_text="The last look for leases that ran out.")
-    beat_at = InstantField(null=True, help_text="The last one that beat asked for.")
-    unknown_at = InstantField(null=True, help_text="The last job whose worker had no such task.")
-    resumed_at = InstantField(null=True, help_text="The last time waiting jobs were let go on.")
-    sampled_at = InstantField(null=True, help_text="The minute whose gauges were taken last.")
+    reclaimed_at = InstantField(null=True, help_text="When reclaim last ran.")
+    beat_at = InstantField(null=True, help_text="When Celery beat last triggered reclaim.")
+    unknown_at = InstantField(null=True, help_text="When a worker last got an unregistered task.")
+    resumed_at = InstantField(null=True, help_text="When waiting jobs were last unblocked.")
+    sampled_at = InstantField(null=True, help_text="The last minute that was sampled.")
 
     class Meta:
         verbose_name_plural = "queue totals"
@@ -234,11 +240,11 @@ class QueueSample(models.Model):
     completed = models.IntegerField(default=0)
     failed = models.IntegerField(default=0)
     reclaimed = models.IntegerField(default=0)
-    ready = models.IntegerField(null=True, help_text="None: nobody looked in this minute.")
+    ready = models.IntegerField(null=True, help_text="Null if this minute was not sampled.")
     scheduled = models.IntegerField(null=True)
     leased = models.IntegerField(null=True)
     oldest_wait = models.FloatField(null=True, help_text="Seconds.")
-    waiting = ExactTextField(blank=True, help_text="JSON: ready jobs of the longest lines.")
+    waiting = ExactTextField(blank=True, help_text="Ready jobs of the busiest tenants, as JSON.")
 
     class Meta:
         constraints: ClassVar = [
@@ -277,10 +283,10 @@ class WorkerSighting(models.Model):
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH)
-    started_at = InstantField(help_text="When it was seen first.")
+    started_at = InstantField(help_text="When the worker was first seen.")
     seen_at = InstantField()
-    leased_at = InstantField(null=True, help_text="Its last lease.")
-    jobs = models.BigIntegerField(default=0, help_text="Leases it got.")
+    leased_at = InstantField(null=True, help_text="When the worker last leased a job.")
+    jobs = models.BigIntegerField(default=0, help_text="Total number of leases.")
     holding = models.IntegerField(default=0, help_text="Leases it held when last seen.")
 
     class Meta:
@@ -298,7 +304,7 @@ class FailedAttempt(models.Model):
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     job_id = KeyField(max_length=limits.MAX_ID_LENGTH)
     at = InstantField()
-    worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH, help_text='"": unknown.')
+    worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH, help_text="Empty if unknown.")
     error_class = KeyField(max_length=255)
     reason = ExactTextField()
 

@@ -22,7 +22,7 @@
   const renew = async () => {
     const answer = await fetch(address, { redirect: "manual", cache: "no-store" });
     if (isLogIn(answer, "html")) throw new LoggedOut();
-    if (!answer.ok) throw new Error(`the server answered ${answer.status}`);
+    if (!answer.ok) throw new Error(`HTTP ${answer.status}`);
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
     const token = page.querySelector("#vtrr-run [name=csrfmiddlewaretoken]");
     if (!token) return false; // ended, or somebody else has logged in: the page says so
@@ -44,7 +44,7 @@
       answer = await post();
     }
     if (isLogIn(answer, "json")) throw new LoggedOut();
-    if (!answer.ok) throw new Error(`the server answered ${answer.status}`);
+    if (!answer.ok) throw new Error(`HTTP ${answer.status}`);
     return answer.json();
   };
 
@@ -72,9 +72,9 @@
       }
     } catch (error) {
       if (error instanceof LoggedOut) {
-        fail("You were logged out: log in again in another tab, then press Continue.");
+        fail(form.dataset.loggedOut);
       } else {
-        fail(`No good answer: ${error.message}. Press Continue to go on.`);
+        fail(form.dataset.failed.replace("{error}", () => error.message));
       }
     }
   };
@@ -83,7 +83,7 @@
     event.preventDefault();
     if (event.submitter === stop) {
       stopping = stop.disabled = true;
-      text.textContent = "Stopping…";
+      text.textContent = form.dataset.stopping;
       if (on.hidden) return; // the batch that runs is the last one
     }
     work();
