@@ -44,8 +44,8 @@ BUSY = {
 }
 
 ERRORS = (
-    (TimeoutError, "the scanner did not answer within 30 s"),
-    (ValueError, "invoice 2291: expected a PDF, got text/html"),
+    (TimeoutError, "The virus scan timed out after 30 seconds."),
+    (ValueError, "Invoice 2291 is not a PDF."),
     (ConnectionError, "SMTP connection closed by mx.example.com"),
     (KeyError, "customer_id"),
 )

@@ -7,3 +7,13 @@ SETTINGS: dict[str, Any] = {
     "emails": {"ENGINE": "redis"},
     "reports": {"ENGINE": "orm", "PARTITION_LIMIT": 2},
 }
+
+TENANT_NAMES = {
+    "acme": "Acme Corp",
+    "globex": "Globex Inc",
+    "initech": "Initech LLC",
+    "umbrella": "Umbrella Ltd",
+    "hooli": "Hooli Cloud",
+    "stark": "Stark Industries",
+    "wayne": "Wayne Group",
+}

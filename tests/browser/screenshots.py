@@ -28,12 +28,13 @@ DASHBOARD = "../../../vtrr/#/"
 PICTURES = {
     # Name: address, scheme, width, most pixels of height.
     "admin-queues": ("", "light", WIDTH, 620),
-    "admin-queue": ("uploads/", "light", WIDTH, 1500),
-    "admin-queue-dark": ("uploads/", "dark", WIDTH, 1500),
-    "admin-failed": ("../failedjob/", "light", WIDTH, 900),
+    "admin-queue": ("uploads/", "light", WIDTH, 1285),
+    "admin-queue-dark": ("uploads/", "dark", WIDTH, 1285),
+    "admin-failed": ("../failedjob/", "light", 1440, 900),
     "dashboard": (f"{DASHBOARD}uploads", "light", WIDTH, 1104),
 }
 MORE = {
+    "laptop-queue": ("uploads/", "light", 1366, 768),
     "phone-queues": ("", "light", 390, 3000),
     "phone-queue": ("uploads/", "light", 390, 5000),
     "phone-queue-dark": ("uploads/", "dark", 390, 5000),
@@ -102,13 +103,13 @@ def _prepare(redis: OwnRedis, scratch: Path) -> dict[str, Any]:
     import django
     from django.core.management import call_command
 
-    from tests.browser.demonstration_settings import SETTINGS
+    from tests.browser.demonstration_settings import SETTINGS, TENANT_NAMES
 
     queues = {
         name: one | ({"URL": redis.url()} if one["ENGINE"] == "redis" else {})
         for name, one in SETTINGS.items()
     }
-    vtrr = {"QUEUES": queues}
+    vtrr = {"QUEUES": queues, "TENANT_NAMES": TENANT_NAMES}
     os.environ |= {
         "DJANGO_SETTINGS_MODULE": "tests.browser.site.settings",
         "VTRR_TEST_DATABASES": json.dumps({"default": str(scratch / "pictures.sqlite3")}),
