@@ -50,6 +50,21 @@ def test_what_is_described_is_what_is_done(operation):
     assert ("requestBody" in described) == (operation.method in {"POST", "PATCH"})
 
 
+def undescribed(node):
+    if isinstance(node, dict):
+        yield from (
+            key for key, one in node.get("properties", {}).items() if "description" not in one
+        )
+        node = [child for key, child in node.items() if key != "not"]
+    if isinstance(node, list):
+        for child in node:
+            yield from undescribed(child)
+
+
+def test_every_field_has_a_description():
+    assert list(undescribed(DOCUMENT)) == []
+
+
 def test_names_are_given_once():
     names = [one.name for one in OPERATIONS]
     assert len(names) == len(set(names))

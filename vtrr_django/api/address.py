@@ -55,5 +55,5 @@ def _check(what: str, raw: bytes) -> None:
     except UnicodeDecodeError as error:
         bad = "".join(f"%{byte:02X}" for byte in raw[error.start : error.end])
         raise Refused(
-            400, f"expected a {what} in UTF-8, percent-encoded, got {bad}, which is none"
+            400, f"The {what} must be percent-encoded UTF-8, but it contains {bad}."
         ) from None

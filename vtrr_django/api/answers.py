@@ -68,4 +68,4 @@ def answer(body: Mapping[str, Any] | list[Any], status: int = 200) -> HttpRespon
 def _told(value: object) -> Any:
     if isinstance(value, datetime):
         return time_to_text(value)
-    raise TypeError(f"expected JSON or datetimes, got {type(value).__name__}")
+    raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable.")

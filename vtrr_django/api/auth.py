@@ -113,7 +113,7 @@ def may_read(request: HttpRequest, permission: str) -> bool:
         return caller is not None and (caller.user is None or caller.user.has_perm(permission))
     except Exception as error:  # noqa: BLE001 - whatever sessions, users or nonces are kept in
         # Not its text, which may quote anything.
-        logger.warning("who asks could not be found out (%s)", type(error).__name__)
+        logger.warning("Could not authenticate the request (%s).", type(error).__name__)
         return False
 
 
@@ -139,15 +139,19 @@ def authorize(caller: Caller, request: HttpRequest, *, read: bool, permission: s
     if caller.user is None:
         return
     if permission is None:
-        raise Refused(403, "expected a worker, which has the secret, got a user of the site")
+        raise Refused(
+            403, "This route is for workers. Authenticate with the secret, not a session."
+        )
     if not read:
         check = _Csrf(_no_response)
         check.process_request(request)
         reason = check.process_view(request, _no_response, (), {})
         if reason is not None:
-            raise Refused(403, f"CSRF: {reason} Send the cookie's token as X-CSRFToken")
+            raise Refused(
+                403, f"CSRF verification failed: {reason} Send the token in the X-CSRFToken header."
+            )
     if not caller.user.has_perm(permission):
-        raise Refused(403, f"expected a user with the permission {permission}")
+        raise Refused(403, f"You need the {permission} permission.")
 
 
 # -- the secret --------------------------------------------------------------------
@@ -236,8 +240,9 @@ def _tell_of_the_setting() -> None:
     if not _refused_this_machine.is_set():
         _refused_this_machine.set()
         logger.warning(
-            "a request from this machine was refused: without VTRR['SECRET'] only staff are let "
-            "in; set it, or VTRR['ALLOW_LOOPBACK'] = True where no proxy leads to this machine"
+            "Rejected a local request because VTRR['SECRET'] is not set, so only staff have "
+            "access. Set a secret, or set VTRR['ALLOW_LOOPBACK'] = True if no proxy forwards "
+            "requests to this machine."
         )
 
 
@@ -284,4 +289,4 @@ class _Csrf(CsrfViewMiddleware):
 
 
 def _no_response(request: HttpRequest) -> Any:
-    raise AssertionError("a check of a request asks for no response")
+    raise AssertionError("The CSRF check must not call the view.")

@@ -45,9 +45,9 @@ def read_body(request: HttpRequest, *, required: bool = True) -> bytes:
     try:
         body = request.body if hasattr(request, "_body") else _read(request, length)
     except OSError as error:
-        raise Refused(400, f"expected a body of {length:,} bytes, got less") from error
+        raise Refused(400, f"The body is shorter than its Content-Length of {length:,}.") from error
     if len(body) != length:
-        raise Refused(400, f"expected a body of {length:,} bytes, got {len(body):,}")
+        raise Refused(400, f"Content-Length is {length:,}, but the body's length is {len(body):,}.")
     return body
 
 
@@ -62,13 +62,13 @@ def _read(request: HttpRequest, length: int) -> bytes:
 def _length(request: HttpRequest, *, required: bool) -> int:
     said = request.META.get("CONTENT_LENGTH") or ""
     if "HTTP_TRANSFER_ENCODING" in request.META:
-        raise Refused(411, "expected Content-Length, got Transfer-Encoding")
+        raise Refused(411, "Transfer-Encoding is not supported. Send Content-Length instead.")
     if not said:
         if required and request.method in BODY_METHODS:
-            raise Refused(411, "expected Content-Length, got none")
+            raise Refused(411, "The Content-Length header is required.")
         return 0
     if not (said.isascii() and said.isdecimal() and len(said) <= 18):
-        raise Refused(411, "expected Content-Length to be a number of bytes")
+        raise Refused(411, "Content-Length must be a number of bytes.")
     return int(said)
 
 
@@ -88,7 +88,10 @@ def refuse_large(raw: bytes, most: int) -> None:
 
 
 def _too_large(length: int, most: int) -> Refused:
-    return Refused(413, f"expected a body of at most {most:,} bytes, got {length:,}; send several")
+    return Refused(
+        413,
+        f"The body is {length:,} bytes, but the limit is {most:,}. Split it into several requests.",
+    )
 
 
 def parse_body(request: HttpRequest, raw: bytes) -> dict[str, Any]:
@@ -102,18 +105,18 @@ def parse_body(request: HttpRequest, raw: bytes) -> dict[str, Any]:
     """
     encoding = request.headers.get("Content-Encoding", "identity").strip().lower()
     if encoding != "identity":
-        raise Refused(415, f"expected a body without Content-Encoding, got {encoding[:20]!r}")
+        raise Refused(
+            415, f"Content-Encoding {encoding[:20]!r} is not supported. Send the body uncompressed."
+        )
     charset = (request.content_params or {}).get("charset", "utf-8").lower()
     if request.content_type != JSON or charset not in {"utf-8", "utf8"}:
-        raise Refused(415, f"expected Content-Type: {JSON}, in UTF-8")
+        raise Refused(415, f"Content-Type must be {JSON}, and the charset must be UTF-8.")
     try:
         text = raw.decode()
     except UnicodeDecodeError as error:
-        raise Refused(
-            400, f"expected a body in UTF-8, got something else at byte {error.start}"
-        ) from None
+        raise Refused(400, f"The body is not valid UTF-8 at byte {error.start}.") from None
     if text.startswith("\ufeff"):
-        raise Refused(400, "expected UTF-8 without a byte order mark, got one")
+        raise Refused(400, "The body must not start with a byte order mark.")
     try:
         body = json.loads(
             text,
@@ -124,13 +127,13 @@ def parse_body(request: HttpRequest, raw: bytes) -> dict[str, Any]:
             parse_constant=_constant,
         )
     except json.JSONDecodeError as error:
-        raise Refused(400, f"expected a JSON object as body: {error}") from None
+        raise Refused(400, f"The body is not valid JSON: {error}.") from None
     except ValueError:
         raise _too_many_digits() from None
     except RecursionError:
-        raise Refused(400, "expected JSON that is not nested that deeply") from None
+        raise Refused(400, "The JSON body is nested too deeply.") from None
     if not isinstance(body, dict):
-        raise Refused(400, "expected a JSON object as body, got another JSON value")
+        raise Refused(400, "The body must be a JSON object.")
     return body
 
 
@@ -140,9 +143,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         seen: set[str] = set()
         for name, _ in pairs:
             if name in seen:
-                raise Refused(
-                    400, f"expected each key once in an object, got {child_path('', name)} twice"
-                )
+                raise Refused(400, f"The key {child_path('', name)} appears twice in one object.")
             seen.add(name)
     return found
 
@@ -150,7 +151,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def _float(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
-        raise Refused(400, f"expected numbers below 1.8e308, got {text[:40]}")
+        raise Refused(400, f"The number {text[:40]} is out of range. The limit is 1.8e308.")
     return number
 
 
@@ -162,8 +163,8 @@ def _int(text: str) -> int:
 
 
 def _too_many_digits() -> Refused:
-    return Refused(400, f"expected whole numbers of at most {MAX_INT_DIGITS:,} digits")
+    return Refused(400, f"Integers must have at most {MAX_INT_DIGITS:,} digits.")
 
 
 def _constant(text: str) -> Any:
-    raise Refused(400, f"expected JSON, which knows no {text}")
+    raise Refused(400, f"{text} is not valid JSON. Use a finite number.")

@@ -202,8 +202,8 @@ def _done(lease: Lease, done: bool) -> Any:
     if not done:
         raise Refused(
             409,
-            f"expected a lease that is yours, got one of job {lease.job_id} that is not, or not "
-            "any more: it ran out, was ended, or the token is of another; drop the job",
+            f"You do not hold the lease on job {lease.job_id}. The lease expired or was already "
+            "ended, or the token is wrong. Stop working on the job.",
             more={"done": False},
         )
     return {"done": True}

@@ -86,7 +86,7 @@ def dashboard(request: HttpRequest) -> HttpResponse:
     may, the token without which no form of Django's is taken.
     """
     if request.method not in {"GET", "HEAD"}:
-        message = f"expected GET, HEAD, got {request.method}"
+        message = f"Method {request.method} is not allowed. Allowed methods: GET, HEAD."
         return Refused(405, message, headers={"Allow": "GET, HEAD"}).answer()
     caller = _caller(request)
     if caller is None:
@@ -107,7 +107,7 @@ def _caller(request: HttpRequest) -> Caller | None:
     except Refused:
         return None
     except Exception as error:  # noqa: BLE001 - the sessions may be in a database that is down
-        logger.warning("who asks could not be found out (%s)", type(error).__name__)
+        logger.warning("Could not authenticate the request (%s).", type(error).__name__)
         return None
 
 

@@ -117,7 +117,7 @@ class Call(Fields):
             LookupError: it names none.
         """
         if self.known_queue is None:
-            raise LookupError("expected a path with a queue")
+            raise LookupError("This route has no queue in its path.")
         return self.known_queue
 
 
@@ -161,7 +161,7 @@ class Endpoint:
         query = _query(request, self.query)
         takes_body = request.method in BODY_METHODS
         if raw and not takes_body:
-            raise Refused(400, f"expected {request.method} without a body, got one")
+            raise Refused(400, f"A {request.method} request must not have a body.")
         refuse_large(raw, ORDINARY if queue is None else most_bytes(queue.config.max_payload_bytes))
         body = parse_body(request, raw) if takes_body else {}
         call = Call(
@@ -240,14 +240,18 @@ def _no_such_method(request: HttpRequest, endpoints: Mapping[str, Endpoint]) -> 
     if any(one.auth for one in endpoints.values()):
         authenticate(request, raw)
     allowed = ", ".join(sorted(endpoints))
-    return Refused(405, f"expected {allowed}, got {request.method}", headers={"Allow": allowed})
+    return Refused(
+        405,
+        f"Method {request.method} is not allowed. Allowed methods: {allowed}.",
+        headers={"Allow": allowed},
+    )
 
 
 @csrf_exempt
 @login_not_required
 def not_found(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
     """Answer what has no path of ours."""
-    return Refused(404, "expected a path of the API, see openapi.json").answer()
+    return Refused(404, "No route matches this path. See openapi.json for the routes.").answer()
 
 
 def _queue(name: str) -> Queue:
@@ -263,7 +267,7 @@ def _query(request: HttpRequest, known: tuple[str, ...]) -> dict[str, str]:
     found = {}
     for name, values in request.GET.lists():
         if len(values) != 1:
-            raise ValidationError(name, f"expected one value, got {len(values):,}")
+            raise ValidationError(name, f"Must be given once, not {len(values):,} times.")
         found[name] = str(values[0])
     Fields(values=found).only(*known)
     return found
@@ -280,10 +284,10 @@ def _refused(error: Exception) -> Refused | None:
         return Refused(400, message, path=error.path, more=more)
     if isinstance(error, _AWAY) and not isinstance(error, UnknownQueueError):
         # What a database says of itself is for the operator.
-        logger.warning("a request could not be served: %s", error)
+        logger.warning("Could not serve a request: %s", error)
         return Refused(
             503,
-            "the store does not answer, or refuses; try again, or read the server's log",
+            "The queue's storage is unavailable. Try again, or check the server log.",
             headers={"Retry-After": "1"},
             more=more,
         )

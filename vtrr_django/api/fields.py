@@ -45,11 +45,9 @@ class Fields:
         for name in self.values:
             if name not in names:
                 close = difflib.get_close_matches(name[:100].lower(), names, n=1)
-                cure = f"; did you mean {close[0]!r}?" if close else ""
-                expected = f"one of {', '.join(names)}" if names else "none"
-                raise ValidationError(
-                    self.path(name), f"expected {expected}, got an unknown key{cure}"
-                )
+                cure = f" Did you mean {close[0]!r}?" if close else ""
+                valid = f"Valid keys: {', '.join(names)}." if names else "This route takes none."
+                raise ValidationError(self.path(name), f"Unknown key. {valid}{cure}")
 
     def has(self, name: str) -> bool:
         """Return whether a field is there, and not ``null``."""
@@ -70,18 +68,19 @@ class Fields:
         value = self.values.get(name)
         if value is None and not required:
             return default
+        self._demand(name)
         least = 1 if required else 0
         if not isinstance(value, str) or not least <= len(value) <= longest:
             got = f"{len(value):,} characters" if isinstance(value, str) else self._got(name)
             raise ValidationError(
                 self.path(name),
-                f"expected a string of {least} to {longest:,} characters, got {got}",
+                f"Must be a string of {least} to {longest:,} characters, not {got}.",
             )
         bad = _SURROGATE.search(value)
         if bad:
             raise ValidationError(
                 self.path(name),
-                f"expected valid Unicode, got {bad[0]!r} at character {bad.start()}",
+                f"Contains invalid Unicode ({bad[0]!r}) at position {bad.start()}.",
             )
         return value
 
@@ -94,9 +93,10 @@ class Fields:
         value = self.values.get(name)
         if value is None and default is not None:
             return default
+        self._demand(name)
         if not isinstance(value, str) or value not in options:
             raise ValidationError(
-                self.path(name), f"expected one of {', '.join(options)}, got {self._got(name)}"
+                self.path(name), f"Must be one of {', '.join(options)}, not {self._got(name)}."
             )
         return value
 
@@ -104,7 +104,7 @@ class Fields:
         """Return a whole number; without a default it is required."""
         if default is not None and not self.has(name):
             return default
-        self._demand(name, f"a whole number from {least:,} to {most:,}")
+        self._demand(name)
         number = self._number(name)
         if isinstance(number, float) and number.is_integer():
             number = int(number)  # to JSON they are the same
@@ -121,7 +121,7 @@ class Fields:
         """Return a number of seconds; without a default it is required."""
         if default is not None and not self.has(name):
             return default
-        self._demand(name, f"a finite number from {least:,} to {most:,}")
+        self._demand(name)
         return checks.check_number(self._number(name), self.path(name), least, most)
 
     def seconds_or_none(
@@ -140,8 +140,8 @@ class Fields:
         except (ValueError, OverflowError):
             raise ValidationError(
                 self.path(name),
-                "expected a time with an offset, such as 2026-11-30T12:00:00Z, "
-                f"got {checks.describe(text)}",
+                "Must be a timestamp with a UTC offset, such as 2026-11-30T12:00:00Z, not "
+                f"{checks.describe(text)}.",
             ) from None
         return checks.check_due_at(moment, self.path(name))
 
@@ -165,20 +165,21 @@ class Fields:
 
     def items(self, name: str, least: int, most: int, what: str) -> list[Any]:
         """Return a list of ``least`` to ``most`` of something; it is required."""
-        value = self.values.get(name)
+        self._demand(name)
+        value = self.values[name]
         if not isinstance(value, list) or not least <= len(value) <= most:
             got = f"{len(value):,}" if isinstance(value, list) else self._got(name)
             raise ValidationError(
-                self.path(name), f"expected a list of {least:,} to {most:,} {what}, got {got}"
+                self.path(name), f"Must be a list of {least:,} to {most:,} {what}, not {got}."
             )
         return value
 
-    def _demand(self, name: str, what: str) -> None:
+    def _demand(self, name: str) -> None:
         if name not in self.values:
-            raise ValidationError(self.path(name), f"expected {what}, got nothing")
+            raise ValidationError(self.path(name), "This field is required.")
 
     def _got(self, name: str) -> str:
-        return checks.describe(self.values[name]) if name in self.values else "nothing"
+        return checks.describe(self.values[name])
 
     def _number(self, name: str) -> Any:
         value = self.values[name]
@@ -191,5 +192,5 @@ class Fields:
 
 def _object(value: object, path: str) -> Fields:
     if not isinstance(value, dict):
-        raise ValidationError(path, f"expected an object, got {checks.describe(value)}")
+        raise ValidationError(path, f"Must be an object, not {checks.describe(value)}.")
     return Fields(values=value, where=path)

@@ -86,7 +86,7 @@ class Incoming:
             if end < 0:
                 self._searched = len(self._held)
                 if len(self._held) > LONGEST_HEAD:
-                    raise Refused(431, f"expected at most {LONGEST_HEAD:,} bytes of headers")
+                    raise Refused(431, f"The headers exceed the limit of {LONGEST_HEAD:,} bytes.")
                 return
             self._read_head(end + len(_END))
         self.complete = len(self._held) >= self._head + self._length

@@ -131,6 +131,6 @@ def _is_sound(queue: Queue, job: LeasedJob, told: dict[str, Any]) -> bool:
     try:
         answer(told)
     except ValueError as error:
-        queue.fail(job, f"expected arguments that JSON can carry, got others: {error}")
+        queue.fail(job, f"The job's arguments cannot be sent as JSON: {error}")
         return False
     return True

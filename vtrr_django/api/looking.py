@@ -21,7 +21,7 @@ MINUTE_FIELDS: Final = (
 )
 
 
-HIDDEN: Final = "(hidden: seeing it needs the permission see_payloads)"
+HIDDEN: Final = "(hidden: requires the see_payloads permission)"
 
 
 @endpoint(read=True)

@@ -74,7 +74,7 @@ def _trim(store: Store) -> None:
             store.transact(_delete_old, durable=False)
     except StoreUnavailable as error:
         # The request is good all the same, and there will be another one.
-        logger.warning("old nonces could not be deleted: %s", error)
+        logger.warning("Could not delete expired nonces: %s", error)
 
 
 def _delete_old(cursor: Cursor) -> None:

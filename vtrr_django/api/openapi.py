@@ -49,7 +49,13 @@ def document(root: str = "") -> dict[str, Any]:
         "info": {
             "title": "vtrr-django",
             "version": __version__,
-            "description": "Background jobs that are fair between tenants.",
+            "description": (
+                "Fair background jobs for Django. The API calls a tenant a partition. Bodies are "
+                "JSON in UTF-8, durations are in seconds, and timestamps use RFC 3339. In a "
+                "request, null is the same as omitting the field, and unknown fields are rejected. "
+                "GET / serves the dashboard and GET /openapi.json serves this document, both "
+                "without authentication."
+            ),
             "license": {"name": "Apache 2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": root or "/"}],
@@ -62,6 +68,7 @@ def _operation(one: Operation) -> dict[str, Any]:
     described: dict[str, Any] = {
         "operationId": one.name,
         "summary": one.summary,
+        "description": f"{one.description} {_access(one)}".lstrip(),
         "security": _security(one),
         "responses": _responses(one),
     }
@@ -72,6 +79,14 @@ def _operation(one: Operation) -> dict[str, Any]:
     return described
 
 
+def _access(one: Operation) -> str:
+    if not one.endpoint.auth:
+        return "Authentication is optional."
+    if one.endpoint.permission is None:
+        return "This route is for workers, so staff sessions are not accepted."
+    return f"Staff users need the {one.endpoint.permission} permission."
+
+
 def _security(one: Operation) -> list[dict[str, list[str]]]:
     if one.endpoint.auth:
         return _SECURITY
@@ -80,42 +95,44 @@ def _security(one: Operation) -> list[dict[str, list[str]]]:
 
 
 def _parameters(one: Operation) -> list[dict[str, Any]]:
-    in_path = [
+    in_path: list[dict[str, Any]] = [
         {"name": name, "in": "path", "required": True, "schema": schema}
         for name, schema in PATH_SCHEMAS.items()
         if f"{{{name}}}" in one.path
     ]
-    in_query = [
+    in_query: list[dict[str, Any]] = [
         {"name": name, "in": "query", "required": name in one.required, "schema": schema}
         for name, schema in one.query.items()
     ]
-    return in_path + in_query
+    return [each | {"description": each["schema"]["description"]} for each in in_path + in_query]
 
 
 def _responses(one: Operation) -> dict[str, Any]:
     refusals = {
-        400: "Something in the request is wrong: it says what, and where.",
+        400: "The request is invalid. The error names the problem and the field.",
         # Too much for the server itself, wherever these URLs are mounted.
-        408: "The request came too slowly.",
-        414: "The address is too long.",
+        408: "The request was not received in time.",
+        414: "The URL is too long.",
         431: "The headers are too long.",
     }
     if one.endpoint.auth:
-        refusals[401] = "Nobody we know."
-        refusals[403] = "Staff without the permission, or without CSRF token."
-        refusals[503] = "The store does not answer; try again."
+        refusals[401] = "The credentials are missing or invalid."
+        refusals[403] = "The staff user lacks the permission or a valid CSRF token."
+        refusals[503] = "The database or Redis is unavailable. Try again."
     if one.has_queue:
-        refusals[404] = "No queue has that name."
+        refusals[404] = "No queue with this name is configured."
     if one.takes is not None:
         refusals |= {
-            411: "The length of the body is not said.",
-            413: f"The body has more than {ORDINARY:,} bytes; more are taken, up to {LARGEST:,}, "
-            "where MAX_PAYLOAD_BYTES of the queue makes that necessary.",
-            415: "The body is not called JSON, or is compressed.",
+            411: "The Content-Length header is missing or invalid.",
+            413: (
+                "The body is too large. The limit is three times the queue's MAX_PAYLOAD_BYTES "
+                f"plus 1 MiB, but at least {ORDINARY:,} and at most {LARGEST:,} bytes."
+            ),
+            415: "The Content-Type is not application/json, or the body is compressed.",
         }
     refusals |= one.refusals
     responses = {str(status): _refusal(one, status, text) for status, text in refusals.items()}
-    responses[str(one.status)] = _answer("As asked.", one)
+    responses[str(one.status)] = _answer("Success.", one)
     return dict(sorted(responses.items()))
 
 
@@ -147,25 +164,28 @@ def _security_schemes() -> dict[str, Any]:
         "secret": {
             "type": "http",
             "scheme": "basic",
-            "description": f"User name {USER_NAME!r}; the password is the secret.",
+            "description": f"The username is {USER_NAME!r} and the password is VTRR['SECRET'].",
         },
         "signature": _header(
             signature.SIGNATURE,
-            "HMAC-SHA256, in hexadecimal digits, with the secret as key, of five lines and the "
-            "body: the method, the percent-encoded path, the query, the time, the nonce.",
+            "HMAC-SHA256 in lowercase hexadecimal, with VTRR['SECRET'] as the key. The message is "
+            "five lines, each ending in a line feed, followed by the raw body. The lines are the "
+            "method, the path (percent-encoded except for A-Z a-z 0-9 _ . - ~ /), the query "
+            "string as sent without the ?, the timestamp and the nonce.",
         ),
         "timestamp": _header(
             signature.TIMESTAMP,
-            f"Seconds since the epoch; at most {signature.WINDOW} from the server's time.",
+            f"Unix time in seconds. It must be within {signature.WINDOW} seconds of the server's "
+            "clock.",
         ),
         "nonce": _header(
-            signature.NONCE, "16 to 64 of A-Z a-z 0-9 _ -, which have not been sent before."
+            signature.NONCE, "16 to 64 characters from A-Z a-z 0-9 _ -. Each nonce works only once."
         ),
         "session": {
             "type": "apiKey",
             "in": "cookie",
             "name": settings.SESSION_COOKIE_NAME,
-            "description": "Of staff who are signed in; writes need a CSRF token too.",
+            "description": "A staff user's session. Write requests also need a CSRF token.",
         },
     }
 

@@ -15,10 +15,11 @@ from vtrr_django.api.shapes import (
     JOB_ID,
     PARTITION_KEY,
     QUEUE_NAME,
+    RUNTIME,
     TOKEN,
     Schema,
+    about,
     ref,
-    seconds,
     whole,
 )
 from vtrr_django.health.views import answer
@@ -43,8 +44,8 @@ def metrics(call: Call) -> Any:
     except ImportError as error:
         raise Refused(
             404,
-            "expected prometheus-client to be installed on the server; "
-            "pip install 'vtrr-django[metrics]'",
+            'Metrics require prometheus-client on the server. Install it with "pip install '
+            'prometheus-client" (the vtrr-django[metrics] extra).',
         ) from error
     return show(call.request)
 
@@ -59,6 +60,7 @@ class Operation:
         name: of the operation, and of its URL.
         endpoint: what does it.
         summary: a sentence.
+        description: further details for the OpenAPI document.
         takes: schema of the body; None: it has none.
         gives: name of the schema of the answer; "": it is no JSON.
         status: of the answer.
@@ -72,6 +74,7 @@ class Operation:
     name: str
     endpoint: Endpoint
     summary: str
+    description: str = ""
     takes: Schema | None = None
     gives: str = ""
     status: int = 200
@@ -85,7 +88,7 @@ class Operation:
         return "{queue}" in self.path
 
 
-_NOT_YOURS: Final = {409: "The lease is not yours any more: drop the job."}
+_NOT_YOURS: Final = {409: "You no longer hold the lease. Stop working on the job."}
 
 PATH_SCHEMAS: Final[dict[str, Schema]] = {"queue": QUEUE_NAME, "id": JOB_ID}
 
@@ -95,18 +98,23 @@ OPERATIONS: Final = (
         path="/{queue}/jobs",
         name="publish",
         endpoint=publishing.publish,
-        summary="Publish one job, or a list of jobs: all or none.",
+        summary="Enqueue jobs.",
+        description=(
+            "Send one job or a list. Either all jobs are stored or none are. To make the request "
+            "safe to repeat, give each job an id or a msg_id."
+        ),
         takes={"oneOf": [ref("Job"), ref("Jobs")]},
         gives="Ids",
         status=201,
-        refusals={409: "An id belongs to a different job."},
+        refusals={409: "A different job already has this id."},
     ),
     Operation(
         method="POST",
         path="/{queue}/claim",
         name="claim",
         endpoint=claiming.claim,
-        summary="Lease jobs, in fair order; wait for one if asked to.",
+        summary="Lease jobs in fair order.",
+        description="Renew or end each lease before it expires, or the job will run again.",
         takes=ref("Claim"),
         gives="Claimed",
     ),
@@ -115,9 +123,13 @@ OPERATIONS: Final = (
         path="/{queue}/jobs/{id}",
         name="ack",
         endpoint=claiming.ack,
-        summary="End a lease: the job is completed.",
+        summary="Mark a running job as completed.",
+        description=(
+            "For a job whose id is . or .., use the finish route, because most clients remove "
+            "those from a path."
+        ),
         gives="Done",
-        query={"token": TOKEN, "runtime": seconds()},
+        query={"token": TOKEN, "runtime": RUNTIME},
         required=("token",),
         refusals=_NOT_YOURS,
     ),
@@ -136,7 +148,8 @@ OPERATIONS: Final = (
         path="/{queue}/fail",
         name="fail",
         endpoint=claiming.fail,
-        summary="End a lease: the job is a dead letter.",
+        summary="Mark a running job as failed.",
+        description="The job is not retried, but it can be requeued.",
         takes=ref("Fail"),
         gives="Done",
         refusals=_NOT_YOURS,
@@ -146,7 +159,7 @@ OPERATIONS: Final = (
         path="/{queue}/finish",
         name="finish",
         endpoint=claiming.finish,
-        summary="End leases and lease more, in one transaction.",
+        summary="Report outcomes and lease more jobs in one transaction.",
         takes=ref("Finish"),
         gives="Finished",
     ),
@@ -155,7 +168,7 @@ OPERATIONS: Final = (
         path="/{queue}/renew",
         name="renew",
         endpoint=claiming.renew,
-        summary="Renew leases.",
+        summary="Renew several leases.",
         takes=ref("Renew"),
         gives="DoneEach",
     ),
@@ -164,7 +177,7 @@ OPERATIONS: Final = (
         path="/{queue}/stats",
         name="stats",
         endpoint=looking.stats,
-        summary="Counts of a queue, its most recent runs and failures.",
+        summary="Get a queue's job counts and its recently completed and failed jobs.",
         gives="Stats",
     ),
     Operation(
@@ -172,11 +185,13 @@ OPERATIONS: Final = (
         path="/{queue}/partitions",
         name="partitions",
         endpoint=looking.partitions,
-        summary="The tenants of a queue, most ready jobs first.",
+        summary="List the tenants that have jobs or settings, most ready jobs first.",
         gives="Partitions",
         query={
-            "partition_key": PARTITION_KEY,
-            "limit": whole(1, MOST_PARTITIONS, default=PARTITIONS),
+            "partition_key": about(PARTITION_KEY, "Return only this tenant. Default: all tenants."),
+            "limit": whole(
+                1, MOST_PARTITIONS, default=PARTITIONS, description="The maximum number of tenants."
+            ),
         },
     ),
     Operation(
@@ -184,7 +199,7 @@ OPERATIONS: Final = (
         path="/{queue}/minutes",
         name="minutes",
         endpoint=looking.minutes,
-        summary="What happened on a queue in each minute of the last hour.",
+        summary="Get a queue's statistics for each minute of the last hour.",
         gives="Minutes",
     ),
     Operation(
@@ -192,7 +207,8 @@ OPERATIONS: Final = (
         path="/{queue}/pause",
         name="pause",
         endpoint=steering.pause,
-        summary="Stop giving out jobs, of a queue or of one tenant. Nothing is lost.",
+        summary="Pause a queue or one tenant.",
+        description="Running jobs will finish. No new jobs will start.",
         takes=ref("Partition"),
         gives="Done",
     ),
@@ -201,7 +217,8 @@ OPERATIONS: Final = (
         path="/{queue}/resume",
         name="resume",
         endpoint=steering.resume,
-        summary="Undo a pause.",
+        summary="Resume a queue or one tenant.",
+        description="Resuming a queue does not resume tenants that were paused individually.",
         takes=ref("Partition"),
         gives="Done",
     ),
@@ -210,7 +227,10 @@ OPERATIONS: Final = (
         path="/{queue}/requeue",
         name="requeue",
         endpoint=steering.requeue,
-        summary="Bring dead letters back, with a fresh attempt budget.",
+        summary="Requeue failed jobs.",
+        description=(
+            "Send either ids or limit. Each job keeps its id, and its retry count is reset."
+        ),
         takes=ref("Requeue"),
         gives="Ids",
     ),
@@ -219,7 +239,7 @@ OPERATIONS: Final = (
         path="/queues",
         name="queues",
         endpoint=looking.queues,
-        summary="All queues.",
+        summary="List all queues with their job counts.",
         gives="Queues",
     ),
     Operation(
@@ -227,7 +247,7 @@ OPERATIONS: Final = (
         path="/metrics",
         name="metrics",
         endpoint=metrics,
-        summary="Metrics of all queues, for Prometheus.",
+        summary="Get Prometheus metrics for all queues.",
         refusals={404: "prometheus-client is not installed."},
     ),
     Operation(
@@ -235,8 +255,11 @@ OPERATIONS: Final = (
         path="/health",
         name="health",
         endpoint=health,
-        summary="Whether queues are served; who is not let in is told the status alone.",
+        summary="Check the health of all queues.",
+        description=(
+            f"Everyone gets the status. The findings require the secret or the {VIEW} permission."
+        ),
         gives="Health",
-        refusals={503: "At least one queue is not."},
+        refusals={503: "At least one finding is critical."},
     ),
 )

@@ -65,13 +65,12 @@ def _check_task(queue: Queue, jobs: list[Fields]) -> None:
         if known is None:
             raise ValidationError(
                 job.path("task"),
-                f"expected a queue whose task this server knows, got {queue.name!r}, which Celery "
-                "runs, and of which no task is declared here; on the server, declare it in a "
-                "tasks module of an installed app",
+                f"Celery runs queue {queue.name!r}, but its task is not registered on this "
+                "server. Define the task in the tasks module of an installed app.",
             )
         if named != known:
             raise ValidationError(
                 job.path("task"),
-                f"expected {known!r}, the one task of queue {queue.name!r}, which is run by "
-                f"Celery, got {describe(named)}",
+                f"Must be {known!r}, not {describe(named)}. Celery runs queue {queue.name!r}, so "
+                "it has only one task.",
             )

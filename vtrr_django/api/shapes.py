@@ -15,17 +15,18 @@ _NO_CONTROL: Final = r"^[^\u0000-\u001F\u007F-\u009F]*$"
 QUEUE_NAME: Final[Schema] = {
     "type": "string",
     "pattern": rf"^[A-Za-z0-9_-]{{1,{limits.MAX_QUEUE_NAME_LENGTH}}}$",
+    "description": "The queue's name in VTRR['QUEUES'].",
 }
 JOB_ID: Final[Schema] = {
     "type": "string",
     "pattern": rf"^[!-~]{{1,{limits.MAX_ID_LENGTH}}}$",
-    "description": "1 to 64 printable ASCII characters without spaces.",
+    "description": "The job's id: 1 to 64 printable ASCII characters without spaces.",
 }
 TOKEN: Final[Schema] = {
     "type": "string",
     "minLength": 1,
     "maxLength": LONGEST_TOKEN,
-    "description": "Proves a lease. Send it back as it came.",
+    "description": "An opaque value that identifies one lease. Send it back unchanged.",
 }
 COUNT: Final[Schema] = {"type": "integer", "minimum": 0}
 FLAG: Final[Schema] = {"type": "boolean"}
@@ -37,13 +38,18 @@ def ref(name: str) -> Schema:
     return {"$ref": f"#/components/schemas/{name}"}
 
 
+def about(schema: Schema, description: str) -> Schema:
+    """Return a copy of a schema with this description."""
+    return {**schema, "description": description}
+
+
 def nullable(schema: Schema) -> Schema:
     """Let something be ``null`` as well: as if it were left out, or unknown."""
     if schema.get("type") == "null":
         return schema
     if isinstance(schema.get("type"), str):
         return {**schema, "type": [schema["type"], "null"]}
-    return {"anyOf": [schema, {"type": "null"}]}
+    return about({"anyOf": [schema, {"type": "null"}]}, schema["description"])
 
 
 def name(longest: int, *, least: int = 1) -> Schema:
@@ -86,7 +92,12 @@ def told(**properties: Schema) -> Schema:
 
 PARTITION_KEY: Final[Schema] = {
     **name(limits.MAX_PARTITION_KEY_LENGTH, least=0),
-    "description": 'The tenant; "" is what belongs to none.',
+    "description": "The tenant's key. Jobs without a tenant use the empty string.",
 }
-TASK: Final[Schema] = name(limits.MAX_TASK_NAME_LENGTH)
+TASK: Final[Schema] = about(
+    name(limits.MAX_TASK_NAME_LENGTH), "The task's dotted name, or the message's class name."
+)
+RUNTIME: Final[Schema] = seconds(
+    description="Seconds that the job has run. Default: the time since it was leased."
+)
 MSG_ID: Final[Schema] = name(limits.MAX_MSG_ID_LENGTH)

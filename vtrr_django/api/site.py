@@ -13,9 +13,9 @@ urlpatterns = [path("", include("vtrr_django.api.urls")), re_path("", not_found)
 
 def handler400(request: HttpRequest, exception: Exception) -> HttpResponse:
     """Answer a request that Django does not let through to any view."""
-    return Refused(400, "expected a request as a browser or client makes it").answer()
+    return Refused(400, "The request is malformed.").answer()
 
 
 def handler500(request: HttpRequest) -> HttpResponse:
     """Answer when nobody foresaw an error; Django has logged it."""
-    return Refused(500, "an error that nobody foresaw; the server's log has it").answer()
+    return Refused(500, "Internal server error. Check the server log.").answer()

@@ -40,8 +40,7 @@ def requeue(call: Call) -> Any:
     """Bring dead letters back: some, or the oldest."""
     call.only("ids", "limit")
     if call.has("ids") == call.has("limit"):
-        both = "both" if call.has("ids") else "neither"
-        raise ValidationError("ids", f"expected ids or limit, got {both}")
+        raise ValidationError("ids", "Specify exactly one of ids and limit.")
     if call.has("limit"):
         limit = call.whole("limit", 1, MOST_REQUEUED)
         return {"ids": call.queue.requeue(limit=limit)}

@@ -47,8 +47,8 @@ TAKING: Final = 15.0
 take more of a large one."""
 
 LATE: Final = (
-    f"expected the whole request within {PATIENCE:g} s, and a second for each {SLOWEST:,} bytes of "
-    "its body, got part of one"
+    f"The request timed out. It must arrive within {PATIENCE:g} seconds, plus one second for every "
+    f"{SLOWEST:,} bytes of its body."
 )
 
 ENDING: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGQUIT})
@@ -146,7 +146,7 @@ class ThreadedWorker(ThreadWorker):  # type: ignore[misc]
         if piece:
             self._feed(conn, piece)
         elif conn.incoming.began:
-            self._turn_away(conn, 400, "expected a whole request, got part of one")
+            self._turn_away(conn, 400, "The request is incomplete.")
         else:
             self._drop(conn)
 
@@ -168,7 +168,7 @@ class ThreadedWorker(ThreadWorker):  # type: ignore[misc]
                 conn.sock.send(b"HTTP/1.1 100 Continue\r\n\r\n")
         if self._held > MOST_HELD:
             largest = max(self._gathering, key=lambda one: len(one.incoming))
-            self._turn_away(largest, 503, "the server holds too much; try again")
+            self._turn_away(largest, 503, "The server's request buffer is full. Try again.")
 
     def wait_for_and_dispatch_events(self, timeout: float) -> None:
         """Do what there is to do, and give up clients that are late."""
@@ -290,13 +290,13 @@ class ThreadedWorker(ThreadWorker):  # type: ignore[misc]
             # an address ("//jobs/", "/x/../jobs/"), and pass it on as it came.
             exc = _OutsidePrefix(str(exc), req)
         super().handle_error(req, page, addr, exc)
-        message = f"expected a request as HTTP has it: {exc}"[:300]
+        message = f"Malformed HTTP request: {exc}"[:300]
         if isinstance(exc, _OutsidePrefix):
             message = str(exc)[:300]
         elif page.status == HTTPStatus.NOT_IMPLEMENTED:
-            message = f"expected Content-Length and no Transfer-Encoding: {exc}"[:300]
+            message = f"Send Content-Length instead of Transfer-Encoding: {exc}"[:300]
         elif page.status >= 500:
-            message = "an error that nobody foresaw; the server's log has it"
+            message = "Internal server error. Check the server log."
         with contextlib.suppress(OSError):
             client.sendall(raw_answer(page.status, message))
 
@@ -305,10 +305,7 @@ class _OutsidePrefix(InvalidHeader):  # type: ignore[misc]
     """An address that is not below the path that the proxy says it serves."""
 
     def __str__(self) -> str:
-        return (
-            "expected an address that begins, as it is written, with the proxy's SCRIPT_NAME, "
-            f"got another: {self.hdr}"
-        )
+        return f"The path must start with the SCRIPT_NAME that the proxy sends: {self.hdr}"
 
 
 class _Page:
@@ -330,7 +327,7 @@ def _receive(app: Any, environ: dict[str, Any], start_response: Any) -> Any:
     """Have Django serve a request, all of which is there."""
     if not environ["PATH_INFO"].startswith("/"):
         # "*", and the address that CONNECT names: Django would answer as any site does.
-        answer = Refused(400, "expected an address that begins with /").answer()
+        answer = Refused(400, "The path must start with a slash.").answer()
         start_response("400 Bad Request", list(answer.items()))
         return [answer.content]
     response = app(environ, start_response)

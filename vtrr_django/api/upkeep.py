@@ -54,7 +54,7 @@ class Chore:
         self._interval = interval
         self._due = time.monotonic() + first
         self._outage = Outage(
-            f"{what} of queue {queue.name}", {"queue": queue.name}, logging.WARNING
+            f"{what} for queue {queue.name}", {"queue": queue.name}, logging.WARNING
         )
 
     def run_if_due(self) -> float:
@@ -83,14 +83,14 @@ class Upkeep:
         self._rests_until = 0.0
         # Of all workers that leased, or were seen, since the last time: they have no other.
         self._measure = Chore(
-            "writing down figures",
+            "saving statistics",
             queue,
             queue.measure,
             lambda: MEASURE_INTERVAL,
             first=FIRST_MEASURE,
         )
         self._chores = [
-            Chore("writing the history", queue, queue.archive, lambda: ARCHIVE_INTERVAL),
+            Chore("saving history", queue, queue.archive, lambda: ARCHIVE_INTERVAL),
             Chore(
                 "reclaiming leases",
                 queue,
@@ -99,7 +99,7 @@ class Upkeep:
             ),
             self._measure,
             Chore(
-                "pruning the history",
+                "pruning history",
                 queue,
                 queue.prune,
                 lambda: PRUNE_INTERVAL,

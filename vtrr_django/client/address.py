@@ -33,20 +33,21 @@ class Address:
         url = _parsed(base_url)
         if url.userinfo:
             raise ConfigurationError(
-                "base_url: expected a URL without user name and password, got one with; give the "
-                "secret as secret="
+                "base_url: Must not contain a username or password. Pass the secret as secret= "
+                "instead."
             )
         whole = url.scheme in {"http", "https"} and url.host and (url.port or 1) <= 65_535
         if not whole or url.query or url.fragment:
             raise ConfigurationError(
-                "base_url: expected http(s)://host[:port][/path], got " + describe(base_url)
+                "base_url: Must have the form http(s)://host[:port][/path], not "
+                f"{describe(base_url)}."
             )
         path = url.raw_path.rstrip(b"/")
         try:
             prefix = unquote(path.decode("ascii"), errors="strict")
         except UnicodeDecodeError:
             raise ConfigurationError(
-                f"base_url: expected a path in UTF-8, got {describe(base_url)}"
+                f"base_url: The path of {describe(base_url)} is not valid UTF-8."
             ) from None
         return cls(url.copy_with(raw_path=path or b"/"), prefix)
 
@@ -64,7 +65,5 @@ def _parsed(base_url: object) -> httpx.URL:
             return httpx.URL(base_url.strip())
         except httpx.InvalidURL:
             pass
-    raise ConfigurationError(
-        "base_url: expected a URL such as https://jobs.example.com, got "
-        + (describe(base_url) if not isinstance(base_url, str) else "something else")
-    )
+    shown = "" if isinstance(base_url, str) else f", not {describe(base_url)}"
+    raise ConfigurationError(f"base_url: Must be a URL such as https://jobs.example.com{shown}.")

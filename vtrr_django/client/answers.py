@@ -26,14 +26,14 @@ def jobs_of(body: Mapping[str, Any], where: str) -> list[LeasedJob]:
     try:
         return [job_from_json(job) for job in _list_of(body, "jobs", dict, where)]
     except (KeyError, TypeError, ValueError) as error:
-        raise _strange(where, "jobs that this version knows") from error
+        raise _strange(where, "The jobs have an unknown format.") from error
 
 
 def done_of(body: Mapping[str, Any], count: int, where: str) -> list[bool]:
     """Return which of ``count`` leases were ended or renewed."""
     done = _list_of(body, "done", bool, where)
     if len(done) != count:
-        raise _strange(where, f"{count} times true or false")
+        raise _strange(where, f"The 'done' list has length {len(done)}, not {count}.")
     return done
 
 
@@ -41,7 +41,7 @@ def ids_of(body: Mapping[str, Any], count: int, where: str) -> list[str]:
     """Return the ids of ``count`` jobs."""
     ids = _list_of(body, "ids", str, where)
     if len(ids) != count:
-        raise _strange(where, f"{count} ids")
+        raise _strange(where, f"The 'ids' list has length {len(ids)}, not {count}.")
     return ids
 
 
@@ -59,11 +59,11 @@ def stats_of(body: Mapping[str, Any], where: str) -> dict[str, Any]:
         ConfigurationError: there are no counts, or moments are none.
     """
     if not all(type(body.get(name)) is int for name in _COUNTS):
-        raise _strange(where, f"how many jobs are {', '.join(_COUNTS)}")
+        raise _strange(where, f"It must include these job counts: {', '.join(_COUNTS)}.")
     try:
         return _with_moments(body)
     except (TypeError, ValueError) as error:
-        raise _strange(where, "moments with an offset") from error
+        raise _strange(where, "A timestamp is invalid or has no UTC offset.") from error
 
 
 def _with_moments(body: Mapping[str, Any]) -> dict[str, Any]:
@@ -79,12 +79,12 @@ def _value(name: str, value: Any) -> Any:
 def _list_of(body: Mapping[str, Any], name: str, kind: type[T], where: str) -> list[T]:
     found = body.get(name)
     if not isinstance(found, list) or not all(isinstance(one, kind) for one in found):
-        raise _strange(where, f"a list of {name}")
+        raise _strange(where, f"The {name!r} list is missing or invalid.")
     return found
 
 
 def _strange(where: str, what: str) -> ConfigurationError:
     return ConfigurationError(
-        f"expected {where} to answer with {what}, got something else: its version and that of "
-        "this client do not fit; install the same vtrr-django on both sides"
+        f"{where} sent an unexpected response. {what} Install the same version of vtrr-django on "
+        "the client and the server."
     )

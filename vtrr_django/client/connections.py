@@ -111,7 +111,7 @@ class Connections:
             return kind(**self._options)
         except (ImportError, OSError, TypeError, ValueError) as error:  # it connects to nothing
             raise ConfigurationError(
-                f"http_options: expected what httpx can make a client of, got: {error}"
+                f"http_options: Could not create an httpx client: {error}"
             ) from error
 
     def _begin_anew(self) -> None:

@@ -145,8 +145,8 @@ def _check_option(name: str, base_url: str | None) -> None:
         raise TypeError(f"Liteworks() got an unexpected keyword argument {name!r}")
     if base_url is None:
         raise ConfigurationError(
-            f"{name}: expected it with a base_url, got it without one; a queue of this project is "
-            "asked without requests, and how it retries its RETRY says in settings"
+            f"{name}: This option requires a base_url. Configure a local queue in VTRR['QUEUES'] "
+            "instead."
         )
 
 
@@ -157,7 +157,7 @@ def _remote_queue_class() -> type[RemoteQueue]:
         if error.name != "httpx":
             raise
         raise ConfigurationError(
-            "expected httpx to be installed, which talks HTTP for a queue with a base_url; "
-            'pip install "vtrr-django[client]"'
+            'A queue with a base_url requires httpx. Install it with "pip install httpx" (the '
+            "vtrr-django[client] extra)."
         ) from error
     return RemoteQueue

@@ -40,8 +40,8 @@ def local_queue(name: str, lease_seconds: float, completed_retention: int | None
         raise ConfigurationError(str(error)) from error
     except ImproperlyConfigured as error:
         raise ConfigurationError(
-            "expected Django settings, or a base_url, got neither: set DJANGO_SETTINGS_MODULE for "
-            "a queue of a project, or say with base_url where vtrr_serve serves it"
+            "Django settings are not configured. Set DJANGO_SETTINGS_MODULE to use a local queue, "
+            "or pass base_url to connect to vtrr_serve."
         ) from error
     if name in conf.queue_names(given):
         return get_queue(name)

@@ -38,7 +38,7 @@ def message_item(
     """
     if path is not None and not is_dataclass(type(message)):
         raise ValidationError(
-            path, f"expected a message, an instance of a dataclass, got {describe(message)}"
+            path, f"A message must be a dataclass instance, not {describe(message)}."
         )
     return {"task": message_name(type(message)), "kwargs": encode(message, path), **options}
 
@@ -67,7 +67,7 @@ def message_items(
         if not isinstance(own, Mapping):
             raise ValidationError(
                 where,
-                f"expected a message or a pair of a message and a mapping, got {describe(own)}",
+                f"The options in a (message, options) pair must be a mapping, not {describe(own)}.",
             )
         _refuse_unknown(own, where)
         items.append(message_item(message, {**options, **own}, where))
@@ -79,5 +79,5 @@ def _refuse_unknown(options: Mapping[str, Any], path: str) -> None:
     if unknown is not None:
         raise ValidationError(
             child_path(path, unknown),
-            f"expected one of {', '.join(OPTIONS)}, got an unknown option",
+            f"Unknown option. Valid options: {', '.join(OPTIONS)}.",
         )

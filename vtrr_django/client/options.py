@@ -46,21 +46,23 @@ def _checked(given: object) -> Mapping[str, Any]:
     if given is None:
         return {}
     if not isinstance(given, Mapping):
-        raise ConfigurationError(f"http_options: expected a mapping, got {describe(given)}")
+        raise ConfigurationError(f"http_options: Must be a mapping, not {describe(given)}.")
     known = inspect.signature(httpx.Client).parameters
     for name in given:
         if name in _HAS_ITS_OWN:
-            raise ConfigurationError(f"http_options: expected no {name}; give it as {name}=")
+            raise ConfigurationError(
+                f"http_options: Must not contain {name}. Pass {name}= to the queue instead."
+            )
         if name == "params":
             raise ConfigurationError(
-                "http_options: expected no params, got some; each would be a part of every "
-                "address, and no signature would fit"
+                "http_options: Must not contain params, because they would invalidate request "
+                "signatures."
             )
         if name not in known:
             near = difflib.get_close_matches(str(name), known, n=1)
             raise ConfigurationError(
-                f"http_options: expected arguments of httpx.Client, got {str(name)[:100]!r}; "
-                + (f"did you mean {near[0]!r}?" if near else f"they are {', '.join(known)}")
+                f"http_options: {str(name)[:100]!r} is not an argument of httpx.Client. "
+                + (f"Did you mean {near[0]!r}?" if near else f"Valid options: {', '.join(known)}.")
             )
     return given
 
@@ -71,12 +73,12 @@ def _checked_headers(given: Any) -> httpx.Headers:
         headers = httpx.Headers(given)
     except (AttributeError, TypeError, ValueError):  # of which UnicodeError is one
         raise ConfigurationError(
-            "http_options: expected headers that httpx.Headers knows, in ASCII, got others"
+            "http_options: The headers must be a mapping of ASCII strings."
         ) from None
     for name, value in headers.raw:
         if value != value.strip() or {*b"\0\r\n"} & {*value}:
             raise ConfigurationError(
-                f"http_options: expected a header {name.decode('ascii', 'replace')!r} without "
-                "line feeds, and without blanks at its ends, got one with"
+                f"http_options: The header {name.decode('ascii', 'replace')!r} must not contain "
+                "line breaks or NUL characters, or start or end with whitespace."
             )
     return headers

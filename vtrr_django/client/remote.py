@@ -85,7 +85,7 @@ class RemoteQueue(RemoteLeases, Declaring):
             raise ConfigurationError(str(error)) from error
         if retry is not None and not isinstance(retry, RetryPolicy):
             raise ConfigurationError(
-                f"retry: expected a RetryPolicy or None, got {describe(retry)}"
+                f"retry: Must be a RetryPolicy or None, not {describe(retry)}."
             )
         transport = Transport(
             base_url, secret, timeout=timeout, patience=patience, http_options=http_options
@@ -230,8 +230,8 @@ class RemoteQueue(RemoteLeases, Declaring):
         if on_commit:
             raise ValidationError(
                 "on_commit",
-                "expected None or False, for a queue behind HTTP knows of no transaction, got "
-                "True; enqueue in a function that you give to transaction.on_commit()",
+                "A remote queue does not support on_commit=True. Enqueue from a "
+                "transaction.on_commit() callback instead.",
             )
         check_partition_key(partition_key, "partition_key", required=True)
         named = [{**item, "task": task.name, "partition_key": partition_key} for item in items]

@@ -42,7 +42,7 @@ class Away(StoreUnavailable):
 def not_answered(error: httpx.RequestError, where: str) -> Away:
     """Return what a request that got no answer comes to; ``where`` is the server, for people."""
     unsent = isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
-    said = f"no answer from {where}: {str(error) or type(error).__name__}{_cure_of_tls(error)}"
+    said = f"{where} is unavailable ({str(error) or type(error).__name__}).{_cure_of_tls(error)}"
     came_to = Away(said, unsent=unsent)
     came_to.__cause__ = error
     return came_to
@@ -52,9 +52,12 @@ def _cure_of_tls(error: BaseException) -> str:
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return "; trust whoever signs for it: http_options={'verify': an ssl.SSLContext}"
+            return (
+                " To trust its certificate, pass "
+                "http_options={'verify': ssl.create_default_context(cafile=...)}."
+            )
         if isinstance(cause, ssl.SSLError):
-            return "; if it does not speak TLS, let base_url begin with http://"
+            return " If the server does not use TLS, start base_url with http://."
         cause = cause.__cause__ or cause.__context__
     return ""
 
@@ -81,7 +84,7 @@ def read(response: httpx.Response, where: str, *, signed: bool) -> dict[str, Any
     if status >= 500 or status in _AWAY:
         after = response.headers.get("retry-after", "")
         raise Away(
-            f"{where} is away for the moment: {said or away(response)}",
+            f"{where} is unavailable. {said or away(response)}",
             after=float(after) if after.isascii() and after.isdecimal() else 0.0,
         )
     if body is None or not said:
@@ -100,22 +103,22 @@ def _refusal(status: int, said: str, path: object, where: str, *, signed: bool) 
         return ConfigurationError(_locked_out(where, signed=signed))
     if status == 404:
         return UnknownQueueError(
-            f"{where} answered: {said}; name a queue that its VTRR['QUEUES'] declares, and give "
-            "as base_url where the API begins"
+            f"{where} returned HTTP 404. Check that the queue is in the server's VTRR['QUEUES'] "
+            f"and that base_url is the root of the API. Server message: {said}"
         )
-    return ConfigurationError(f"{where} refused the request with status {status}: {said}")
+    return ConfigurationError(f"{where} rejected the request with HTTP {status}: {said}")
 
 
 def _locked_out(where: str, *, signed: bool) -> str:
     if not signed:
         return (
-            f"expected to be let in by {where}, got 401: give secret=, what its "
-            "VTRR['SECRET'] says; without one it serves its own machine only"
+            f"{where} requires authentication (HTTP 401). Set VTRR['SECRET'] on the server, and "
+            "pass the same value as secret= to the client."
         )
     return (
-        f"expected to be let in by {where}, got 401: secret= has to be what its VTRR['SECRET'] "
-        "says, base_url the address by which the server itself goes (a proxy must not change the "
-        f"path), and the clocks of both machines may differ by {WINDOW} s at most"
+        f"{where} rejected the signature (HTTP 401). Check that secret= matches the server's "
+        "VTRR['SECRET'], that no proxy rewrites the path of base_url, and that the two clocks "
+        f"differ by at most {WINDOW} seconds."
     )
 
 

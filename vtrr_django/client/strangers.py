@@ -6,23 +6,23 @@ from typing import Final
 
 import httpx
 
-_SERVED: Final = "where vtrr_serve, or include('vtrr_django.api.urls'), is served"
+_SERVED: Final = "Check that base_url points to vtrr_serve or to include('vtrr_django.api.urls')."
 
-_KEPT_OUT: Final = "let what is before it, such as a proxy or a middleware, pass requests on"
+_KEPT_OUT: Final = "A proxy or middleware may be blocking the request."
 
 _CURES: Final = {
-    400: "begin base_url with https:// if that is spoken there, name a host of ALLOWED_HOSTS in it",
+    400: "The server may require https://, or the host may be missing from ALLOWED_HOSTS.",
     401: _KEPT_OUT,
     403: _KEPT_OUT,
     407: _KEPT_OUT,
 }
 
 _AWAY_CURES: Final = {
-    429: "it limits how often it may be asked",
-    500: "its log says why",
-    502: "does the server behind it run?",
-    503: "does the server behind it run?",
-    504: "it has to wait for answers longer than 20 s (nginx: proxy_read_timeout)",
+    429: "Check its rate limit.",
+    500: "Check its log.",
+    502: "Check that the server behind it is running.",
+    503: "Check that the server behind it is running.",
+    504: "Raise its timeout above 20 seconds (proxy_read_timeout in nginx).",
 }
 """What may be wrong where a status that says "later" does not pass by itself."""
 
@@ -30,12 +30,10 @@ _LONGEST_SHOWN: Final = 300
 
 
 def away(response: httpx.Response) -> str:
-    """Say who says "later" instead of the API; what follows ``… is away for the moment: ``."""
+    """Describe a temporary error that did not come from the API."""
     status = response.status_code
     cure = _AWAY_CURES.get(status)
-    return f"status {status} of a proxy, or of another program there" + (
-        f"; {cure}" if cure else ""
-    )
+    return f"A proxy or another program returned HTTP {status}." + (f" {cure}" if cure else "")
 
 
 def no_api(response: httpx.Response, where: str) -> str:
@@ -46,23 +44,22 @@ def no_api(response: httpx.Response, where: str) -> str:
         return _redirected(response, location, where)
     if status == 413:
         return (
-            f"expected {where} to take a request of {len(response.request.content):,} bytes, got "
-            "status 413 of a proxy before it: raise its limit to 16 MiB, the server's own (nginx: "
-            "client_max_body_size 16m)"
+            f"A proxy in front of {where} rejected a request of {len(response.request.content):,} "
+            "bytes with HTTP 413. Raise its limit to 16 MiB (client_max_body_size 16m in nginx)."
         )
-    cure = f"{_CURES[status]}; or " if status in _CURES else ""
+    cure = f"{_CURES[status]} " if status in _CURES else ""
     return (
-        f"expected the HTTP API at {where}, got status {status} and no answer of its kind: "
-        f"{cure}give as base_url {_SERVED}"
+        f"{where} returned HTTP {status}, but the response did not come from the vtrr-django API. "
+        f"{cure}{_SERVED}"
     )
 
 
 def _redirected(response: httpx.Response, location: str, where: str) -> str:
     moved = _moved(response.request.url, location, where)
     return (
-        f"expected the HTTP API at {where}, got a redirect to {location[:_LONGEST_SHOWN]}: "
-        "redirects are not followed, for a signature counts for one address; "
-        + (f"give {moved} as base_url" if moved else f"give as base_url {_SERVED}")
+        f"{where} redirected to {location[:_LONGEST_SHOWN]}. The client does not follow "
+        "redirects, because a signature is valid for only one path. "
+        + (f"Use {moved} as base_url." if moved else _SERVED)
     )
 
 

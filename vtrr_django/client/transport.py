@@ -196,6 +196,4 @@ def _check_secret(secret: object) -> None:
         good = False
     if not good:
         # The value is not shown: it is a secret.
-        raise ConfigurationError(
-            f"secret: expected a non-empty string or None, got a {type(secret).__name__}"
-        )
+        raise ConfigurationError("secret: Must be a non-empty string of valid Unicode, or None.")
