@@ -258,7 +258,9 @@ def test_w001_names_the_options_that_sqlite_lacks(databases, options, hint):
     with queue():
         message = only()
     assert message.id == "vtrr.W001"
-    assert repr(hint) in message.hint
+    pasted = {"OPTIONS": dict(options)} if options else {}
+    exec(message.hint.partition("\n")[2], {"DATABASES": {"default": pasted}})  # noqa: S102
+    assert pasted == {"OPTIONS": options | hint}
     databases(default=sqlite(**{**options, **hint}))
     with queue():
         assert found() == [], "the hint is right"
@@ -611,8 +613,8 @@ def test_a_secret_that_is_long_and_random_is_one(value):
 @pytest.mark.parametrize(
     ("value", "why"),
     [
-        ("x8Kq", "4"),
-        (GOOD_SECRET[:15], "15"),
+        ("x8Kq", "16"),
+        (GOOD_SECRET[:15], "16"),
         (GOOD_SECRET + "\n", "space"),
         (" " + GOOD_SECRET, "space"),
         ("\N{NO-BREAK SPACE}" + GOOD_SECRET, "space"),

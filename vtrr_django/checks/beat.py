@@ -22,12 +22,11 @@ def check_beat_scheduler(**kwargs: Any) -> list[CheckMessage]:
         return []
     return [
         checks.Warning(
-            f"Beat's scheduler is {name!r}, which does not read the rows of django-celery-beat: "
-            "it reclaims as settings say, and what is edited in the admin has no effect.",
+            f"Celery beat uses the scheduler {name!r}, which ignores django-celery-beat's "
+            "periodic tasks. Reclaim still runs, but changes made in the admin have no effect.",
             hint=(
-                "Set CELERY_BEAT_SCHEDULER to "
-                "'django_celery_beat.schedulers:DatabaseScheduler', or take django_celery_beat "
-                "out of INSTALLED_APPS."
+                "Set CELERY_BEAT_SCHEDULER to 'django_celery_beat.schedulers:DatabaseScheduler', "
+                "or remove django_celery_beat from INSTALLED_APPS."
             ),
             obj="settings.CELERY_BEAT_SCHEDULER",
             id="vtrr.W015",
@@ -44,11 +43,11 @@ def check_beat_rows(*, databases: Sequence[str] | None = None, **kwargs: Any) ->
         return []
     return [
         checks.Warning(
-            f"No periodic task of django-celery-beat calls {', '.join(missing)}: beat does not "
-            "look after these queues.",
+            f"django-celery-beat has no periodic task for {', '.join(missing)}, so beat does not "
+            "run this maintenance.",
             hint=(
-                "Run manage.py vtrr_schedule, which migrate does at its end. One that is not "
-                "wanted is disabled instead of deleted."
+                'Run "manage.py vtrr_schedule" or "manage.py migrate". To stop a periodic task, '
+                "disable it instead of deleting it."
             ),
             obj="settings.VTRR['QUEUES']",
             id="vtrr.W015",

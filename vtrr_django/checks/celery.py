@@ -28,8 +28,9 @@ def check_celery_queues(**kwargs: Any) -> list[CheckMessage]:
                 Error(
                     f"Queue {name!r} has a CELERY_QUEUE, but Celery is not installed.",
                     hint=(
-                        "pip install 'vtrr-django[celery]', or set CELERY_QUEUE to None and run "
-                        f"manage.py vtrr_worker --queue {name}."
+                        'Install it with "pip install celery packaging" (the vtrr-django[celery] '
+                        'extra), or remove CELERY_QUEUE and run "manage.py vtrr_worker --queue '
+                        f'{name}".'
                     ),
                     obj=queue_path(name, "CELERY_QUEUE"),
                     id="vtrr.E014",
@@ -39,9 +40,9 @@ def check_celery_queues(**kwargs: Any) -> list[CheckMessage]:
         if first != name:
             messages.append(
                 Error(
-                    f"Queues {first!r} and {name!r} share the Celery queue {celery_queue!r}, "
-                    "where a trigger does not say which of them to lease from.",
-                    hint="Give each queue a CELERY_QUEUE of its own.",
+                    f"Queues {first!r} and {name!r} use the same Celery queue, {celery_queue!r}, "
+                    "so their triggers would be mixed up.",
+                    hint="Give each queue its own CELERY_QUEUE.",
                     obj=queue_path(name, "CELERY_QUEUE"),
                     id="vtrr.E010",
                 )
@@ -59,8 +60,11 @@ def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
     except Exception as error:  # noqa: BLE001 - whatever a broker's client lacks or refuses
         return [
             checks.Error(
-                f"Celery cannot work with its broker settings: {type(error).__name__}: {error}",
-                hint="Install what is missing, or correct CELERY_BROKER_URL and its options.",
+                f"Celery cannot use its broker settings. {type(error).__name__}: {error}",
+                hint=(
+                    "Install the broker's client library, or correct CELERY_BROKER_URL and its "
+                    "options."
+                ),
                 obj="settings.CELERY_BROKER_URL",
                 id="vtrr.E015",
             )
@@ -69,11 +73,11 @@ def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
     if facts.fallback:
         return [
             checks.Warning(
-                "No Celery app is loaded here: triggers would go to the broker of Celery's "
-                "fallback app, amqp://localhost.",
+                "No Celery app is loaded, so triggers would be sent to Celery's default broker, "
+                "amqp://localhost.",
                 hint=(
-                    "Import your app in the __init__.py of the project's package: "
-                    "from .celery import app as celery_app."
+                    'Add "from .celery import app as celery_app" to the __init__.py of your '
+                    "project package."
                 ),
                 obj="settings.VTRR['QUEUES']",
                 id="vtrr.W005",
@@ -83,9 +87,12 @@ def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
         if config.celery_queue == facts.default_queue:
             messages.append(
                 checks.Warning(
-                    f"Queue {name!r} shares Celery's default queue {facts.default_queue!r}: other "
-                    "tasks that wait there are counted as triggers, so too few may be sent.",
-                    hint="Give it a CELERY_QUEUE of its own, and a worker with -Q for it.",
+                    f"Queue {name!r} uses Celery's default queue, {facts.default_queue!r}. Other "
+                    "tasks waiting there are counted as triggers, so jobs may be delayed.",
+                    hint=(
+                        "Use a dedicated CELERY_QUEUE, and pass its name to the Celery worker with "
+                        "-Q."
+                    ),
                     obj=queue_path(name, "CELERY_QUEUE"),
                     id="vtrr.W012",
                 )
@@ -93,12 +100,12 @@ def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
         if facts.visibility_timeout is not None and facts.visibility_timeout < SHORT_VISIBILITY:
             messages.append(
                 checks.Warning(
-                    f"The broker delivers a message again after {facts.visibility_timeout:g} s: "
-                    "retries that wait longer go through the store, and their jobs to the end "
-                    "of the line.",
+                    f"The broker's visibility timeout is only {facts.visibility_timeout:g} s. A "
+                    "job that is retried after a longer delay moves to the end of its tenant's "
+                    "backlog.",
                     hint=(
-                        "Raise visibility_timeout in CELERY_BROKER_TRANSPORT_OPTIONS above the "
-                        "longest countdown of a retry; Redis has 3600 by default, SQS 1800."
+                        "Raise visibility_timeout in CELERY_BROKER_TRANSPORT_OPTIONS above your "
+                        "longest retry delay. The default is 3600 for Redis and 1800 for SQS."
                     ),
                     obj="settings.CELERY_BROKER_TRANSPORT_OPTIONS",
                     id="vtrr.W013",

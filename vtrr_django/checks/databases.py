@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -42,8 +43,8 @@ def check_databases(**kwargs: Any) -> list[CheckMessage]:
 
 def _unknown_database(name: str, alias: str) -> CheckMessage:
     return Error(
-        f"There is no database {alias!r}.",
-        hint=f"Use one of DATABASES: {', '.join(map(repr, sorted(connections)))}.",
+        f"The database {alias!r} is not in DATABASES.",
+        hint=f"Use one of these aliases: {', '.join(map(repr, sorted(connections)))}.",
         obj=queue_path(name, "DATABASE"),
         id="vtrr.E002",
     )
@@ -53,15 +54,15 @@ def _check_database(alias: str) -> Iterator[CheckMessage]:
     connection = connections[alias]
     if connection.vendor not in _VENDORS:
         yield Error(
-            f"Queues cannot live in a database of the kind {connection.vendor!r}.",
-            hint="Give these queues a DATABASE that is SQLite, PostgreSQL, MariaDB or MySQL.",
+            f"Queues do not support the {connection.vendor!r} database backend.",
+            hint="Set the queue's DATABASE to a SQLite, PostgreSQL, MariaDB or MySQL database.",
             obj=_database_path(alias),
             id="vtrr.E005",
         )
     if not connection.settings_dict["AUTOCOMMIT"]:
         yield Error(
-            "With AUTOCOMMIT off, what a worker writes is never committed.",
-            hint="Remove 'AUTOCOMMIT': False, or give these queues a DATABASE of their own.",
+            "AUTOCOMMIT is off, so a worker's changes would never be committed.",
+            hint="Remove 'AUTOCOMMIT': False, or set the queue's DATABASE to another alias.",
             obj=_database_path(alias, "AUTOCOMMIT"),
             id="vtrr.E006",
         )
@@ -75,21 +76,31 @@ def _check_sqlite(
 ) -> Iterator[CheckMessage]:
     if version < OLDEST_SQLITE:
         yield Error(
-            f"Python uses SQLite {_dotted(version)}; queues need {_dotted(OLDEST_SQLITE)} or "
-            "newer, which knows RETURNING.",
-            hint="Use a Python that is built with a newer SQLite, or another database.",
+            f"Queues require SQLite {_dotted(OLDEST_SQLITE)} or later, but Python uses SQLite "
+            f"{_dotted(version)}.",
+            hint="Use a Python build with a newer SQLite, or use another database.",
             obj=_database_path(alias),
             id="vtrr.E007",
         )
     missing = _missing_sqlite_options(database)
     if missing:
         yield checks.Warning(
-            "With these OPTIONS of SQLite, workers and web requests wait for each other, and "
-            "fail with 'database is locked'.",
-            hint=f"Add to them: {missing!r}",
+            "SQLite is not configured for concurrent access. Workers and web requests may fail "
+            "with 'database is locked'.",
+            hint=_sqlite_hint(alias, missing, has_options=bool(database["OPTIONS"])),
             obj=_database_path(alias, "OPTIONS"),
             id="vtrr.W001",
         )
+
+
+def _sqlite_hint(alias: str, missing: Mapping[str, str], *, has_options: bool) -> str:
+    """Return a hint with code to paste that keeps the existing options."""
+    operator = "|=" if has_options else "="
+    options = json.dumps(missing, indent=4, ensure_ascii=False)
+    return (
+        "Add this to your settings, below DATABASES:\n\n"
+        f'DATABASES["{alias}"]["OPTIONS"] {operator} {options}\n'
+    )
 
 
 def _missing_sqlite_options(database: Mapping[str, Any]) -> dict[str, str]:
@@ -129,9 +140,9 @@ def check_database_versions(
         if connection.mysql_version < oldest:
             messages.append(
                 Error(
-                    f"The server is {title} {_dotted(connection.mysql_version)}; queues need "
-                    f"{title} {_dotted(oldest)} or newer, which knows SKIP LOCKED.",
-                    hint="Upgrade the server, or give these queues another DATABASE.",
+                    f"Queues require {title} {_dotted(oldest)} or later, but the server runs "
+                    f"{title} {_dotted(connection.mysql_version)}.",
+                    hint="Upgrade the server, or set the queue's DATABASE to another alias.",
                     obj=_database_path(alias),
                     id="vtrr.E008",
                 )
@@ -146,8 +157,8 @@ def check_router(**kwargs: Any) -> list[CheckMessage]:
     used = queue_databases() & set(connections)
     messages: list[CheckMessage] = [
         Error(
-            f"DATABASE_ROUTERS keep the tables of vtrr_django out of database {alias!r}, where "
-            "a queue needs them.",
+            f"A queue uses database {alias!r}, but DATABASE_ROUTERS prevents the vtrr_django "
+            "tables from being created there.",
             hint=f"Put {_ROUTER!r} first in DATABASE_ROUTERS.",
             obj="settings.DATABASE_ROUTERS",
             id="vtrr.E011",
@@ -159,12 +170,12 @@ def check_router(**kwargs: Any) -> list[CheckMessage]:
     if used and elsewhere not in used and not _is_routed():
         messages.append(
             checks.Warning(
-                f"The tables of vtrr_django are created in and read from database {elsewhere!r}, "
-                f"but the queues keep their jobs in {', '.join(map(repr, sorted(used)))}.",
+                f"The vtrr_django models are routed to database {elsewhere!r}, but the queues use "
+                f"{', '.join(map(repr, sorted(used)))}.",
                 hint=(
-                    f"Add DATABASE_ROUTERS = [{_ROUTER!r}] to settings, then run "
+                    f"Add DATABASE_ROUTERS = [{_ROUTER!r}] to your settings, then run "
                     + " and ".join(
-                        f"manage.py migrate --database={alias}" for alias in sorted(used)
+                        f'"manage.py migrate --database={alias}"' for alias in sorted(used)
                     )
                     + "."
                 ),

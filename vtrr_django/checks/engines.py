@@ -40,7 +40,7 @@ def _check_engine(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
         return
     if not (isinstance(found, type) and issubclass(found, Engine)):
         yield Error(
-            f"The engine {config.engine!r} is no subclass of Engine, but {found!r}.",
+            f"The engine {config.engine!r} is not a subclass of Engine. It is {found!r}.",
             hint=hint,
             obj=queue_path(name, "ENGINE"),
             id="vtrr.E004",

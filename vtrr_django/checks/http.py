@@ -14,7 +14,7 @@ from vtrr_django.domain.secret import LONG_ENOUGH, weakness
 from vtrr_django.exceptions import ConfigurationError
 
 _SECRET_PATH = "settings.VTRR['SECRET']"
-_GOOD_SECRET = "Use 32 or more random characters, such as openssl rand -hex 32 prints."
+_GOOD_SECRET = 'Use at least 32 random characters. Generate them with "openssl rand -hex 32".'
 
 
 def check_secrets(**kwargs: Any) -> list[CheckMessage]:
@@ -24,8 +24,11 @@ def check_secrets(**kwargs: Any) -> list[CheckMessage]:
     if len({secret for _, secret in secrets}) < len(secrets):
         messages.append(
             checks.Warning(
-                "The two secrets are the same: nothing is changed by changing over to it.",
-                hint="Put the new one beside the old one, and take the old one out later.",
+                "The two secrets are identical.",
+                hint=(
+                    "To rotate the secret, list the new one and the old one. Remove the old one "
+                    "when no client uses it."
+                ),
                 obj=_SECRET_PATH,
                 id="vtrr.W016",
             )
@@ -36,18 +39,18 @@ def check_secrets(**kwargs: Any) -> list[CheckMessage]:
 def _check_secret(which: str, secret: str) -> Iterator[CheckMessage]:
     why = weakness(secret)
     if secret in (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS):
-        why = "is Django's SECRET_KEY: who may publish jobs could forge sessions"
+        why = "is also a Django SECRET_KEY, so API clients could forge sessions"
     if why is not None:
         yield Error(
-            f"The secret {why}: whoever has it, or guesses it, may do everything over HTTP.",
+            f"The secret {why}. Anyone who knows or guesses it has full access to the HTTP API.",
             hint=_GOOD_SECRET,
             obj=which,
             id="vtrr.E016",
         )
     elif len(secret) < LONG_ENOUGH:
         yield checks.Warning(
-            f"The secret has {len(secret)} characters: a signature that somebody has seen lets "
-            "him try as many others as he has time for.",
+            f"The secret has only {len(secret)} characters. An attacker who captures a signed "
+            "request can try to guess it offline.",
             hint=_GOOD_SECRET,
             obj=which,
             id="vtrr.W016",
@@ -75,9 +78,9 @@ def check_loopback(**kwargs: Any) -> list[CheckMessage]:
         return []
     return [
         checks.Warning(
-            "There is no SECRET, and ALLOW_LOOPBACK lets whoever is on this machine do everything "
-            "over HTTP: so may the world, if a proxy leads here that adds no header.",
-            hint=f"Set a SECRET and take ALLOW_LOOPBACK out. {_GOOD_SECRET}",
+            "ALLOW_LOOPBACK is on and SECRET is not set, so any local process has full access to "
+            "the HTTP API. A proxy on this machine can extend that access to anyone.",
+            hint=f"Set SECRET and remove ALLOW_LOOPBACK. {_GOOD_SECRET}",
             obj="settings.VTRR['ALLOW_LOOPBACK']",
             id="vtrr.W017",
         )

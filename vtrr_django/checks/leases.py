@@ -25,10 +25,10 @@ def check_leases(**kwargs: Any) -> list[CheckMessage]:
         if config.heartbeat and config.lease_seconds < SHORT_LEASE:
             messages.append(
                 checks.Warning(
-                    f"A lease of {config.lease_seconds:g} s is renewed every "
-                    f"{config.lease_seconds / 3:.1f} s: a short pause of the worker or of the "
-                    "store makes a running job run a second time.",
-                    hint=f"Use {SHORT_LEASE:g} seconds or more; 60 is the default.",
+                    f"Leases last only {config.lease_seconds:g} s and are renewed every "
+                    f"{config.lease_seconds / 3:.1f} s. A brief delay can let a lease expire, so "
+                    "its job would run twice.",
+                    hint=f"Set LEASE_SECONDS to at least {SHORT_LEASE:g}. The default is 60.",
                     obj=queue_path(name, "LEASE_SECONDS"),
                     id="vtrr.W002",
                 )
@@ -36,9 +36,9 @@ def check_leases(**kwargs: Any) -> list[CheckMessage]:
         if config.reclaim_interval > config.lease_seconds:
             messages.append(
                 checks.Warning(
-                    f"A lease lasts {config.lease_seconds:g} s, but is looked for only every "
-                    f"{config.reclaim_interval:g} s: the job of a worker that died waits up to "
-                    f"{config.lease_seconds + config.reclaim_interval:g} s.",
+                    f"Leases last {config.lease_seconds:g} s, but expired leases are reclaimed "
+                    f"only every {config.reclaim_interval:g} s. If a worker dies, its jobs can "
+                    f"wait up to {config.lease_seconds + config.reclaim_interval:g} s.",
                     hint="Use a RECLAIM_INTERVAL shorter than LEASE_SECONDS.",
                     obj=queue_path(name, "RECLAIM_INTERVAL"),
                     id="vtrr.W003",
@@ -56,9 +56,13 @@ def check_limits(**kwargs: Any) -> list[CheckMessage]:
         if config.reserve and limit is not None and limit > most:
             messages.append(
                 checks.Warning(
-                    f"A partition never runs {limit} jobs at once: MAX_CONCURRENCY "
-                    f"({config.max_concurrency}) less RESERVE ({config.reserve}) is {most}.",
-                    hint=f"Use {most} or less, or change the other two.",
+                    f"No tenant can reach the concurrency limit of {limit}, because "
+                    f"MAX_CONCURRENCY ({config.max_concurrency}) minus RESERVE ({config.reserve}) "
+                    f"is {most}.",
+                    hint=(
+                        f"Set PARTITION_LIMIT to {most} or less, raise MAX_CONCURRENCY, or lower "
+                        "RESERVE."
+                    ),
                     obj=queue_path(name, "PARTITION_LIMIT"),
                     id="vtrr.W004",
                 )
@@ -95,12 +99,11 @@ def _outlives(
     name: str, config: QueueConfig, task: Runnable, soft: float | None, hard: float | None
 ) -> CheckMessage:
     return Error(
-        f"Task {task.name} may outlive its lease and then runs twice: expected "
-        f"soft_time_limit < time_limit < LEASE_SECONDS, got {soft}, {hard}, "
-        f"{config.lease_seconds:g}.",
+        f"Task {task.name} may outlive its lease and run twice. It needs soft_time_limit < "
+        f"time_limit < LEASE_SECONDS, but the values are {soft}, {hard}, {config.lease_seconds:g}.",
         hint=(
-            f"HEARTBEAT is False for queue {name!r}, so no lease is renewed. Give the task both "
-            "limits, raise LEASE_SECONDS, or set HEARTBEAT to True."
+            f"HEARTBEAT is False for queue {name!r}, so leases are not renewed. Set both time "
+            "limits on the task, raise LEASE_SECONDS, or set HEARTBEAT to True."
         ),
         obj=queue_path(name, "HEARTBEAT"),
         id="vtrr.E009",

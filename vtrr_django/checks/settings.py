@@ -25,7 +25,7 @@ def check_settings(**kwargs: Any) -> list[CheckMessage]:
         return [
             Error(
                 str(error),
-                hint="Every key and value of VTRR is checked. Correct this one, then check again.",
+                hint="Correct the setting and run the check again. Only the first error is shown.",
                 obj="settings.VTRR",
                 id="vtrr.E001",
             )
@@ -43,23 +43,24 @@ def check_unused(**kwargs: Any) -> list[CheckMessage]:
 def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     said = {**config.options, "RECLAIM_QUEUE": config.reclaim_queue}
     if config.engine == "orm":
-        why, cure = "the engine of this queue is 'orm'", "Set ENGINE to 'redis', or leave it out."
+        why, cure = "this queue's ENGINE is 'orm'", "Remove it, or set ENGINE to 'redis'."
         yield from (_unused(name, key, why, cure) for key in _REDIS_KEYS if said.get(key))
     if config.celery_queue is not None:
         return
-    why = "this queue has no CELERY_QUEUE, so Celery does not run it"
-    cure = "Set CELERY_QUEUE, or leave it out."
+    why = "this queue has no CELERY_QUEUE"
+    cure = "Remove it, or set CELERY_QUEUE."
     yield from (_unused(name, key, why, cure) for key in _CELERY_KEYS if said.get(key))
     if config.max_concurrency != QueueConfig().max_concurrency and not config.reserve:
         yield _unused(
             name,
             "MAX_CONCURRENCY",
-            "without a RESERVE it counts for Celery's triggers only",
-            "Set RESERVE, or leave it out: vtrr_worker --concurrency says how many run at once.",
+            "this queue has neither a RESERVE nor a CELERY_QUEUE",
+            "Remove it, or set RESERVE. To choose how many jobs run at once, use vtrr_worker "
+            "--concurrency.",
         )
 
 
 def _unused(name: str, key: str, why: str, cure: str) -> CheckMessage:
     return checks.Warning(
-        f"{key} has no effect: {why}.", hint=cure, obj=queue_path(name, key), id="vtrr.W009"
+        f"{key} has no effect because {why}.", hint=cure, obj=queue_path(name, key), id="vtrr.W009"
     )

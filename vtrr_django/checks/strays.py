@@ -43,7 +43,7 @@ def _messages(found: Sequence[Stray]) -> list[CheckMessage]:
     return [
         checks.Warning(
             sentence,
-            hint="vtrr_stats and the admin's page of all queues say so too, until they are gone.",
+            hint="vtrr_stats and the Queues page in the admin also list orphaned jobs.",
             obj="settings.VTRR['QUEUES']",
             id="vtrr.W018",
         )

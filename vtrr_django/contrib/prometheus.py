@@ -35,43 +35,46 @@ from vtrr_django.queue import Queue
 from vtrr_django.registry import all_queues
 
 GAUGES: Final = {
-    "vtrr_store_up": "1 if the store of the queue answers, else 0.",
-    "vtrr_figures_up": "1 if the database of the queue's counters answers, else 0.",
-    "vtrr_queue_paused": "1 if the queue is paused, else 0.",
-    "vtrr_jobs_ready": "Jobs that wait for a worker.",
-    "vtrr_jobs_scheduled": "Jobs that are not due yet.",
-    "vtrr_jobs_leased": "Jobs that run.",
+    "vtrr_store_up": "1 if the database or Redis that holds the jobs is available, otherwise 0.",
+    "vtrr_figures_up": "1 if the database that holds the statistics is available, otherwise 0.",
+    "vtrr_queue_paused": "1 if the queue is paused, otherwise 0.",
+    "vtrr_jobs_ready": "Jobs that are ready to run.",
+    "vtrr_jobs_scheduled": "Jobs scheduled to run later.",
+    "vtrr_jobs_leased": "Running jobs.",
     "vtrr_partitions_waiting": "Tenants that have ready jobs.",
-    "vtrr_oldest_wait_seconds": "How long the oldest ready job has waited; 0 if none is ready.",
-    "vtrr_outbox_jobs": "Ended jobs in Redis that are not in the database yet.",
-    "vtrr_outbox_oldest_seconds": "How long the oldest of them has been there; 0 if none is.",
-    "vtrr_workers_alive": "Workers seen within the last minute.",
+    "vtrr_oldest_wait_seconds": "Age of the oldest ready job, or 0 if there is none.",
+    "vtrr_outbox_jobs": "Finished jobs in Redis that have not been written to the history yet.",
+    "vtrr_outbox_oldest_seconds": "Age of the oldest job in the outbox, or 0 if it is empty.",
+    "vtrr_workers_alive": "Workers seen in the last minute.",
 }
 
 UP: Final = ("vtrr_store_up", "vtrr_figures_up")
 """In the order of ``Look.problems``."""
 
 COUNTERS: Final = {
-    "vtrr_leases_total": ("leases", "Leases given to workers."),
-    "vtrr_jobs_completed_total": ("completed", "Jobs completed: acks."),
-    "vtrr_jobs_failed_total": ("failed", "Jobs that became dead letters."),
-    "vtrr_jobs_retried_total": ("retried", "Runs that ended in a retry."),
-    "vtrr_jobs_snoozed_total": ("snoozed", "Runs put back without using an attempt."),
-    "vtrr_leases_released_total": ("released", "Leases given back before the job ended."),
-    "vtrr_leases_reclaimed_total": ("reclaimed", "Leases that ran out and were reclaimed."),
-    "vtrr_acks_refused_total": ("refused", "Ends of leases refused: the lease was gone."),
+    "vtrr_leases_total": ("leases", "Leases granted to workers."),
+    "vtrr_jobs_completed_total": ("completed", "Completed jobs."),
+    "vtrr_jobs_failed_total": ("failed", "Jobs that failed and will not be retried."),
+    "vtrr_jobs_retried_total": ("retried", "Attempts that ended in a retry."),
+    "vtrr_jobs_snoozed_total": ("snoozed", "Attempts postponed without counting as a retry."),
+    "vtrr_leases_released_total": ("released", "Leases released before the job finished."),
+    "vtrr_leases_reclaimed_total": ("reclaimed", "Leases that expired and were reclaimed."),
+    "vtrr_acks_refused_total": (
+        "refused",
+        "Job outcomes rejected because the worker no longer held the lease.",
+    ),
 }
 """Families, with the counters of ``figures.recorder.COUNTERS`` they show."""
 
 HISTOGRAMS: Final = {
-    "vtrr_job_wait_seconds": "Time from when a job was ready to its lease.",
-    "vtrr_job_run_seconds": "Time from the start of a run to its end.",
+    "vtrr_job_wait_seconds": "Time from a job becoming ready until a worker leased it.",
+    "vtrr_job_run_seconds": "Run time of each attempt.",
 }
 
 PARTITION_GAUGES: Final = {
-    "vtrr_partition_ready": "Ready jobs of a tenant.",
-    "vtrr_partition_leased": "Running jobs of a tenant.",
-    "vtrr_partition_worker_seconds": "Worker time of a tenant in about the last hour.",
+    "vtrr_partition_ready": "Ready jobs per tenant.",
+    "vtrr_partition_leased": "Running jobs per tenant.",
+    "vtrr_partition_worker_seconds": "Worker time used per tenant in about the last hour.",
 }
 
 OTHER: Final = "_other"
@@ -108,8 +111,8 @@ class VTRRCollector(Collector):
             type(tenants) is not int or not 0 <= tenants <= MOST_METRICS_TENANTS
         ):
             raise ValueError(
-                f"expected tenants to be a whole number from 0 to {MOST_METRICS_TENANTS} or None, "
-                f"got {tenants!r}"
+                f"tenants must be None or an integer from 0 to {MOST_METRICS_TENANTS}, not "
+                f"{tenants!r}."
             )
         self._queues = queues
         self._tenants = tenants

@@ -23,7 +23,7 @@ class _Chore:
     Attributes:
         name: for people.
         task: of Celery.
-        workers: who runs it, for people.
+        workers: what to check about the workers that run it.
     """
 
     name: str
@@ -35,17 +35,23 @@ def judge_beat(look: Look, totals: Totals) -> Finding | None:
     """Return whether beat comes; None: nobody expects it."""
     celery = look.queue.config.celery_queue
     if celery is None:
-        chore = _Chore(name="upkeep", task=UPKEEP, workers="a worker of the queue it goes to")
+        chore = _Chore(
+            name="maintenance",
+            task=UPKEEP,
+            workers=f"a worker consumes the Celery queue of {UPKEEP}",
+        )
     else:
         task = reclaim_task(look.queue.name)
-        chore = _Chore(name="reclaim", task=task, workers="a worker of its Celery queue")
+        chore = _Chore(
+            name="reclaim", task=task, workers="a worker consumes the reclaim task's Celery queue"
+        )
     age = None if totals.beat_at is None else (totals.now - totals.beat_at).total_seconds()
     limit = longest_silence(look)
     if celery is not None and age is not None and age <= limit:
         return _finding("ok", _last(chore, age), totals, age)
     entries = look.looker.entries()
     if entries.problem:
-        told = f"the periodic tasks of django-celery-beat cannot be read: {entries.problem}"
+        told = f"The django-celery-beat periodic tasks cannot be read: {entries.problem}"
         return _finding("warning", told, totals, age)
     interval = entries.interval_of(chore.task)
     if celery is None and not interval:
@@ -59,23 +65,29 @@ def _judged(
 ) -> tuple[Status, str]:
     if age is None:
         if not interval:
-            return "ok", "beat was never seen; workers and vtrr_reclaim do its work"
+            return "ok", "Celery beat has not run yet. Workers and vtrr_reclaim can do its work."
         return "warning", (
-            f"its periodic {chore.name} is enabled in django-celery-beat, but has never run; start "
-            f"celery beat, and {chore.workers}"
+            f"The periodic {chore.name} task is enabled in django-celery-beat but has never "
+            f"run. Check that Celery beat is running and that {chore.workers}."
         )
     last = _last(chore, age)
     if interval == 0:
-        return "ok", f"{last}; somebody has disabled it in django-celery-beat"
+        return "ok", f"{last} The task is disabled in django-celery-beat."
     if age <= max(limit, MISSED * (interval or 0.0)):
         return "ok", last
     if interval is None and age > EXPECTED_FOR:
-        return "ok", f"{last}; it is expected no more, workers and vtrr_reclaim do its work"
-    return "warning", f"{last}; see that celery beat runs, and {chore.workers}"
+        return (
+            "ok",
+            (
+                f"{last} Beat appears to be no longer in use. Workers and vtrr_reclaim can do its "
+                "work."
+            ),
+        )
+    return "warning", f"{last} Check that Celery beat is running and that {chore.workers}."
 
 
 def _last(chore: _Chore, age: float) -> str:
-    return f"beat's last {chore.name} ran {duration(age)} ago"
+    return f"The periodic {chore.name} task last ran {duration(age)} ago."
 
 
 def _finding(

@@ -31,14 +31,15 @@ def judge(look: Look) -> QueueHealth:
 
 def _store(look: Look) -> Finding:
     depth, problem = look.depth, look.problems[0]
+    store = {"orm": "The database", "redis": "Redis"}.get(look.queue.config.engine, "The store")
     if depth is None or problem:
-        return _finding("store", "critical", f"the store does not answer: {problem}")
-    paused = ", paused" if depth.paused else ""
-    counts = f"{depth.ready:,} ready, {depth.scheduled:,} scheduled, {depth.leased:,} leased"
+        return _finding("store", "critical", f"The queue cannot be read. {problem}")
+    paused = " The queue is paused." if depth.paused else ""
+    counts = f"{depth.ready:,} ready, {depth.scheduled:,} scheduled, {depth.leased:,} running"
     return _finding(
         "store",
         "ok",
-        f"the store answers: {counts}{paused}",
+        f"{store} is available. Jobs: {counts}.{paused}",
         paused=depth.paused,
         ready=depth.ready,
         scheduled=depth.scheduled,
@@ -54,12 +55,12 @@ def _database(look: Look) -> Finding:
         return _finding(
             "database",
             "critical",
-            f"the figures in database {alias!r} cannot be read, so workers and reclaims are not "
-            f"looked at: {problem}",
+            f"The statistics in database {alias!r} are unavailable, so workers and reclaim were "
+            f"not checked. {problem}",
             database=alias,
         )
     return _finding(
-        "database", "ok", f"the figures in database {alias!r} can be read", database=alias
+        "database", "ok", f"The statistics in database {alias!r} are available.", database=alias
     )
 
 
@@ -70,9 +71,9 @@ def _backlog(look: Look) -> Finding | None:
     depth, most = look.depth, look.queue.config.health_max_ready
     if depth is None or most is None:
         return None
-    told, more = f"{depth.ready:,} jobs are ready; HEALTH_MAX_READY is {most:,}", ""
+    told, more = f"Ready jobs: {depth.ready:,}. HEALTH_MAX_READY is {most:,}.", ""
     if depth.paused:
-        more = "the queue is paused; "
+        more = "The queue is paused. "
     late = depth.ready > most and not depth.paused
     return _finding(
         "backlog",
@@ -87,13 +88,13 @@ def _age(look: Look) -> Finding | None:
     depth, most = look.depth, look.queue.config.health_max_wait
     if depth is None or most is None:
         return None
-    more = "the queue is paused; " if depth.paused else ""
+    more = "The queue is paused. " if depth.paused else ""
     wait = _oldest_wait(look, depth, most)
-    told = f"{more}the oldest job that is ready, of tenants not paused, has waited {duration(wait)}"
+    told = f"{more}The oldest ready job has waited {duration(wait)}, excluding paused tenants."
     return _finding(
         "age",
         "critical" if wait > most and not depth.paused else "ok",
-        f"{told}; HEALTH_MAX_WAIT is {duration(most)}",
+        f"{told} HEALTH_MAX_WAIT is {duration(most)}.",
         oldest_wait_seconds=wait,
         limit_seconds=most,
     )
@@ -128,16 +129,19 @@ def _outbox(look: Look) -> Finding | None:
     count, seconds, limit = depth.outbox, depth.outbox_seconds, longest_silence(look)
     facts: dict[str, Fact] = {"jobs": count, "oldest_seconds": seconds, "limit_seconds": limit}
     if not count:
-        return _finding("outbox", "ok", "all jobs that ended are in the history", **facts)
+        return _finding(
+            "outbox", "ok", "All finished jobs have been written to the history.", **facts
+        )
     told = (
-        f"{count:,} jobs that ended are not in the history yet, the first for {duration(seconds)}"
+        f"Finished jobs not yet written to the history: {count:,}. The oldest finished "
+        f"{duration(seconds)} ago."
     )
     if seconds <= limit and count <= MOST_ON_THEIR_WAY:
         return _finding("outbox", "ok", told, **facts)
     return _finding(
         "outbox",
         "warning",
-        f"{told}; see what the workers' log says of writing the history, or run vtrr_reclaim",
+        f"{told} Check the worker log for database errors, or run vtrr_reclaim.",
         **facts,
     )
 

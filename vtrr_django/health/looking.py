@@ -176,11 +176,11 @@ class Look:
         return found
 
     def _told(self, what: str) -> str:
-        return f"{what} of queue {self.queue.name}"
+        return f"{what} for queue {self.queue.name}"
 
     @cached_property
     def _depth(self) -> tuple[QueueStats | None, str]:
-        return self.looker.ask(self.place, self.queue.depth, self._told("counting the jobs"))
+        return self.looker.ask(self.place, self.queue.depth, self._told("counting jobs"))
 
     @property
     def depth(self) -> QueueStats | None:
@@ -193,7 +193,7 @@ class Look:
         if self._in_database and problem:
             return None, problem
         totals = self.queue.figures.totals
-        return self.looker.ask(self._figures, totals, self._told("reading the figures"))
+        return self.looker.ask(self._figures, totals, self._told("reading statistics"))
 
     @property
     def totals(self) -> Totals | None:
@@ -213,7 +213,7 @@ class Look:
     def workers(self) -> list[SeenWorker]:
         """Workers that are alive."""
         totals = self.totals
-        seen = self._ask_figures(self.queue.figures.workers, "reading the workers")
+        seen = self._ask_figures(self.queue.figures.workers, "listing workers")
         if totals is None or seen is None:
             return []
         return [worker for worker in seen if totals.now - worker.seen_at <= ALIVE]
@@ -234,12 +234,12 @@ class Look:
     def partitions(self, limit: int) -> list[PartitionStats]:
         """Return those with the most ready jobs."""
         find = partial(self.queue.partitions, limit=limit)
-        return self._ask_store(find, "looking at partitions") or []
+        return self._ask_store(find, "listing tenants") or []
 
     def partition(self, key: str) -> list[PartitionStats]:
         """Return one partition, if it has live jobs or settings."""
         find = partial(self.queue.partitions, key, limit=1)
-        return self._ask_store(find, "looking at partitions") or []
+        return self._ask_store(find, "listing tenants") or []
 
     def first(self, state: str, limit: int = 1) -> list[JobInfo]:
         """Return the scheduled jobs that are due first, or the leases that run out first."""
@@ -254,7 +254,7 @@ class Look:
             names.setdefault(queue.config.database, []).append(queue.name)
         for alias, queues in names.items():
             find = partial(busy_workers, Store(alias), queues, since)
-            what = f"reading the busy workers in database {alias}"
+            what = f"listing busy workers in database {alias}"
             found, _ = self.looker.ask(_figures(alias), find, what)
             if found is None:
                 return None
@@ -264,13 +264,13 @@ class Look:
     def ended(self, past: timedelta) -> int:
         """Return how many jobs were completed or became dead letters in the time ``past``."""
         find = partial(self.queue.figures.minutes, past)
-        found = self._ask_figures(find, "reading the last minutes")
+        found = self._ask_figures(find, "reading recent statistics")
         return sum(one.completed + one.failed for one in found or ())
 
     def worker_seconds(self, partition_keys: list[str]) -> tuple[dict[str, float], float]:
         """Return the worker time of partitions in the last hour, and that of all."""
         find = partial(self.queue.figures.worker_seconds, partition_keys)
-        return self._ask_figures(find, "adding up the worker time") or ({}, 0.0)
+        return self._ask_figures(find, "calculating worker time") or ({}, 0.0)
 
 
 def _figures(alias: str) -> Place:
@@ -288,9 +288,9 @@ def _say(what: str, error: Exception) -> None:
         return
     _said[what] = name
     logger.error(
-        "%s failed with %s, which nobody foresaw; its text may quote anything and is left out\n%s",
-        what,
+        "Unexpected %s while %s. The message is omitted because it may contain sensitive data.\n%s",
         name,
+        what,
         format_frames(error),
     )
 
@@ -301,6 +301,6 @@ def _described(error: Exception) -> str:
     Only errors of this package are quoted: another may hold anything.
     """
     if not isinstance(error, VTRRError):
-        return type(error).__name__
+        return f"{type(error).__name__} was raised."
     text = " ".join(str(error).split())
     return text if len(text) <= _LONGEST_PROBLEM else text[:_LONGEST_PROBLEM] + "…"

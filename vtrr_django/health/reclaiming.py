@@ -34,10 +34,10 @@ def judge_reclaim(look: Look, depth: QueueStats, totals: Totals) -> Finding:
     # Where jobs may wait for longer, as for the next --burst from cron, so may these.
     limit, age = max(longest_silence(look), look.queue.config.health_max_wait or 0.0), None
     if totals.reclaimed_at is None:
-        last = "nobody has ever looked for leases that ran out"
+        last = "Reclaim has not run yet."
     else:
         age = (totals.now - totals.reclaimed_at).total_seconds()
-        last = f"somebody looked for leases that ran out {duration(age)} ago"
+        last = f"Reclaim last ran {duration(age)} ago."
     facts: dict[str, Fact] = {
         "looked_at": totals.reclaimed_at,
         "silent_seconds": age,
@@ -45,18 +45,18 @@ def judge_reclaim(look: Look, depth: QueueStats, totals: Totals) -> Finding:
         "waiting_seconds": None,
     }
     if depth.paused:
-        return _finding("ok", f"the queue is paused; {last}", facts)
+        return _finding("ok", f"The queue is paused. {last}", facts)
     if age is not None and age <= limit:
         return _finding("ok", last, facts)
     what, waited = _waits(look, depth, totals)
     facts["waiting_seconds"] = waited
     if waited is None:
-        return _finding("ok", f"{last}; nothing waits for that", facts)
-    told = f"jobs have been {what} for {duration(waited)}"
+        return _finding("ok", f"{last} No jobs need it.", facts)
+    told = f"Jobs have been {what} for {duration(waited)}."
     if waited <= limit:
-        return _finding("ok", f"{last}; {told}", facts)
-    cure = "start a worker, or run vtrr_reclaim from cron"
-    return _finding("critical", f"{last}, though {told}; {cure}", facts)
+        return _finding("ok", f"{last} {told}", facts)
+    cure = "Start a worker, or run vtrr_reclaim from cron."
+    return _finding("critical", f"{last} {told} {cure}", facts)
 
 
 def _waits(look: Look, depth: QueueStats, totals: Totals) -> tuple[str, float | None]:
@@ -65,7 +65,7 @@ def _waits(look: Look, depth: QueueStats, totals: Totals) -> tuple[str, float | 
     if depth.leased:
         # The last lease: the others are older. Nobody has written down one: it was just now.
         since = totals.leased_at or totals.now
-        waited["leased"] = (totals.now - since).total_seconds()
+        waited["running"] = (totals.now - since).total_seconds()
     for job in _due(look, depth) if depth.scheduled else ():
         if depth.now is not None and job.ready_at is not None:
             overdue = waited_in_vain((depth.now - job.ready_at).total_seconds(), totals)

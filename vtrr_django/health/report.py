@@ -34,7 +34,7 @@ class Finding:
         status: what was found.
         sentence: the same for people. It names no tenant and quotes no arguments, but workers,
             and what a store answered.
-        facts: the numbers and moments of it by name, see the README; durations in seconds.
+        facts: numbers and timestamps by name, see docs/monitoring.md; durations in seconds.
     """
 
     id: str

@@ -46,5 +46,5 @@ def _may_read(request: HttpRequest) -> bool:
         return bool(user and user.is_active and user.is_staff and user.has_perm(VIEW_QUEUES))
     except Exception as error:  # noqa: BLE001 - the sessions may be in the database that is down
         # Not its text, which may quote anything.
-        logger.warning("who asks could not be found out (%s)", type(error).__name__)
+        logger.warning("Could not authenticate the request (%s).", type(error).__name__)
         return False

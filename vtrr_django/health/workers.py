@@ -39,13 +39,13 @@ def judge_workers(look: Look, depth: QueueStats, totals: Totals) -> Finding:
 
 def _judged(look: Look, depth: QueueStats, totals: Totals) -> Finding:
     count = len(look.workers)
-    seen = f"{count:,} {'worker is' if count == 1 else 'workers are'} alive{_last_lease(totals)}"
+    seen = f"{count:,} {'worker is' if count == 1 else 'workers are'} active.{_last_lease(totals)}"
     if depth.paused:
-        return _finding("ok", f"the queue is paused; {seen}")
+        return _finding("ok", f"The queue is paused. {seen}")
     if _is_recent(totals.unknown_at, totals):
         return _clueless(look, totals)
     if not depth.ready:
-        return _finding("ok", f"{seen}; no job is ready")
+        return _finding("ok", f"{seen} No jobs are ready.")
     if not count:
         return _unattended(look, depth, totals)
     idle = _idle(look, totals) if depth.oldest_wait_seconds > STALL_SECONDS else []
@@ -63,27 +63,31 @@ def _clueless(look: Look, totals: Totals) -> Finding:
     runs = look.ended(_ROLLOUT)
     return _finding(
         "warning" if runs else "critical",
-        f"workers are given jobs whose task they do not have{_last_lease(totals)}; their log "
-        "names it: see that its module is imported there, and that they run the newest code",
+        f"Workers are receiving jobs for an unregistered task.{_last_lease(totals)} The worker "
+        "log names the task. Check that the workers import its module and run the latest code.",
     )
 
 
 def _unattended(look: Look, depth: QueueStats, totals: Totals) -> Finding:
     """Judge a queue with ready jobs whose workers were not seen."""
-    missing = f"no worker was seen for {duration(ALIVE.total_seconds())}"
+    missing = f"No worker was seen in the last {duration(ALIVE.total_seconds())}"
     patience = look.queue.config.health_max_wait
     oldest = depth.oldest_wait_seconds
     if patience is not None and oldest <= patience:
-        return _finding("ok", f"{missing}; no job has waited for longer than HEALTH_MAX_WAIT")
+        return _finding("ok", f"{missing}. No job has waited longer than HEALTH_MAX_WAIT.")
     waits = [waited_in_vain(look.waited(one), totals) for one in runnable(look)]
     if not waits:
-        return _finding("ok", f"{missing}; all that waits is of tenants paused or at their limit")
+        return _finding(
+            "ok",
+            f"{missing}. All ready jobs belong to tenants that are paused or at their concurrency "
+            "limit.",
+        )
     late = max(waits) > max(STALL_SECONDS, patience or 0.0)
     celery = look.queue.config.celery_queue
-    cure = "start vtrr_worker" if celery is None else f"start a Celery worker with -Q {celery}"
+    cure = "Start vtrr_worker." if celery is None else f"Start a Celery worker with -Q {celery}."
     return _finding(
         "critical" if late else "warning",
-        f"{missing}, though jobs have waited for {duration(max(waits))}; {cure}",
+        f"{missing}, and jobs have been ready for {duration(max(waits))}. {cure}",
     )
 
 
@@ -108,14 +112,17 @@ def _stalled(
     longest = max(waited_in_vain(look.waited(one), totals) for one in ready)
     since = min(_idle_seconds(worker, totals) for worker in idle)
     cure = (
-        "restart it if that goes on"
+        "Restart them if this continues."
         if celery is None
-        else f"triggers may be lost: see that the broker answers, and that workers consume {celery}"
+        else (
+            "Triggers may have been lost. Check that the broker is available and that workers "
+            f"consume the Celery queue {celery}."
+        )
     )
     return _finding(
         "critical",
-        f"alive, but without a job for {duration(since)}: {_named(idle)}, though jobs that may run "
-        f"have waited for {duration(longest)}; {cure}",
+        f"Some workers have not started a job for {duration(since)}, although jobs have been "
+        f"ready for {duration(longest)}: {_named(idle)}. {cure}",
     )
 
 
@@ -139,7 +146,7 @@ def _who(worker_id: str, *, whole: bool) -> str:
 
 def _last_lease(totals: Totals) -> str:
     seconds = _since_last_lease(totals)
-    return "" if seconds is None else f", the last lease was {duration(seconds)} ago"
+    return "" if seconds is None else f" A job last started {duration(seconds)} ago."
 
 
 def _since_last_lease(totals: Totals) -> float | None:
