@@ -15,7 +15,7 @@ DATA_KEYS: Final = ("data", "payload", "kwargs", "message", "fields", "body")
 INLINE_TYPE_KEY: Final = "__type__"
 """The one that no dataclass has as a field, so that it may stand among them."""
 
-_KEYS_HELP = "say which keys it has with --type-key and --data-key"
+_KEYS_HELP = "Specify the keys with --type-key and --data-key."
 
 
 class Letter(NamedTuple):
@@ -34,11 +34,11 @@ def read_object(text: str) -> dict[str, Any]:
     try:
         body = json.loads(text)
     except RecursionError:
-        raise ValidationError("payload", "expected less nesting, got too much") from None
+        raise ValidationError("payload", "The JSON is nested too deeply.") from None
     except ValueError as error:
-        raise ValidationError("payload", f"expected JSON, got an error: {error}") from None
+        raise ValidationError("payload", f"Invalid JSON: {error}.") from None
     if not isinstance(body, dict):
-        raise ValidationError("payload", f"expected a JSON object, got {describe(body)}")
+        raise ValidationError("payload", f"Must be a JSON object, not {describe(body)}.")
     return body
 
 
@@ -67,7 +67,7 @@ class Envelope:
         if self.type_key is not None:
             name = body.get(self.type_key)
             if not isinstance(name, str):
-                raise _without(body, f"a message type under {self.type_key!r}")
+                raise _without(body, f"There is no message type under {self.type_key!r}.")
             return Letter(name, self._data_beside(body, self.type_key))
         keys = [key for key in TYPE_KEYS if isinstance(body.get(key), str)]
         keys = [key for key in keys if key not in own_fields]
@@ -89,7 +89,7 @@ class Envelope:
     def _data(self, body: dict[str, Any]) -> dict[str, Any]:
         data = body.get(self.data_key or "")
         if not isinstance(data, dict):
-            raise _without(body, f"an object under {self.data_key!r}")
+            raise _without(body, f"There is no object under {self.data_key!r}.")
         return data
 
 
@@ -100,7 +100,7 @@ def _holds_data(body: dict[str, Any], type_key: str) -> bool:
 
 
 def _without(body: dict[str, Any], what: str) -> ValidationError:
-    return ValidationError("payload", f"expected {what}, got {shown_keys(body)}; {_KEYS_HELP}")
+    return ValidationError("payload", f"{what} The payload has {shown_keys(body)}. {_KEYS_HELP}")
 
 
 def shown_keys(body: dict[str, Any]) -> str:
@@ -108,4 +108,4 @@ def shown_keys(body: dict[str, Any]) -> str:
     keys = list(body)
     more = f" and {len(keys) - 8} more" if len(keys) > 8 else ""
     shown = ", ".join(describe(key) for key in keys[:8])
-    return f"the keys {shown}{more}" if keys else "no keys"
+    return f"the {'key' if len(keys) == 1 else 'keys'} {shown}{more}" if keys else "no keys"

@@ -37,8 +37,8 @@ def read_moment(value: object, path: str) -> datetime:
     if moment is None:
         raise ValidationError(
             path,
-            "expected a time, as ISO 8601 text or in seconds or milliseconds since 1970, got "
-            + describe(value),
+            "Must be an ISO 8601 timestamp or Unix time in seconds or milliseconds, not "
+            f"{describe(value)}.",
         )
     return check_due_at(moment, path)
 

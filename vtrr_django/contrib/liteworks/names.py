@@ -10,7 +10,7 @@ from dataclasses import fields
 from typing import Any, NamedTuple
 
 from vtrr_django.domain.messages import decode
-from vtrr_django.domain.values import check_task_name, describe, with_article
+from vtrr_django.domain.values import check_task_name, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks import Handler, Runnable, Task
 
@@ -73,12 +73,12 @@ class Names:
         if known is None:
             known = self._find(type_name, "payload", f"--map {_quoted(type_name)}=NAME")
         if known is None:
-            have = ", ".join(self._runnables) or "this process knows none"
+            have = ", ".join(self._runnables) or "none"
             raise ValidationError(
                 "payload",
-                f"expected a message or task of queue {self._queue!r} ({have}), got the type "
-                f"{describe(type_name)}{_nearest(type_name, self._by_alias)}; declare a handler, "
-                f"or say which it is with --map {_quoted(type_name)}=NAME",
+                f"The type {describe(type_name)} is not registered on queue {self._queue!r} "
+                f"(registered: {have}).{_nearest(type_name, self._by_alias)} Register a handler, "
+                f"or use --map {_quoted(type_name)}=NAME.",
             )
         return known
 
@@ -110,13 +110,14 @@ class Names:
         except Exception as error:  # of the project's own __post_init__
             raise ValidationError(
                 "payload",
-                f"expected the fields of {with_article(target.name)}, got an error: {error!r}",
+                f"Creating {target.name} from these fields raised {error!r}.",
             ) from error
         if data and not target.fields & data.keys():
             raise ValidationError(
                 "payload",
-                f"expected fields of {target.name} ({', '.join(sorted(target.fields))}), got none "
-                "of them; say where they are with --data-key",
+                f"Contains none of the fields of {target.name} "
+                f"({', '.join(sorted(target.fields))}). Specify the key that holds them with "
+                "--data-key.",
             )
         self.unknown_fields.update((target.name, path) for path in unknown[:20])
 
@@ -128,9 +129,8 @@ class Names:
         if self._runnables:
             raise ValidationError(
                 option,
-                f"expected a message or task of queue {self._queue!r} "
-                f"({', '.join(self._runnables)}), got {describe(given)}"
-                f"{_nearest(given, self._by_alias)}",
+                f"{describe(given)} is not registered on queue {self._queue!r} (registered: "
+                f"{', '.join(self._runnables)}).{_nearest(given, self._by_alias)}",
             )
         return Target(check_task_name(given, option))
 
@@ -141,8 +141,8 @@ class Names:
         if len(names) > 1:
             raise ValidationError(
                 path,
-                f"expected one of {', '.join(sorted(names))}, got {describe(given)}; say which "
-                f"it is with {option}",
+                f"{describe(given)} matches several tasks: {', '.join(sorted(names))}. Specify "
+                f"the full name with {option}.",
             )
         for name in names:
             return Target(name, self._runnables[name])
@@ -163,7 +163,7 @@ def _last(name: str) -> str:
 
 def _nearest(name: str, known: Iterable[str]) -> str:
     close = difflib.get_close_matches(name, list(known), n=1)
-    return f"; did you mean {close[0]!r}?" if close else ""
+    return f" Did you mean {close[0]!r}?" if close else ""
 
 
 def _quoted(type_name: str) -> str:

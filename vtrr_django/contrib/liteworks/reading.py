@@ -53,8 +53,8 @@ class Tenant:
         if not isinstance(value, str):
             raise ValidationError(
                 f"payload.{self.field}",
-                f"expected text or a whole number, to tell the partition, got "
-                f"{checks.describe(value)}; give another --partition-field, or --partition",
+                f"The tenant key must be a string or an integer, not {checks.describe(value)}. "
+                "Use another --partition-field, or use --partition.",
             )
         return checks.check_partition_key(value, f"payload.{self.field}", required=False)
 
@@ -135,7 +135,7 @@ class Reader:
             ValidationError: it cannot be understood, or not be stored.
         """
         if row.shares_id:
-            raise ValidationError("id", f"expected it to be unique in {row.table}, got a repeat")
+            raise ValidationError("id", f"Another row in {row.table} has the same id.")
         target, key, payload = self._work(row)
         due_at = self._moment(row, "scheduled_at")
         job = NewJob(
@@ -193,7 +193,7 @@ class Reader:
         """Return what runs a job, whose it is, and its payload as it is stored."""
         text = row.text("payload")
         if text is None:
-            raise ValidationError("payload", "expected JSON, got NULL")
+            raise ValidationError("payload", "Must be JSON, not NULL.")
         body = read_object(text)
         only = self.names.only
         letter = self._envelope.open(body, only.fields if only else ())
@@ -210,16 +210,16 @@ class Reader:
             if name is not None and not self.names.is_of(name, only):
                 raise ValidationError(
                     "payload",
-                    f"expected {checks.with_article(only.name)}, as --task says, got the type "
-                    f"{checks.describe(name)}; leave --task out, and say which types are which "
-                    "with --map TYPE=NAME",
+                    f"The type is {checks.describe(name)}, but --task specifies {only.name}. Use "
+                    "--map TYPE=NAME instead of --task.",
                 )
             return only
         if name is None:
             raise ValidationError(
                 "payload",
-                f"expected a message type, got {shown_keys(letter.data)}; name the key that holds "
-                "it with --type-key, or say what all jobs are with --task NAME",
+                f"No message type was recognized. The payload has {shown_keys(letter.data)}. "
+                "Specify the type's key with --type-key, or one task for all jobs with --task "
+                "NAME.",
             )
         try:
             return self.names.of(name)
@@ -233,8 +233,8 @@ class Reader:
     def _id(self, row: Row) -> str:
         value = row.text("id")
         if not value:
-            got = "NULL" if value is None else "nothing"
-            raise ValidationError("id", f"expected an id, got {got}")
+            got = "NULL" if value is None else "empty"
+            raise ValidationError("id", f"Must not be {got}.")
         return self._own_id(value)
 
     def _own_id(self, value: str) -> str:
@@ -269,8 +269,8 @@ class Reader:
         if self._became.setdefault(job_id, value) != value:
             raise ValidationError(
                 "id",
-                f"expected ids that stay different, got {checks.describe(job_id)}, which another "
-                "row of this file becomes; give another name with --source",
+                f"Another row in this file is also imported as {checks.describe(job_id)}. Choose "
+                "another prefix with --source.",
             )
 
     @staticmethod

@@ -11,8 +11,8 @@ from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS
 MOST_PROBLEMS: Final = 20
 """Rows that are named one by one."""
 
-NOT_UNDERSTOOD: Final = "(not understood)"
-LIVES_AGAIN: Final = "(lives again)"
+NOT_UNDERSTOOD: Final = "(unreadable)"
+LIVES_AGAIN: Final = "(requeued)"
 """What stands for the task of rows whose task is not asked for."""
 
 
@@ -43,10 +43,10 @@ class Line(NamedTuple):
 
 
 _LEFT_OUT: Final = {
-    Fate.REPEAT: "have the msg_id of a job that is here: they repeat it, and are left out.",
-    Fate.LIVE_AGAIN: "in failed_jobs are of jobs that wait, or completed, since: left out.",
+    Fate.REPEAT: "with a msg_id that the queue already has.",
+    Fate.LIVE_AGAIN: "in failed_jobs that liteworks later requeued or completed.",
 }
-_NOUNS: Final = {JOBS: "waiting job", FAILED: "dead letter", COMPLETED: "completed job"}
+_NOUNS: Final = {JOBS: "waiting job", FAILED: "failed job", COMPLETED: "completed job"}
 
 
 class Report:
@@ -87,7 +87,7 @@ class Report:
     def left_out(self) -> list[str]:
         """Return why rows are left out that could have been taken over."""
         return [
-            f"{count:,} {'row' if count == 1 else 'rows'} {why}"
+            f"Skipping {count:,} {'row' if count == 1 else 'rows'} {why}"
             for fate, why in _LEFT_OUT.items()
             if (count := self.total(fate))
         ]
@@ -98,6 +98,6 @@ class Report:
         return [name for name in names if name not in {NOT_UNDERSTOOD, LIVES_AGAIN}]
 
     def summary(self) -> str:
-        """Return ``1 waiting job, 4 dead letters, ...``: what is, or will be, taken over."""
+        """Return ``1 waiting job, 4 failed jobs, ...``: what is, or will be, taken over."""
         counts = {noun: self.total(Fate.NEW, table) for table, noun in _NOUNS.items()}
         return ", ".join(f"{n:,} {noun}{'' if n == 1 else 's'}" for noun, n in counts.items())

@@ -88,7 +88,7 @@ class Row(NamedTuple):
             try:
                 return value.decode()
             except UnicodeDecodeError as error:
-                raise ValidationError(column, f"expected UTF-8, got an error: {error}") from None
+                raise ValidationError(column, f"Invalid UTF-8: {error}.") from None
         return None if value is None else str(value)
 
     def value(self, column: str) -> str | int | float | None:
@@ -202,12 +202,15 @@ class LiteworksFile:
             for (name,) in self._all("SELECT name FROM main.sqlite_master WHERE type = 'table'")
         }
         if JOBS not in found:
-            raise _no_liteworks(self.path, f"tables: {', '.join(sorted(found)) or 'none'}")
+            raise _no_liteworks(
+                self.path,
+                f"It has no jobs table. Tables found: {', '.join(sorted(found)) or 'none'}.",
+            )
         for table in COLUMNS.keys() - found:
-            self.remarks.append(f"There is no table {table}.")
+            self.remarks.append(f"The file has no {table} table.")
         more = sorted(name for name in found - COLUMNS.keys() if not name.startswith("sqlite_"))
         if more:
-            self.remarks.append(f"Not taken over, for liteworks has no such table: {_list(more)}.")
+            self.remarks.append(f"Ignoring unknown tables: {_list(more)}.")
         return {table: self._look_at(table) for table in COLUMNS if table in found}
 
     def _look_at(self, table: str) -> set[str]:
@@ -216,15 +219,15 @@ class LiteworksFile:
         needed = [name for name in _NEEDED[table] if name in lacking]
         if needed:
             raise _no_liteworks(
-                self.path, f"{table} without {_list(needed)}, with {_list(columns)}"
+                self.path,
+                f"Table {table} is missing required columns: {_list(needed)}. Columns found: "
+                f"{_list(columns)}.",
             )
         if lacking:
-            self.remarks.append(f"Table {table} has no column {_list(lacking)}.")
+            self.remarks.append(f"Table {table} is missing optional columns: {_list(lacking)}.")
         more = [name for name in columns if name not in COLUMNS[table]]
         if more:
-            self.remarks.append(
-                f"Not taken over, for liteworks has no such column in {table}: {_list(more)}."
-            )
+            self.remarks.append(f"Ignoring unknown columns in {table}: {_list(more)}.")
         return {name for name in columns if name in COLUMNS[table]}
 
     def _has_rowid(self, table: str) -> bool:
@@ -279,14 +282,14 @@ def _check(path: Path) -> None:
     try:
         if path.exists() and not path.is_file():
             what = "a directory" if path.is_dir() else "a pipe or a device"
-            raise SourceError(f"expected {path} to be a liteworks file, got {what}")
+            raise SourceError(f"{path} is {what}, not a liteworks file.")
         with path.open("rb") as file:
             start = file.read(len(_MAGIC))
     except (OSError, ValueError) as error:  # NUL in the path
-        raise SourceError(f"expected {path} to be a liteworks file, got: {error}") from error
+        raise SourceError(f"Cannot open {path}: {error}") from error
     if start != _MAGIC:
-        what = "something else" if start else "an empty file"
-        raise SourceError(f"expected {path} to be a liteworks file, which SQLite wrote, got {what}")
+        what = "It is not a SQLite database." if start else "It is empty."
+        raise _no_liteworks(path, what)
 
 
 @contextlib.contextmanager
@@ -296,19 +299,18 @@ def _explained(path: Path) -> Iterator[None]:
     except sqlite3.Error as error:
         code = getattr(error, "sqlite_errorcode", 0) & 0xFF
         cure = {
-            sqlite3.SQLITE_BUSY: "; stop the liteworks server and its workers, and try again",
-            sqlite3.SQLITE_CANTOPEN: "; SQLite keeps a -shm file beside it: copy it, with its -wal "
-            "file if there is one, to a directory that can be written to",
-            sqlite3.SQLITE_CORRUPT: "; nothing more can be read: try sqlite3's .recover",
+            sqlite3.SQLITE_BUSY: " Stop the liteworks server and its workers, and try again.",
+            sqlite3.SQLITE_CANTOPEN: (
+                " SQLite needs to create a -shm file next to it. Copy the file, and its -wal file "
+                "if there is one, to a writable directory."
+            ),
+            sqlite3.SQLITE_CORRUPT: " Try the .recover command of the sqlite3 shell.",
         }.get(code, "")
-        raise SourceError(f"{path} cannot be read: {error}{cure}") from error
+        raise SourceError(f"Cannot read {path}: {error}.{cure}") from error
 
 
-def _no_liteworks(path: Path, got: str) -> SourceError:
-    return SourceError(
-        f"expected {path} to be a liteworks file, with a table jobs that has at least "
-        f"{_list(_NEEDED[JOBS])}, got {got}"
-    )
+def _no_liteworks(path: Path, reason: str) -> SourceError:
+    return SourceError(f"{path} is not a liteworks file. {reason}")
 
 
 def _list(names: tuple[str, ...] | list[str]) -> str:

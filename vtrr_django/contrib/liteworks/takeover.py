@@ -85,9 +85,8 @@ Fates = dict[str, Fate | str]
 """What becomes of jobs, by id; of one that cannot be stored, why."""
 
 _ANOTHER: Final = (
-    "expected the job that was taken over as {id!r} before, got another one, as files of one name "
-    "may have; tell the files apart with --source, and where ids are no mere numbers with "
-    "--prefix-ids too"
+    "A different job was already imported as {id!r}, probably from another file. Choose another "
+    "prefix with --source, and add --prefix-ids if the ids are not numeric."
 )
 
 _IMPORTED: Final = ImportedJob._meta.db_table
@@ -338,7 +337,7 @@ class TakeOver:
         try:
             self._rows(ImportedJob).bulk_create(rows)
         except IntegrityError as error:
-            raise Conflict("another import takes the same jobs over") from error
+            raise Conflict("Another process is importing the same jobs.") from error
 
     def _write_down_again(self, cursor: Cursor, fates: Fates, written: Written) -> None:
         """Write down that what was taken over once is so again, and when."""

@@ -10,8 +10,8 @@ from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, LiteworksFil
 from vtrr_django.queue import Queue
 
 CHANGED = (
-    "The file has changed meanwhile, so somebody still uses it. What came in since was not looked "
-    "at: stop the liteworks server and its workers, and run this again."
+    "The file changed while it was being read, and the changes were not included. Stop the "
+    "liteworks server and its workers, and run this command again."
 )
 
 
@@ -23,13 +23,13 @@ def about_file(source: LiteworksFile) -> Iterator[str]:
         more = ", ..." if claims.jobs > len(claims.workers) else ""
         yield (
             f"{claims.jobs:,} waiting {_jobs(claims.jobs)} claimed (by "
-            f"{', '.join(claims.workers)}{more}). The claims are not taken over. If these workers "
-            "still run, stop them first, and the liteworks server: otherwise the jobs run twice."
+            f"{', '.join(claims.workers)}{more}). Claims are not imported. Stop the liteworks "
+            "server and its workers first, or claimed jobs may run twice."
         )
     if source.is_in_use():
         yield (
-            f"{source.path.name}-wal is there: a liteworks server has the file open, or was "
-            "killed. What it holds is taken over too."
+            f"{source.path.name}-wal exists, so a liteworks server is running or was killed. The "
+            "import includes the changes in that file."
         )
 
 
@@ -37,15 +37,15 @@ def about_rows(queue: Queue, report: Report, reader: Reader) -> Iterator[str]:
     """Say what taking these rows over means."""
     yield from report.left_out()
     for value, job_id in reader.renamed.items():
-        yield f"Id {value!r} is unique in this file only, or no id here: it becomes {job_id!r}."
+        yield f"Example of a renamed id: {value!r} becomes {job_id!r}."
     if reader.without_msg_id:
         count = reader.without_msg_id
         yield (
-            f"{count:,} waiting {_jobs(count)} taken over without msg_id, for an earlier one has "
-            "the same, and would stand for them."
+            f"{count:,} waiting {_jobs(count)} imported without a msg_id because an earlier job "
+            "in the file has the same one."
         )
     for (name, path), count in sorted(reader.names.unknown_fields.items()):
-        yield f"{path} is no field of {name}, and is ignored when it runs: {count:,} rows have it."
+        yield f"{path} is not a field of {name} and will be ignored. Rows affected: {count:,}."
     yield from _about_tasks(queue, report)
     yield from _about_retention(queue, report)
 
@@ -54,15 +54,15 @@ def _about_tasks(queue: Queue, report: Report) -> Iterator[str]:
     for name in report.task_names():
         if queue.resolve(name) is None:
             yield (
-                f"This process knows no task or message {name!r} of queue {queue.name}. Jobs of it "
-                "wait until a worker runs that does."
+                f"Task {name!r} is not registered on queue {queue.name} in this process. Its jobs "
+                "will wait for a worker that has it."
             )
 
 
 def _about_retention(queue: Queue, report: Report) -> Iterator[str]:
     config = queue.config
     if config.completed_retention == 0:
-        yield "COMPLETED_RETENTION is 0: completed jobs are not taken over."
+        yield "Completed jobs are not imported because COMPLETED_RETENTION is 0."
     settings = {
         "COMPLETED_RETENTION": (COMPLETED, config.completed_retention),
         "FAILED_RETENTION": (FAILED, config.failed_retention),
@@ -71,8 +71,8 @@ def _about_retention(queue: Queue, report: Report) -> Iterator[str]:
         count = report.total(Fate.NEW, table)
         if keep and count > keep:
             yield (
-                f"{name} keeps {keep:,}: workers and vtrr_prune will trim the oldest of the "
-                f"{count:,} of {table}. Raise it first to keep them."
+                f"{name} is {keep:,}, so the oldest of the {count:,} rows from {table} will be "
+                "pruned. To keep them, raise the setting first."
             )
 
 

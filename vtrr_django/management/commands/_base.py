@@ -95,7 +95,7 @@ class EachQueue:
             except CommandError as refusal:
                 return str(refusal)
         # Where there is but one queue, everybody knows which.
-        return told if len(self._queues) == 1 else f"queue {queue.name}: {told}"
+        return told if len(self._queues) == 1 else f"Queue {queue.name}: {told}"
 
     def complain(self) -> None:
         """Say of which queues something failed, if any.
@@ -110,25 +110,28 @@ class EachQueue:
 def told_of(error: Exception, what: str, did: str) -> str:
     """Return what is said of an error, and how much was done before it."""
     done = error.done if isinstance(error, VTRRError) else 0
-    before = f"{count(done, what) if what else 'it was'} {did}; then: "
+    amount = count(done, what) if what else "successfully"
+    before = f"{did.capitalize()} {amount}, but then an error occurred. "
     return (before if done else "") + str(error).strip()
 
 
-def add_queues_argument(parser: CommandParser, what: str = "all that are declared") -> None:
+def add_queues_argument(parser: CommandParser, what: str = "all configured queues") -> None:
     """Add ``--queue``, for any number of queues."""
     parser.add_argument(
         "--queue",
         action="extend",
         nargs="+",
         metavar="NAME",
-        help=f"A queue; may be given more than once. Default: {what}.",
+        help=f"One or more queue names. Can be repeated. Default: {what}.",
     )
 
 
 def add_queue_argument(parser: CommandParser) -> None:
     """Add ``--queue``, for one queue."""
     parser.add_argument(
-        "--queue", metavar="NAME", help="The queue; not needed where only one is declared."
+        "--queue",
+        metavar="NAME",
+        help="The queue's name. Required if more than one queue is configured.",
     )
 
 
@@ -138,8 +141,8 @@ def add_partition_argument(parser: CommandParser, *, required: bool = False) -> 
         "--partition",
         metavar="KEY",
         required=required,
-        help='The partition; "" is that of jobs published without one.'
-        + ("" if required else " Default: the whole queue."),
+        help='The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
+        + (" Required." if required else " Default: the whole queue."),
     )
 
 
@@ -167,8 +170,8 @@ def chosen_queue(name: str | None) -> Queue:
     queues = all_queues()
     if len(queues) > 1:
         raise CommandError(
-            f"expected --queue NAME, for settings declare {len(queues)}: "
-            f"{', '.join(queue.name for queue in queues)}"
+            f"--queue is required because {len(queues)} queues are configured: "
+            f"{', '.join(queue.name for queue in queues)}."
         )
     return queues[0]
 
@@ -195,14 +198,14 @@ def refuse_without_tables(queues: Iterable[Queue]) -> None:
         with contextlib.suppress(DatabaseFailure):
             if Job._meta.db_table not in connections[alias].introspection.table_names():
                 raise CommandError(
-                    f"expected the tables of vtrr_django in database {alias!r}, got none; run "
-                    f"manage.py migrate --database={alias} first"
+                    f'Database {alias!r} has no vtrr_django tables. Run "manage.py migrate '
+                    f'--database={alias}" first.'
                 )
 
 
 def of_partition(key: str | None, queue: Queue) -> str:
-    """Return ``partition KEY of queue NAME``, or ``queue NAME``."""
-    return f"queue {queue.name}" if key is None else f"partition {shown(key)} of queue {queue.name}"
+    """Return ``tenant KEY in queue NAME``, or ``queue NAME``."""
+    return f"queue {queue.name}" if key is None else f"tenant {shown(key)} in queue {queue.name}"
 
 
 def shown(partition_key: str) -> str:
@@ -229,8 +232,8 @@ def what_waits(queue: Queue, key: str | None) -> str:
     try:
         ready, scheduled = waiting(queue, key)
     except StoreUnavailable as error:
-        return f"what waits could not be seen ({error})"
-    return f"{count(ready, 'job')} ready, {scheduled:,} scheduled"
+        return f"Could not count the waiting jobs: {error}"
+    return f"Waiting jobs: {ready:,} ready, {scheduled:,} scheduled."
 
 
 def in_force(queue: Queue, key: str) -> str:
@@ -241,15 +244,15 @@ def in_force(queue: Queue, key: str) -> str:
     else:  # without jobs and settings of its own: what it would get
         share = declared_shares(queue.config.shares, [key]).get(key, 1.0)
         one = PartitionStats(partition_key=key, share=share, limit=queue.config.default_limit)
-    limit = "no limit" if one.limit is None else f"limit {one.limit:,}"
+    limit = "no concurrency limit" if one.limit is None else f"concurrency limit {one.limit:,}"
     paused = ", paused" if one.paused else ""
     return (
-        f"Partition {shown(key)} of queue {queue.name}: share {one.share:g}, {limit}{paused}; "
-        f"{count(one.ready, 'job')} ready, {one.scheduled:,} scheduled, {one.leased:,} leased."
+        f"Tenant {shown(key)} in queue {queue.name}: share {one.share:g}, {limit}{paused}. Jobs: "
+        f"{one.ready:,} ready, {one.scheduled:,} scheduled, {one.leased:,} running."
     )
 
 
-PRUNED = ("ended job", "removed")
+PRUNED = ("finished job", "removed")
 """What :func:`pruned` may be half way with."""
 
 
@@ -257,6 +260,6 @@ def pruned(queue: Queue) -> str:
     """Prune a queue's history; return what that removed."""
     removed = queue.prune()
     return (
-        f"Queue {queue.name}: {count(removed['completed'], 'completed job')} and "
-        f"{count(removed['failed'], 'dead letter')} removed."
+        f"Removed {count(removed['completed'], 'completed job')} and "
+        f"{count(removed['failed'], 'failed job')} from queue {queue.name}."
     )

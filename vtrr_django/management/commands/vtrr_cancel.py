@@ -18,21 +18,24 @@ class Command(QueueCommand):
     """Cancel jobs by id; ``vtrr_purge`` is for whole partitions."""
 
     what, did = "job", "cancelled"
-    help = "Remove jobs that wait. Jobs that run already go on to their end."
+    help = (
+        "Cancels waiting (ready or scheduled) jobs by id. Running jobs cannot be cancelled. Exits "
+        "with status 1 if any job was not cancelled."
+    )
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the arguments."""
-        parser.add_argument("ids", nargs="+", metavar="ID", help="A job's id.")
+        parser.add_argument("ids", nargs="+", metavar="ID", help="The ids of the jobs to cancel.")
         add_queue_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         """Cancel, and say how many."""
         queue = chosen_queue(options["queue"])
         done = queue.cancel(options["ids"])
-        self.say(f"Cancelled {count(len(done), 'job')} of queue {queue.name}.", options)
+        self.say(f"Cancelled {count(len(done), 'job')} in queue {queue.name}.", options)
         missed = sorted(set(options["ids"]) - set(done))
         if missed:
             raise CommandError(
-                f"expected ids of jobs that wait in queue {queue.name}, got others too (running, "
-                f"ended or unknown): {', '.join(missed)}"
+                f"Only jobs that are waiting in queue {queue.name} can be cancelled. Running, "
+                f"finished or unknown: {', '.join(missed)}"
             )

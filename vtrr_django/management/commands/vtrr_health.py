@@ -23,8 +23,8 @@ class Command(QueueCommand):
     """Print how queues are, and end with a status that says the same."""
 
     help = (
-        "Say whether queues are served: store, database, workers, thresholds, reclaim, beat. "
-        "Ends with status 0 (ok), 1 (warning) or 2 (critical)."
+        "Checks each queue's storage, workers, backlog and maintenance. Exits with status 0 (ok), "
+        "1 (warning) or 2 (critical)."
     )
     # It finds out what is wrong by itself, and says that of all queues.
     requires_system_checks = []
@@ -32,7 +32,9 @@ class Command(QueueCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
         add_queues_argument(parser)
-        parser.add_argument("--json", action="store_true", help="Print a JSON object.")
+        parser.add_argument(
+            "--json", action="store_true", help="Print the report as JSON. Default: plain text."
+        )
 
     def execute(self, *args: Any, **options: Any) -> str | None:
         """Run the command.
@@ -63,7 +65,7 @@ class Command(QueueCommand):
 def _told(report: HealthReport) -> str:
     lines = [_line(finding) for finding in report.findings]
     for one in report.queues:
-        lines += [f"queue {one.queue}: {one.status}", *map(_line, one.findings)]
+        lines += [f"Queue {one.queue}: {one.status}", *map(_line, one.findings)]
     return "\n".join(lines)
 
 

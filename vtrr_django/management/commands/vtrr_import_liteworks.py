@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from argparse import RawDescriptionHelpFormatter
 from typing import Any
 
-from django.core.management.base import CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser, DjangoHelpFormatter
 from django.utils.module_loading import autodiscover_modules
 
-from vtrr_django.contrib.liteworks.envelope import Envelope
+from vtrr_django.contrib.liteworks.envelope import DATA_KEYS, TYPE_KEYS, Envelope
 from vtrr_django.contrib.liteworks.reading import Tenant
 from vtrr_django.contrib.liteworks.report import Fate, Report
 from vtrr_django.contrib.liteworks.source import open_file
@@ -23,73 +24,146 @@ from vtrr_django.management.commands._base import (
 from vtrr_django.management.commands._table import table
 from vtrr_django.queue import Queue
 
-HEADS = ("table", "task", "rows", "to take over", "here already", "left out")
+HEADS = ("table", "task", "rows", "to import", "already imported", "skipped")
+
+HELP = """\
+Imports waiting, failed and completed jobs from a liteworks SQLite file.
+Without --apply, this is a dry run. The file is never modified.
+
+First stop the liteworks server and its workers, and register your handlers
+on the new queue. It is safe to repeat an import, even after a crash:
+imported ids are recorded in the ImportedJob table and skipped.
+
+Waiting jobs keep their order, scheduled time, retry count, msg_id and parent,
+but not their claim or creation time. A waiting job is skipped if the queue
+already has its msg_id. If waiting jobs in the file share a msg_id, all are
+imported and only the first keeps it. Timestamps can be ISO 8601 (UTC if there
+is no offset) or Unix time in seconds or milliseconds."""
+
+PAYLOADS_HELP = f"""\
+Two payload shapes are recognized:
+
+  {{"type": "SendEmail", "data": {{"to": "a@example.com"}}}}
+  {{"__type__": "SendEmail", "to": "a@example.com"}}
+
+The first shape has exactly two keys, which can have these names:
+
+  type: {", ".join(TYPE_KEYS)}
+  data: {", ".join(DATA_KEYS)}
+
+For other shapes, use these options."""
+
+IDS_HELP = """\
+Jobs keep their ids, with these exceptions. A numeric id gets a prefix, so
+17 in emails.db becomes emails-17. An invalid id (with spaces, non-ASCII
+characters or more than 64 characters) becomes liteworks-HASH, a hash of the
+prefix and the id. Parent ids are renamed in the same way. A finished job
+that shares its id with another row also gets a hashed id.
+
+Use the same --source and --prefix-ids each time you import a file.
+Otherwise its jobs get different ids and are imported twice."""
+
+
+class _HelpFormatter(DjangoHelpFormatter, RawDescriptionHelpFormatter):
+    """Keep the line breaks in descriptions."""
 
 
 class Command(QueueCommand):
     """Look at a file and say what is missing here; with ``--apply``, take it over."""
 
-    help = (
-        "Take over the jobs, dead letters and completed jobs in a liteworks SQLite file. Without "
-        "--apply it only says what it would do. The file is never changed; to run it again is "
-        "safe, and takes over what is missing. Stop the liteworks server and its workers first."
-    )
+    help = HELP
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the arguments."""
-        parser.add_argument("file", metavar="FILE.db", help="liteworks' file of one queue.")
+        parser.formatter_class = _HelpFormatter
+        parser.add_argument(
+            "file", metavar="FILE.db", help="The SQLite file of one liteworks queue."
+        )
         add_queue_argument(parser)
         parser.add_argument(
-            "--apply", action="store_true", help="Do it. Default: a dry run, which writes nothing."
+            "--apply",
+            action="store_true",
+            help="Import the jobs. Default: a dry run that only reports what would be imported.",
         )
-        what = parser.add_argument_group("what the jobs are, where payloads do not say")
-        what.add_argument("--task", metavar="NAME", help="All are of this message or task.")
+        what = parser.add_argument_group("tasks and payloads", PAYLOADS_HELP)
+        what.add_argument(
+            "--task",
+            metavar="NAME",
+            help=(
+                "Use this task or message class for every job. Use it when payloads hold only the "
+                "fields and no type. Cannot be combined with --map. Default: the type in each "
+                "payload."
+            ),
+        )
         what.add_argument(
             "--map",
             action="append",
             default=[],
             metavar="TYPE=NAME",
-            help="Jobs of this type of the file are of that message or task; may be repeated. "
-            "Default: the message or task of the same name, without its module.",
+            help=(
+                "Import payloads of type TYPE as the task or message class NAME. Can be repeated. "
+                "Default: the one with the same name, ignoring the module."
+            ),
         )
         what.add_argument(
-            "--type-key", metavar="KEY", help="Key of a payload that names its message type."
+            "--type-key",
+            metavar="KEY",
+            help="The payload key that holds the type. Default: detected.",
         )
         what.add_argument(
-            "--data-key", metavar="KEY", help="Key of a payload that holds the message's fields."
+            "--data-key",
+            metavar="KEY",
+            help="The payload key that holds the message's fields. Default: detected.",
         )
-        whose = parser.add_mutually_exclusive_group()
+        whose = parser.add_argument_group("tenants").add_mutually_exclusive_group()
         whose.add_argument(
-            "--partition", default="", metavar="KEY", help='Partition of all jobs. Default: "".'
+            "--partition",
+            default="",
+            metavar="KEY",
+            help='Assign every job to this tenant. Default: "" (no tenant).',
         )
         whose.add_argument(
             "--partition-field",
             metavar="FIELD",
-            help="Field of the message that names the job's partition, such as user.id.",
+            help=(
+                "Read each job's tenant from this message field, such as user.id. The value must "
+                "be a string or an integer. Cannot be combined with --partition."
+            ),
         )
-        parser.add_argument(
+        ids = parser.add_argument_group("job ids", IDS_HELP)
+        ids.add_argument(
             "--source",
             metavar="NAME",
-            help="Name of the liteworks queue, put before ids that are mere numbers. Default: the "
-            "file's name without .db.",
+            help=(
+                "The prefix for renamed ids. Set it when you import two files with the same name "
+                "into one queue, or if the file was renamed since the last import. Default: the "
+                "file's name without its extension."
+            ),
         )
-        parser.add_argument(
+        ids.add_argument(
             "--prefix-ids",
             action="store_true",
-            help="Put the name of --source before all ids, not only mere numbers. Give it again "
-            "whenever the file is taken over again.",
+            help=(
+                "Prefix all ids. Use it when two files have the same non-numeric ids for different "
+                "jobs. Default: only numeric ids are prefixed."
+            ),
         )
         parser.add_argument(
             "--skip-unreadable",
             action="store_true",
-            help="Leave out rows that cannot be understood. Default: they keep all from being "
-            "taken over.",
+            help=(
+                "Skip rows that cannot be imported, and import the rest. Default: import nothing "
+                "if there is such a row."
+            ),
         )
         parser.add_argument(
             "--again",
             action="store_true",
-            help="Take over also what was before and is not here any more: because it was purged, "
-            "or has run and is gone from the history.",
+            help=(
+                "Also import jobs that were imported before but no longer exist. Use it to redo an "
+                "import after vtrr_purge. Jobs that already ran and were pruned from the history "
+                "will run again. Default: each job is imported only once."
+            ),
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -124,10 +198,10 @@ def _choices(options: dict[str, Any]) -> Choices:
     for given in options["map"]:
         type_name, equals, name = given.partition("=")
         if not (type_name and equals and name):
-            raise CommandError(f"--map: expected TYPE=NAME, got {given!r}")
+            raise CommandError(f"--map must have the form TYPE=NAME, not {given!r}.")
         mapping[type_name] = name
     if options["task"] and mapping:
-        raise CommandError("expected --task, for all jobs, or --map, got both")
+        raise CommandError("--task and --map cannot be used together.")
     key = check_partition_key(options["partition"], "--partition", required=False)
     return Choices(
         task=options["task"],
@@ -141,15 +215,15 @@ def _choices(options: dict[str, Any]) -> Choices:
 
 
 def _table(report: Report) -> str:
-    return table(HEADS, report.lines()) if report.lines() else "The file holds no jobs."
+    return table(HEADS, report.lines()) if report.lines() else "The file contains no jobs."
 
 
 def _told(queue: Queue, report: Report, *, applied: bool) -> str:
     if applied:
-        return f"Taken over into queue {queue.name}: {report.summary()}."
+        return f"Imported into queue {queue.name}: {report.summary()}."
     return (
-        f"Dry run, nothing was written. To take over into queue {queue.name}: {report.summary()}. "
-        "Run it again with --apply to do so."
+        f"Would import into queue {queue.name}: {report.summary()}. This was a dry run. Add "
+        "--apply to import."
     )
 
 
@@ -157,12 +231,12 @@ def _problems(report: Report) -> str:
     refused, more = report.total(Fate.REFUSED), ""
     if refused > len(report.problems):
         more = f"\n  ... and {refused - len(report.problems):,} more"
-    return f"{count(refused, 'row')} left out:\n  " + "\n  ".join(report.problems) + more
+    return f"{count(refused, 'row')} cannot be imported:\n  " + "\n  ".join(report.problems) + more
 
 
 def _refusal(report: Report) -> str:
     return (
-        "expected to understand every row; nothing was written. Give the options that the "
-        "messages name, or --skip-unreadable to leave these rows in the file and take over the "
-        f"others.\n{_problems(report)}"
+        "Nothing was imported. Fix the problems below, or add --skip-unreadable to import the "
+        "other rows.\n"
+        f"{_problems(report)}"
     )

@@ -21,8 +21,8 @@ class Command(QueueCommand):
 
     did = "paused"
     help = (
-        "Stop giving out jobs of a queue, or of one partition. Nothing is lost, and jobs that "
-        "run already go on; vtrr_resume undoes it."
+        "Pauses a queue or one tenant. Running jobs will finish. No new jobs will start until you "
+        "run vtrr_resume. Jobs can still be enqueued."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -34,4 +34,9 @@ class Command(QueueCommand):
         """Pause, and say what that holds up."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
         queue.pause(key)
-        self.say(f"Paused {of_partition(key, queue)}: {what_waits(queue, key)}.", options)
+        self.say(
+            f"Paused {of_partition(key, queue)}. Running jobs will finish. No new jobs will "
+            "start.\n"
+            f"{what_waits(queue, key)}",
+            options,
+        )

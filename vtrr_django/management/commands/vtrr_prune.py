@@ -20,8 +20,10 @@ class Command(QueueCommand):
     """Do once what every worker does each minute."""
 
     help = (
-        "Remove completed jobs and dead letters beyond COMPLETED_RETENTION and FAILED_RETENTION, "
-        "the oldest first, except what ended in the last two minutes. Workers do this each minute."
+        "Deletes the oldest completed and failed jobs that exceed COMPLETED_RETENTION and "
+        "FAILED_RETENTION. Workers do this every minute. Jobs that finished in the last two "
+        "minutes are kept, except completed jobs if COMPLETED_RETENTION is 0. If one queue is "
+        "unavailable, the others are still pruned and the exit status is 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:

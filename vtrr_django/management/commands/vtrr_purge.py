@@ -20,10 +20,10 @@ from vtrr_django.management.commands._base import (
 class Command(QueueCommand):
     """Purge a queue or one partition of it, once somebody has agreed to it."""
 
-    what, did = "job", "removed"
+    what, did = "job", "deleted"
     help = (
-        "Remove every job that waits, of a queue or of one partition, for good. Jobs that run "
-        "already go on to their end; dead letters stay."
+        "Permanently deletes all waiting (ready or scheduled) jobs of a queue or one tenant. "
+        "Running jobs will finish. Completed and failed jobs are kept."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -35,7 +35,7 @@ class Command(QueueCommand):
             "--no-input",
             action="store_false",
             dest="interactive",
-            help="Do not ask.",
+            help="Do not prompt for confirmation. Default: prompt.",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -44,21 +44,23 @@ class Command(QueueCommand):
         if options["interactive"]:
             ready, scheduled = waiting(queue, key)
             if not ready + scheduled:
-                self.say(f"Nothing waits in {of_partition(key, queue)}.", options)
+                self.say(f"There are no waiting jobs for {of_partition(key, queue)}.", options)
                 return
             self._ask(
-                f"This removes {count(ready + scheduled, 'job')} ({ready:,} ready, "
-                f"{scheduled:,} scheduled) of {of_partition(key, queue)}, and what comes in "
-                "meanwhile."
+                f"This will permanently delete {count(ready + scheduled, 'job')} ({ready:,} "
+                f"ready, {scheduled:,} scheduled) from {of_partition(key, queue)}, plus any that "
+                "are enqueued in the meantime."
             )
         removed = queue.purge(key)
-        self.say(f"Removed {count(removed, 'job')} from {of_partition(key, queue)}.", options)
+        self.say(f"Deleted {count(removed, 'job')} from {of_partition(key, queue)}.", options)
 
     def _ask(self, what: str) -> None:
         self.stdout.write(what)
         try:
-            answer = input("Type 'yes' to go on: ")
+            answer = input("Type 'yes' to continue, or 'no' to cancel: ")
         except EOFError:
-            raise CommandError("nobody answered; pass --no-input to purge without asking") from None
+            raise CommandError(
+                "Could not read a confirmation. Use --no-input to purge without one."
+            ) from None
         if answer.strip().lower() != "yes":
-            raise CommandError("not purged")
+            raise CommandError("Purge cancelled.")

@@ -23,15 +23,19 @@ class Command(QueueCommand):
     """Do once what every worker does all the time."""
 
     help = (
-        "Bring back jobs whose lease ran out and jobs that are due. Workers do this all the "
-        "time; it is for when none runs."
+        "Reclaims jobs whose leases have expired, makes due jobs ready, sends missing Celery "
+        "triggers, and writes history and statistics. Workers do this automatically, so use it "
+        "from cron for times when no worker is running. If one queue is unavailable, the others "
+        "are still processed and the exit status is 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
         add_queues_argument(parser)
         parser.add_argument(
-            "--prune", action="store_true", help="Trim the history afterwards, as vtrr_prune does."
+            "--prune",
+            action="store_true",
+            help="Also prune the history, as vtrr_prune does. Default: off.",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -43,7 +47,8 @@ class Command(QueueCommand):
         each = EachQueue(chosen_queues(options["queue"]))
         each.do(
             lambda queue: self.say(
-                f"Queue {queue.name}: {count(_reclaim(queue), 'lease')} reclaimed.", options
+                f"Reclaimed {count(_reclaim(queue), 'expired lease')} in queue {queue.name}.",
+                options,
             ),
             *("lease", "reclaimed"),
         )

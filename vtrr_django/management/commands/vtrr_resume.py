@@ -23,8 +23,8 @@ class Command(QueueCommand):
 
     did = "resumed"
     help = (
-        "Give out jobs of a queue, or of one partition, again. A partition that was paused by "
-        "itself stays paused when its queue is resumed."
+        "Resumes a paused queue or tenant. Resuming a queue does not resume tenants that were "
+        "paused individually."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -36,7 +36,11 @@ class Command(QueueCommand):
         """Resume, and say what may run now; or what still keeps it from running."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
         queue.resume(key)
-        self.say(f"Resumed {of_partition(key, queue)}: {what_waits(queue, key)}.", options)
+        self.say(f"Resumed {of_partition(key, queue)}. {what_waits(queue, key)}", options)
         with suppress(StoreUnavailable):  # it is resumed, whatever becomes of this look
             if key is not None and queue.stats()["paused"]:
-                self.say(f"Queue {queue.name} itself is paused: vtrr_resume it, too.", options)
+                self.say(
+                    f"Queue {queue.name} is still paused. To resume it, run vtrr_resume without "
+                    "--partition.",
+                    options,
+                )

@@ -15,27 +15,34 @@ class Command(QueueCommand):
     """Do what ``migrate`` does at its end, and say more about it."""
 
     help = (
-        "Make the periodic tasks of django-celery-beat follow settings.VTRR: those that reclaim "
-        "leases and write and trim history. What was edited by hand stays. migrate does it too."
+        "Creates, updates and removes the django-celery-beat periodic tasks for queue maintenance "
+        "to match the VTRR setting. Changes made in the admin are kept. The migrate command also "
+        "does this."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
         parser.add_argument(
-            "--dry-run", action="store_true", help="Say what would be done, and do nothing."
+            "--dry-run",
+            action="store_true",
+            help="Show the changes without saving them. Default: save them.",
         )
         parser.add_argument(
             "--remove",
             action="store_true",
-            help="Remove all that were made by this app; the next migrate makes them again.",
+            help=(
+                "Remove all periodic tasks that vtrr-django created, such as before uninstalling "
+                "it. The next migrate recreates them. Default: off."
+            ),
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
         """Make, change and remove rows."""
         if not apps.is_installed("django_celery_beat"):
             raise CommandError(
-                "expected 'django_celery_beat' in INSTALLED_APPS, got none; pip install "
-                "'vtrr-django[beat]' and add it, or run manage.py vtrr_reclaim --prune from cron"
+                'This command requires django_celery_beat in INSTALLED_APPS. Install it with "pip '
+                'install django-celery-beat" (the vtrr-django[beat] extra), or run "manage.py '
+                'vtrr_reclaim --prune" from cron instead.'
             )
         schedule = import_string("vtrr_django.contrib.beat.telling.schedule")
         for text in schedule(dry_run=options["dry_run"], remove=options["remove"]):

@@ -18,9 +18,10 @@ class Command(QueueCommand):
     """Run the server in this process and its children."""
 
     help = (
-        "Serve queues over HTTP, to workers and publishers anywhere, and a dashboard. SIGTERM or "
-        "Ctrl-C lets the running requests finish. For other machines put a proxy with TLS in "
-        "front, and set VTRR['SECRET']."
+        "Serves the HTTP API and the dashboard with gunicorn. The API is described at "
+        "/openapi.json. On SIGTERM or Ctrl-C, requests in progress have 30 seconds to finish. To "
+        "serve other machines, set VTRR['SECRET'] and use a reverse proxy for TLS. Use --verbosity "
+        "2 to log requests."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -28,24 +29,34 @@ class Command(QueueCommand):
         parser.add_argument(
             "--host",
             default="127.0.0.1",
-            help="Address to listen on. Default: 127.0.0.1; any other needs VTRR['SECRET'].",
+            help=(
+                "The address to listen on. A non-loopback address requires VTRR['SECRET']. "
+                "Default: 127.0.0.1."
+            ),
         )
         parser.add_argument(
             "--port",
             type=int,
             default=8000,
-            help="Default: 8000. 0: one that is free, which is printed.",
+            help="The port to listen on. Use 0 to pick a free port and print it. Default: 8000.",
         )
         parser.add_argument(
-            "--workers", type=int, default=1, metavar="N", help="Processes. Default: 1."
+            "--workers",
+            type=int,
+            default=1,
+            metavar="N",
+            help="The number of server processes, from 1 to 256. They do not run jobs. Default: 1.",
         )
         parser.add_argument(
             "--threads",
             type=int,
             default=16,
             metavar="N",
-            help="Requests that each process serves at once; half of them, 8 at most, may be long "
-            "polls, unless VTRR['LONG_POLLS'] says otherwise. Default: 16.",
+            help=(
+                "The number of threads per process, from 1 to 256. Each keeps its own database "
+                "connections. Half of them, up to 8, can serve long polls unless "
+                "VTRR['LONG_POLLS'] is set. Default: 16."
+            ),
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -64,7 +75,8 @@ class Command(QueueCommand):
             if (error.name or "").partition(".")[0] != "gunicorn":
                 raise
             raise CommandError(
-                "expected gunicorn to be installed; run pip install 'vtrr-django[server]'"
+                'This command requires gunicorn. Install it with "pip install gunicorn" (the '
+                "vtrr-django[server] extra)."
             ) from error
         refuse_without_tables(all_queues())
         if get_settings().secret is None:
@@ -83,37 +95,32 @@ class Command(QueueCommand):
             except (OSError, UnicodeError) as error:
                 why = getattr(error, "strerror", None) or error
                 raise CommandError(
-                    f"expected an address to listen on, got {serving.host!r} port {serving.port}: "
-                    f"{why}; choose another with --host and --port, or end "
-                    "what listens there"
+                    f"Cannot listen on {serving.host!r} port {serving.port}: {why}. Choose "
+                    "another address with --host and --port."
                 ) from error
 
     def _open_to_this_machine(self) -> None:
         allow_loopback()
         self.stderr.write(
-            "WARNING: there is no VTRR['SECRET'], so whoever is on this machine may do everything "
-            "here, and so may the world if a proxy or tunnel leads here, which this server cannot "
-            "always see. Set VTRR = {'SECRET': ...} before there is one."
+            "WARNING: VTRR['SECRET'] is not set, so any process on this machine has full access "
+            "to the API. Set a secret before you put a proxy or tunnel in front of this server."
         )
 
     def _announce(self, address: str) -> None:
-        self.stdout.write(f"listening on {address}")
+        self.stdout.write(f"The server is listening on {address}")
         self.stdout.flush()
 
 
 def _refuse_out_of_range(option: str, value: int, least: int, most: int) -> None:
     if not least <= value <= most:
-        raise CommandError(
-            f"expected {option} to be a whole number from {least} to {most}, got {value}"
-        )
+        raise CommandError(f"{option} must be an integer from {least} to {most}, not {value}.")
 
 
 def _refuse_without_secret(host: str) -> None:
     if get_settings().secret is None and not _is_loopback(host):
         raise CommandError(
-            f"without VTRR['SECRET'] everybody who reaches the server may do everything, so it "
-            f"listens on loopback only, and not on {host!r}; set VTRR = {{'SECRET': ...}} to a "
-            "long random string, which clients then need, or leave out --host"
+            f"Listening on {host!r} requires VTRR['SECRET']. Set it to a long random string, or "
+            "omit --host to listen on loopback only."
         )
 
 

@@ -19,10 +19,10 @@ from vtrr_django.management.commands._base import (
 class Command(QueueCommand):
     """Set a partition's share and limit, and print what is in force."""
 
-    did = "set"
+    did = "saved"
     help = (
-        "Print a partition's share and in-flight limit; set them first, if told to. Jobs that "
-        "wait already obey the new ones."
+        "Shows or changes a tenant's share and concurrency limit. Changes also apply to jobs that "
+        "are already waiting."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -34,15 +34,30 @@ class Command(QueueCommand):
             "--share",
             type=float,
             metavar="X",
-            help="What the partition is due, relative to the others; most have 1.",
+            help=(
+                "Set the share, from 0.000001 to 1,000,000. A tenant with share 2 is served twice "
+                "as much as one with the usual share of 1. Default: unchanged."
+            ),
         )
-        share.add_argument("--unset-share", action="store_true", help="Back to what SHARES says.")
+        share.add_argument(
+            "--unset-share",
+            action="store_true",
+            help="Reset the share to its value in the SHARES setting, or to 1 if it has none.",
+        )
         limit = parser.add_mutually_exclusive_group()
         limit.add_argument(
-            "--limit", type=int, metavar="N", help="Most jobs of it that run at once."
+            "--limit",
+            type=int,
+            metavar="N",
+            help=(
+                "Set how many of the tenant's jobs can run at once (at least 1). Default: "
+                "unchanged."
+            ),
         )
         limit.add_argument(
-            "--unset-limit", action="store_true", help="Back to what PARTITION_LIMIT says."
+            "--unset-limit",
+            action="store_true",
+            help="Reset the concurrency limit to the queue's PARTITION_LIMIT setting.",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:

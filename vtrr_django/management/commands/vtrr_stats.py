@@ -34,28 +34,36 @@ CLEAR = "\x1b[H\x1b[2J"
 _AWAY = (VTRRError, DatabaseFailure)
 
 QUEUE_HEADS = (
-    *("queue", "ready", "scheduled", "leased", "failed", "completed"),
-    *("partitions waiting", "longest wait", "state"),
+    *("queue", "ready", "scheduled", "running", "failed", "completed"),
+    *("tenants waiting", "oldest wait", "state"),
 )
 PARTITION_HEADS = (
-    *("partition", "ready", "scheduled", "leased", "share", "limit", "longest wait", "state"),
+    *("tenant", "ready", "scheduled", "running", "share", "limit", "oldest wait", "state"),
 )
 
 
 class Command(QueueCommand):
     """Print the counts of queues, and of their partitions."""
 
-    help = "Print how many jobs wait, run, failed and are completed."
+    help = (
+        'Shows the job counts of each queue. "Tenants waiting" counts tenants with ready jobs, and '
+        '"oldest wait" is the age of the oldest ready job. Orphaned jobs are also listed, unless '
+        "you use --queue, --json or --watch. Exits with status 1 if a queue is unavailable."
+    )
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
         add_queues_argument(parser)
         parser.add_argument(
-            "--partitions", action="store_true", help="Print each queue's partitions as well."
+            "--partitions",
+            action="store_true",
+            help="Also list up to 1,000 tenants per queue, most ready jobs first. Default: off.",
         )
         how = parser.add_mutually_exclusive_group()
         how.add_argument(
-            "--json", action="store_true", help="Print a JSON list with all that is known."
+            "--json",
+            action="store_true",
+            help="Print JSON, including recently completed and failed jobs. Default: a table.",
         )
         how.add_argument(
             "--watch",
@@ -63,7 +71,9 @@ class Command(QueueCommand):
             type=float,
             const=DEFAULT_WATCH,
             metavar="SECONDS",
-            help="Print again and again, until Ctrl-C. Default: every 2 seconds.",
+            help=(
+                "Refresh every SECONDS (2 if omitted) until you press Ctrl-C. Default: print once."
+            ),
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -84,7 +94,8 @@ class Command(QueueCommand):
             _complain(known)
         elif not 0 < watch <= LONGEST_WATCH:
             raise CommandError(
-                f"--watch: expected seconds from more than 0 to {LONGEST_WATCH:,}, got {watch:g}"
+                f"--watch must be greater than 0 and at most {LONGEST_WATCH:,} seconds, not "
+                f"{watch:g}."
             )
         else:
             self._watch(queues, watch, partitions=partitions)
@@ -158,7 +169,7 @@ def _look_at(queue: Queue, *, partitions: bool) -> _Known:
 
 
 def _complain(known: Sequence[_Known]) -> None:
-    told = [f"queue {one.name}: {str(one.problem).strip()}" for one in known if one.problem]
+    told = [f"Queue {one.name}: {str(one.problem).strip()}" for one in known if one.problem]
     if told:
         raise CommandError("\n".join(told))
 
@@ -175,7 +186,7 @@ def _queue_row(known: _Known) -> list[object]:
     stats = known.stats
     state = "paused" if stats.get("paused") else ""
     if known.problem is not None:
-        away = "its history does not answer" if stats else "does not answer"
+        away = "history unavailable" if stats else "unavailable"
         state = f"{state}, {away}" if state else away
     return [
         known.name,
@@ -188,7 +199,7 @@ def _queue_row(known: _Known) -> list[object]:
 
 def _partition_report(name: str, found: Sequence[PartitionStats]) -> str:
     if not found:
-        return f"Queue {name} has no partitions with jobs or settings."
+        return f"Queue {name} has no tenants with jobs or settings."
     return f"Queue {name}\n" + table(PARTITION_HEADS, [_partition_row(one) for one in found])
 
 

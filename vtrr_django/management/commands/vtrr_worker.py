@@ -32,6 +32,8 @@ LONGEST_POLL = 2.0
 RELOAD_SECONDS = 5.0
 """How long a process that is reloaded waits until its leases are released."""
 
+_OUTCOMES = {"lost": "lost the lease", "died": "exited unexpectedly", "stuck": "timed out"}
+
 logger = logging.getLogger("vtrr_django.commands")
 
 
@@ -39,44 +41,63 @@ class Command(QueueCommand):
     """Run a worker in this process."""
 
     help = (
-        "Run jobs. SIGTERM or Ctrl-C lets the running ones finish; a second one gives them back "
-        "and ends at once. Tasks are looked for in the tasks module of every installed app."
+        "Runs jobs. Tasks are loaded from the tasks module of each installed app. On SIGTERM or "
+        "Ctrl-C, the worker finishes its running jobs and exits. A second signal returns them to "
+        "the queue and exits immediately."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
-        add_queues_argument(parser, "all that are declared and have no CELERY_QUEUE")
+        add_queues_argument(parser, "all configured queues without a CELERY_QUEUE")
         parser.add_argument(
             "--concurrency",
             type=int,
             default=1,
             metavar="N",
-            help="Jobs run at once, each in a thread. Default: 1.",
+            help="The number of jobs to run at once, each in its own thread. Default: 1.",
         )
         parser.add_argument(
-            "--burst", action="store_true", help="End when nothing is ready and nothing runs."
+            "--burst",
+            action="store_true",
+            help="Exit when there are no more jobs to run now. Default: keep waiting for jobs.",
         )
-        parser.add_argument("--max-jobs", type=int, metavar="N", help="End after N jobs.")
+        parser.add_argument(
+            "--max-jobs",
+            type=int,
+            metavar="N",
+            help="Exit after running N jobs. Default: no limit.",
+        )
         parser.add_argument(
             "--reload",
             action="store_true",
-            help="Start anew when code changes, for development; running jobs are given back.",
+            help=(
+                "Restart when the code changes, and return running jobs to the queue. For "
+                "development. Cannot be combined with --burst or --max-jobs. Default: off."
+            ),
         )
         parser.add_argument(
             "--poll-interval",
             type=float,
             default=0.5,
             metavar="SECONDS",
-            help="Time between two looks at an idle queue. Default: 0.5; longer after a while.",
+            help=(
+                "Seconds between polls of an empty queue. A value below 2 grows to 2 while the "
+                "queue stays empty. Default: 0.5."
+            ),
         )
         parser.add_argument(
-            "--worker-id", metavar="ID", help="Who runs the jobs. Default: host:pid:random."
+            "--worker-id",
+            metavar="ID",
+            help="The worker's name in logs and the admin. Default: host:pid:random.",
         )
         parser.add_argument(
             "--heartbeat-file",
             metavar="PATH",
-            help="A file, written every 5 seconds while the worker makes progress and removed at "
-            "its end: UNIX-TIME WORKER-ID. For liveness probes; each worker needs its own.",
+            help=(
+                'Write "UNIX-TIME WORKER-ID" to this file every 5 seconds while the worker is '
+                "healthy, and delete it on exit. Use it for liveness probes, with a separate file "
+                "for each worker. Default: no file."
+            ),
         )
 
     def get_check_kwargs(self, options: Any) -> Any:
@@ -86,7 +107,7 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         """Run the worker, in this thread or under the reloader."""
         if options["reload"] and (options["burst"] or options["max_jobs"] is not None):
-            raise CommandError("--reload never ends: expected it without --burst and --max-jobs")
+            raise CommandError("--reload cannot be combined with --burst or --max-jobs.")
         queues = _queues(options["queue"])
         worker = _worker(queues, options)
         with log_to_stderr(options["verbosity"]):
@@ -158,7 +179,8 @@ def _queues(names: Sequence[str] | None) -> list[Queue]:
         queues = [queue for queue in queues if queue.config.celery_queue is None]
     if not queues:
         raise CommandError(
-            "every declared queue has a CELERY_QUEUE: expected --queue NAME to run one here"
+            "Every configured queue has a CELERY_QUEUE. Start a Celery worker, or choose a queue "
+            "with --queue to run it here."
         )
     return queues
 
@@ -172,9 +194,9 @@ def _say_what_pools_lack(queues: Sequence[Queue], concurrency: int) -> None:
         size = pool_size(connections[alias])
         if size is not None and size < needed:
             logger.warning(
-                "database %s: its connection pool has %d connections, a worker of concurrency %d "
-                "needs %d, or leases of running jobs run out unrenewed; set OPTIONS['pool'] to "
-                "{'max_size': %d} or more",
+                "The connection pool of database %s has size %d, but a worker with concurrency %d "
+                "needs %d connections. Leases may expire while jobs are running. Set "
+                "OPTIONS['pool'] to {'max_size': %d} or more.",
                 *(alias, size, concurrency, needed, needed),
             )
 
@@ -183,11 +205,11 @@ def _say_what_is_known(queues: Sequence[Queue]) -> None:
     for queue in queues:
         names = sorted(queue.runnables)
         if names:
-            logger.info("queue %s runs %s", queue.name, ", ".join(names))
+            logger.info("Registered tasks for queue %s: %s.", queue.name, ", ".join(names))
         else:
             logger.warning(
-                "queue %s: no task or handler is known, so its jobs are put back; define one in "
-                "the tasks module of an installed app",
+                "Queue %s has no registered tasks or handlers, so this worker cannot run its "
+                "jobs. Define them in the tasks module of an installed app.",
                 queue.name,
             )
     for queue in known_queues():
@@ -195,17 +217,19 @@ def _say_what_is_known(queues: Sequence[Queue]) -> None:
             try:
                 get_config(queue.name)
             except UnknownQueueError as error:
-                logger.warning("tasks of queue %s cannot be enqueued: %s", queue.name, error)
+                logger.warning(
+                    "Tasks registered on queue %s cannot be enqueued. %s", queue.name, error
+                )
 
 
 def _sentence(summary: WorkerSummary) -> str:
     ends = [
-        f"{getattr(summary, field.name):,} {field.name}"
+        f"{getattr(summary, field.name):,} {_OUTCOMES.get(field.name, field.name)}"
         for field in fields(summary)
         if field.name not in {"jobs", "released", "aborted"} and getattr(summary, field.name)
     ]
     told = f"Ran {count(summary.jobs, 'job')}"
     told += f": {', '.join(ends)}." if ends else "."
     if summary.released:
-        told += f" Gave back {count(summary.released, 'lease')}."
+        told += f" Returned {count(summary.released, 'job')} to the queue."
     return told
