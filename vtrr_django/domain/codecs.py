@@ -71,7 +71,7 @@ def encode_value(codec: Codec, value: Any, path: Path) -> Any:
         ValidationError: it is not what its annotation says.
     """
     if not codec.accepts(value):
-        raise ValidationError(path_text(path), f"expected {codec.expected}, got {describe(value)}")
+        raise ValidationError(path_text(path), f"Must be {codec.expected}, not {describe(value)}.")
     return codec.encode(value, path)
 
 
@@ -89,7 +89,7 @@ def decode_value(codec: Codec, value: Any, path: Path, unknown: OnUnknown) -> An
         raise
     except (ValueError, TypeError, ArithmeticError) as exc:  # Decimal's are arithmetic
         if codec.cls is not None:  # the class itself refuses it, in its author's words
-            problem = f"expected {codec.expected}, got one that it refuses: {exc}"
+            problem = f"Could not create {codec.expected}: {exc}"
             raise ValidationError(path_text(path), problem) from exc
         # Without what Python says: it quotes the value, and so would its traceback.
         raise _undecodable(codec, value, path) from None
@@ -97,9 +97,9 @@ def decode_value(codec: Codec, value: Any, path: Path, unknown: OnUnknown) -> An
 
 def _undecodable(codec: Codec, value: Any, path: Path) -> ValidationError:
     """Return the refusal of an argument of a job, of which it tells only the kind."""
-    problem = f"expected {codec.expected}, got {describe_kind(value)}"
+    problem = f"Must be {codec.expected}, not {describe_kind(value)}."
     if kind_of(value) in codec.kinds:
-        problem += " that is not one"
+        problem = f"Could not be read as {codec.expected}."
     return ValidationError(path_text(path), problem)
 
 
@@ -162,7 +162,7 @@ SCALARS: dict[Any, Codec] = {
         "a datetime", "string", instance(datetime), datetime.isoformat, datetime.fromisoformat
     ),
     timedelta: _converted(
-        "a timedelta in seconds (with microseconds: up to 98,000 days)",
+        "a timedelta (seconds in JSON; at most 98,000 days if it has microseconds)",
         "number",
         # Past that, a float of seconds loses microseconds.
         lambda v: isinstance(v, timedelta) and (not v.microseconds or abs(v.days) <= 98_000),
@@ -205,7 +205,7 @@ def tuple_of(items: Sequence[Codec]) -> Codec:
         return tuple(decode_value(item, value, (path, i), unknown) for i, (item, value) in pairs)
 
     return Codec(
-        f"a tuple of {len(items)}",
+        f"a tuple of length {len(items)}",
         frozenset({"array"}),
         lambda v: isinstance(v, tuple) and len(v) == len(items),
         lambda v, path: [

@@ -42,8 +42,8 @@ def bad_cursor(cursor: object) -> ValidationError:
     """Return the error that says that this is no cursor of the listing it was given to."""
     return ValidationError(
         "after",
-        f"expected the `next` of an earlier page of the same listing, got {describe(cursor)}; "
-        "leave it out to begin with the first page",
+        f'{describe(cursor)} is not a valid cursor. Use the "next" value from a page of the same '
+        "list, or omit it to get the first page.",
     )
 
 

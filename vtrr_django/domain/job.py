@@ -67,9 +67,8 @@ def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str
     """
     if (partition_key, task_name, payload) != (job.partition_key, job.task_name, job.payload):
         raise DuplicateJobError(
-            f"expected id {job.id!r} to be new or to be this very job, got one that belongs to a "
-            f"different job (partition {partition_key!r}, task {task_name!r}); give another id, "
-            "or none"
+            f"The id {job.id!r} already belongs to a different job (task {task_name}, tenant "
+            f"{partition_key!r}). Use another id, or omit it."
         )
 
 

@@ -69,9 +69,8 @@ TAG: Final = "$message"
 """The key that names the class where a union has several dataclasses."""
 
 _NOT_A_TYPE = (
-    "expected an annotation made of str, int, float, bool, None, Any, Literal, date, time, "
-    "datetime, timedelta, Decimal, UUID, Enums, dataclasses, list, tuple, set, frozenset, "
-    "dict[str, ...] and unions of these"
+    "Use str, int, float, bool, None, Any, Literal, date, time, datetime, timedelta, Decimal, "
+    "UUID, an Enum, a dataclass, list, tuple, set, frozenset, dict[str, ...] or a union of these."
 )
 
 
@@ -143,7 +142,9 @@ def encode(message: object, path: str | None = None) -> dict[str, Any]:
     try:
         return _encode_fields(shape, message, path)
     except RecursionError:
-        raise ValidationError(path, "expected a message that does not hold itself") from None
+        raise ValidationError(
+            path, "The message contains itself or is nested too deeply."
+        ) from None
 
 
 def ignore_unknown(path: str) -> None:
@@ -152,7 +153,7 @@ def ignore_unknown(path: str) -> None:
 
 def refuse_unknown(path: str) -> NoReturn:
     """Raise ValidationError: for checking a message that somebody hands in by HTTP."""
-    raise ValidationError(path, "expected a field of the message, got an unknown key")
+    raise ValidationError(path, "The message has no field with this name.")
 
 
 def decode(cls: type[T], data: Any, *, on_unknown: OnUnknown = ignore_unknown) -> T:
@@ -170,7 +171,7 @@ def decode(cls: type[T], data: Any, *, on_unknown: OnUnknown = ignore_unknown) -
     try:
         message: T = decode_value(_dataclass_codec(cls), data, shape.name, on_unknown)
     except RecursionError:
-        raise ValidationError(shape.name, "expected less nesting, got too much") from None
+        raise ValidationError(shape.name, "The message is nested too deeply.") from None
     return message
 
 
@@ -195,7 +196,7 @@ def _decode_fields(cls: type, data: dict[str, Any], path: Path, unknown: OnUnkno
             value = decode_value(codec, data[field.name], (path, field.name), unknown)
             (given if field.init else later)[field.name] = value
         elif field.init and field.default is field.default_factory is dataclasses.MISSING:
-            problem = f"expected {codec.expected}, got nothing; {shape.name} has no default for it"
+            problem = f"This field is required by {shape.name}. It must be {codec.expected}."
             raise ValidationError(path_text((path, field.name)), problem)
     for key in data.keys() - given.keys() - later.keys():
         unknown(path_text((path, key)))
@@ -220,11 +221,14 @@ def _shape(cls: type) -> _Shape:
 
 def _read_shape(cls: type) -> _Shape:
     if not dataclasses.is_dataclass(cls):
-        raise ValidationError(cls.__name__, "expected a dataclass")
+        raise ValidationError(cls.__name__, "A message must be a dataclass.")
     try:
         hints = typing.get_type_hints(cls)
     except (NameError, AttributeError, TypeError, SyntaxError) as exc:
-        problem = f"expected annotations that can be looked up in its module, got: {exc}"
+        problem = (
+            f"Could not resolve the type annotations: {exc}. Define or import their types at "
+            "module level."
+        )
         raise ValidationError(cls.__name__, problem) from exc
     _check_signature(cls)
     nested: list[type] = []
@@ -235,7 +239,7 @@ def _read_shape(cls: type) -> _Shape:
             if field.init or field.compare
         ]
     except RecursionError:
-        problem = "expected no type alias that mentions itself; use Any"
+        problem = "Recursive type aliases are not supported. Use Any instead."
         raise ValidationError(cls.__name__, problem) from None
     return _Shape(message_name(cls), codecs, nested)
 
@@ -247,7 +251,8 @@ def _check_signature(cls: Any) -> None:
         if name not in names and not optional and parameter.default is parameter.empty:
             raise ValidationError(
                 child_path(cls.__name__, name),
-                "expected a default, for no field keeps what this argument (an InitVar?) was",
+                "This argument needs a default because it is not a field, so its value is not "
+                "stored.",
             )
 
 
@@ -264,7 +269,7 @@ def _codec(hint: Any, place: _Place) -> Codec:
     if isinstance(hint, type) and dataclasses.is_dataclass(hint):
         place.nested.append(hint)
         return _dataclass_codec(hint)
-    raise place.refusal(f"{_NOT_A_TYPE}, got {_show(hint)}")
+    raise place.refusal(f"The type {_show(hint)} is not supported. {_NOT_A_TYPE}")
 
 
 _TypeAlias: Any = getattr(typing, "TypeAliasType", ())
@@ -289,7 +294,7 @@ def _enum_codec(cls: type[enum.Enum], place: _Place) -> Codec:
     kinds = {kind_of(member.value) for member in cls}
     if not kinds <= {"null", "bool", "number", "string"}:
         raise place.refusal(
-            f"expected {cls.__name__} to have values JSON can carry (str, int, ...)"
+            f"The values of {cls.__name__} must be strings, numbers, booleans or None."
         )
     return Codec(
         with_article(cls.__name__),
@@ -304,7 +309,10 @@ def _literal_codec(hint: Any, place: _Place) -> Codec:
     values = typing.get_args(hint)
     for value in values:
         if isinstance(value, (enum.Enum, bytes)):
-            raise place.refusal(f"{_NOT_A_TYPE}, got {_show(hint)}; annotate with the Enum, or str")
+            raise place.refusal(
+                f"{_show(hint)} is not supported because it contains bytes or Enum members. Use "
+                "str or the Enum class instead."
+            )
     return plain(
         f"one of {', '.join(map(repr, values))}",
         {kind_of(value) for value in values},
@@ -341,7 +349,9 @@ def _tuple_codec(hint: Any, place: _Place) -> Codec:
 def _dict_codec(hint: Any, place: _Place) -> Codec:
     key, item_hint = typing.get_args(hint) or (str, Any)
     if key not in (str, Any):
-        raise place.refusal(f"expected dict[str, ...], got {_show(hint)}: JSON has no other keys")
+        raise place.refusal(
+            f"Must be dict[str, ...], not {_show(hint)}, because JSON keys are strings."
+        )
     return dict_of(_codec(item_hint, place))
 
 
@@ -356,7 +366,8 @@ def _union_codec(hint: Any, place: _Place) -> Codec:
         if len(same) > 1 and not all(member.plain for member in same):
             both = " and ".join(member.expected for member in same)
             raise place.refusal(
-                f"expected a union whose members differ in JSON; {both} are both of kind {kind}"
+                f"This union is ambiguous because {both} have the same JSON type ({kind}). Keep "
+                "only one of them."
             )
 
     def decode(value: Any, path: Path, unknown: OnUnknown) -> Any:
@@ -388,13 +399,14 @@ def _tagged_codec(classes: list[Codec], place: _Place) -> Codec:
     by_name = {by_class[codec.cls]: codec for codec in classes}
     if len(by_name) < len(by_class):
         raise place.refusal(
-            f"expected classes of different names, got {', '.join(by_class.values())}"
+            "The dataclasses in a union must have different names: "
+            f"{', '.join(by_class.values())}. Rename one or set its message_name."
         )
 
     def decode(value: dict[str, Any], path: Path, unknown: OnUnknown) -> Any:
         name = value.get(TAG, next(iter(by_name)))
         if not isinstance(name, str) or name not in by_name:
-            problem = f"expected one of {', '.join(by_name)}, got another name"
+            problem = f"Must be one of {', '.join(by_name)}."
             raise ValidationError(path_text((path, TAG)), problem)
         rest = {key: item for key, item in value.items() if key != TAG}
         return by_name[name].decode(rest, path, unknown)

@@ -49,15 +49,18 @@ def _make_encode() -> Callable[[Any], str]:
 
 _encode = _make_encode()
 
-_MESSAGE_CURE = "or use a handler with a dataclass, whose fields may be of this type"
+_MESSAGE_CURE = "You can also use a handler, whose dataclass fields support this type."
 _CURES: tuple[tuple[type | tuple[type, ...], str], ...] = (
-    (enum.Enum, "pass its .value"),
-    (tuple, "JSON would bring it back as a list: pass a list"),
-    ((set, frozenset), "pass a list"),
-    ((date, time), f"pass it as a string (.isoformat()), {_MESSAGE_CURE}"),
-    (timedelta, f"pass its .total_seconds(), {_MESSAGE_CURE}"),
-    ((decimal.Decimal, uuid.UUID), f"pass it as a string, {_MESSAGE_CURE}"),
-    ((bytes, bytearray, memoryview), "pass base64 text, or store it and pass its key"),
+    (enum.Enum, "Pass its .value instead."),
+    (tuple, "Pass a list instead."),
+    ((set, frozenset), "Pass a list instead."),
+    ((date, time), f"Convert it to a string with .isoformat(). {_MESSAGE_CURE}"),
+    (timedelta, f"Convert it with .total_seconds(). {_MESSAGE_CURE}"),
+    ((decimal.Decimal, uuid.UUID), f"Pass it as a string. {_MESSAGE_CURE}"),
+    (
+        (bytes, bytearray, memoryview),
+        "Encode it as base64, or store it elsewhere and pass its key.",
+    ),
 )
 
 
@@ -91,7 +94,7 @@ def dump_payload(
         text = _encode({"args": args, "kwargs": kwargs})
     size = len(text) if text.isascii() else len(text.encode())
     if size > max_bytes:
-        _refuse_size(path, max_bytes, f"{size:,}")
+        _refuse_size(path, max_bytes, size)
     return text
 
 
@@ -104,14 +107,12 @@ def load_payload(text: str | bytes) -> tuple[list[Any], dict[str, Any]]:
     try:
         body = json.loads(text)
     except (ValueError, RecursionError) as exc:
-        raise ValidationError("payload", f"expected JSON text, got an error: {exc}") from exc
+        raise ValidationError("payload", f"Invalid JSON: {exc}.") from exc
     args, kwargs = (
         (body.get("args"), body.get("kwargs")) if isinstance(body, dict) else (None, None)
     )
     if not isinstance(args, list) or not isinstance(kwargs, dict):
-        raise ValidationError(
-            "payload", 'expected {"args": [...], "kwargs": {...}}, got other JSON'
-        )
+        raise ValidationError("payload", 'Must have the form {"args": [...], "kwargs": {...}}.')
     return args, kwargs
 
 
@@ -131,7 +132,7 @@ def _encode_plain(args: Any, kwargs: dict[str, Any], max_bytes: int, path: str) 
         below: list[Any] = []
         room -= _LEAST_BYTES * sum(map(len, level))
         if room < 0:
-            _refuse_size(path, max_bytes, "more")
+            _refuse_size(path, max_bytes)
         for container in level:
             values = container
             if type(container) is dict:
@@ -170,9 +171,9 @@ def _inspect(args: object, kwargs: object, max_bytes: int, path: str) -> None:
     """Raise ValidationError for the first culprit; return when there is none."""
     args_path, kwargs_path = child_path(path, "args"), child_path(path, "kwargs")
     if not isinstance(args, (list, tuple)):
-        raise ValidationError(args_path, f"expected a list or a tuple, got {describe(args)}")
+        raise ValidationError(args_path, f"Must be a list or a tuple, not {describe(args)}.")
     if not isinstance(kwargs, dict):
-        raise ValidationError(kwargs_path, f"expected a dict, got {describe(kwargs)}")
+        raise ValidationError(kwargs_path, f"Must be a dict, not {describe(kwargs)}.")
     inspector = _Inspector(max_bytes, path)
     inspector.visit(list(args), args_path, 0)
     inspector.visit(kwargs, kwargs_path, 0)
@@ -190,10 +191,10 @@ class _Inspector:
             _check_scalar(value, path)
             return
         if depth > MAX_DEPTH:
-            raise ValidationError(path, f"expected at most {MAX_DEPTH} levels of nesting, got more")
+            raise ValidationError(path, f"Must not be nested more than {MAX_DEPTH} levels deep.")
         self.room -= _LEAST_BYTES * len(value)
         if self.room < 0:
-            _refuse_size(self.path, self.max_bytes, "more")
+            _refuse_size(self.path, self.max_bytes)
         for child, below in _children(value, path):
             self.visit(child, below, depth + 1)
 
@@ -209,8 +210,8 @@ def _children(container: Any, path: str) -> Iterator[tuple[Any, str]]:
     if plain != container:
         raise ValidationError(
             path,
-            f"expected a {'dict' if is_dict else 'list'} that comes back equal from JSON, "
-            f"got {describe(container)}; copy it into a plain one",
+            f"Storing {describe(container)} as JSON would change it. Pass a plain "
+            f"{type(plain).__name__} instead.",
         )
     if not is_dict:
         for index, value in enumerate(plain):
@@ -219,7 +220,7 @@ def _children(container: Any, path: str) -> Iterator[tuple[Any, str]]:
         return
     for key, value in plain.items():
         if not isinstance(key, str) or isinstance(key, enum.Enum):
-            raise ValidationError(path, f"expected keys to be strings, got {describe(key)}")
+            raise ValidationError(path, f"Dict keys must be strings, not {describe(key)}.")
         key_path = child_path(path, key)
         _check_text(key, key_path)
         yield value, key_path
@@ -247,7 +248,7 @@ def _check_scalar(value: object, path: str) -> None:
         _check_equal(value, int.__int__(value), path)
     elif isinstance(value, float):
         if not math.isfinite(value):
-            raise ValidationError(path, f"expected a finite number, got {describe(value)}")
+            raise ValidationError(path, f"Must be a finite number, not {describe(value)}.")
         _check_equal(value, float.__float__(value), path)
     elif value is not None:
         _refuse_type(value, path)
@@ -256,13 +257,13 @@ def _check_scalar(value: object, path: str) -> None:
 def _check_text(text: str, path: str) -> None:
     at = text.find("\0")
     if at >= 0:
-        raise ValidationError(path, f"expected text without NUL, got one at character {at}")
+        raise ValidationError(path, f"Must not contain NUL characters. There is one at index {at}.")
     surrogate = None if text.isascii() else _SURROGATE.search(text)
     if surrogate:
         raise ValidationError(
             path,
-            f"expected valid Unicode, got the lone surrogate {surrogate[0]!r} "
-            f"at character {surrogate.start()}",
+            f"Must be valid Unicode. There is a lone surrogate, {surrogate[0]!r}, at index "
+            f"{surrogate.start()}.",
         )
 
 
@@ -273,8 +274,8 @@ def _check_digits(value: int, path: str) -> None:
     if abs(value) >= 10**digits:
         raise ValidationError(
             path,
-            f"expected an integer of at most {digits:,} digits, got {describe(value)}; "
-            "pass it as a string, hexadecimal for example",
+            f"Integers can have at most {digits:,} digits. Pass this one as a string, for example "
+            "with hex().",
         )
 
 
@@ -282,8 +283,8 @@ def _check_equal(value: object, plain: object, path: str) -> None:
     if value != plain:
         raise ValidationError(
             path,
-            f"expected a value that comes back equal from JSON, got {describe(value)}; "
-            f"pass a plain {type(plain).__name__}",
+            f"Storing {describe(value)} as JSON would change it. Pass a plain "
+            f"{type(plain).__name__} instead.",
         )
 
 
@@ -291,17 +292,18 @@ def _refuse_type(value: object, path: str) -> NoReturn:
     cure = next((cure for kinds, cure in _CURES if isinstance(value, kinds)), None)
     if cure is None:
         if dataclasses.is_dataclass(value):
-            cure = "publish it to a handler of its type, or pass dataclasses.asdict(value)"
+            cure = "Convert it with dataclasses.asdict(), or publish it to a handler."
         elif hasattr(value, "_meta") and hasattr(value, "pk"):
-            cure = "pass its primary key and fetch it in the job"
+            cure = "Pass its primary key and fetch the object in the task."
         else:
-            cure = "pass a str, int, float, bool, None, list or dict"
-    raise ValidationError(path, f"expected a value JSON can carry, got {describe(value)}; {cure}")
+            cure = "Pass a str, int, float, bool, None, list or dict."
+    raise ValidationError(path, f"Cannot store {describe(value)} as JSON. {cure}")
 
 
-def _refuse_size(path: str, max_bytes: int, size: str) -> NoReturn:
+def _refuse_size(path: str, max_bytes: int, size: int | None = None) -> NoReturn:
+    measured = "" if size is None else f" ({size:,} bytes of JSON)"
     raise ValidationError(
         path or "payload",
-        f"expected at most {max_bytes:,} bytes of JSON (MAX_PAYLOAD_BYTES), got {size}; "
-        "store the data elsewhere and pass its key",
+        f"The arguments{measured} exceed MAX_PAYLOAD_BYTES ({max_bytes:,} bytes). Store the data "
+        "elsewhere and pass its key.",
     )

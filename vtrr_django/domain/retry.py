@@ -1,4 +1,4 @@
-"""When a job that raised runs again, and when it does not any more."""
+"""Retry limits and backoff."""
 
 from __future__ import annotations
 
@@ -24,20 +24,18 @@ BACKOFFS: tuple[str, ...] = get_args(Backoff)
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
-    """How often a job that raises is retried, and how long it waits each time.
-
-    With ``jitter`` every wait, of any backoff, is drawn from 0 up to the computed one
-    ("full jitter"), so that jobs which failed together do not come back together.
+    """Controls how often and how soon a job is retried after an exception.
 
     Args:
-        max_retries: retries after the first run, 0 for none; None: forever.
+        max_retries: The number of retries after the first attempt. None means no limit.
         backoff: ``"exponential"``, ``"linear"`` or ``"constant"``.
-        base_delay: seconds before the first retry, 0 to ten years.
-        max_delay: the longest wait in seconds, 0 to ten years; it caps ``base_delay`` too.
-        jitter: whether waits are random; False: exactly as computed.
+        base_delay: Seconds before the first retry, from 0 to ten years.
+        max_delay: The maximum delay in seconds, from 0 to ten years. It also caps ``base_delay``.
+        jitter: Whether to pick a random delay between 0 and the calculated one, so that jobs
+            that fail together don't retry together.
 
     Raises:
-        ValidationError: (a ``ValueError``) for a value of another type or out of range.
+        ValidationError: A value has the wrong type or is out of range.
     """
 
     max_retries: int | None = 3
@@ -52,30 +50,30 @@ class RetryPolicy:
         if self.backoff not in BACKOFFS:
             expected = ", ".join(repr(name) for name in BACKOFFS)
             raise ValidationError(
-                "backoff", f"expected one of {expected}, got {describe(self.backoff)}"
+                "backoff", f"Must be one of {expected}, not {describe(self.backoff)}."
             )
         check_delay(self.base_delay, "base_delay")
         check_delay(self.max_delay, "max_delay")
         if not isinstance(self.jitter, bool):
-            raise ValidationError("jitter", f"expected True or False, got {describe(self.jitter)}")
+            raise ValidationError("jitter", f"Must be True or False, not {describe(self.jitter)}.")
 
     def allows(self, delivery_count: int) -> bool:
-        """Tell whether a job that was retried ``delivery_count`` times may be retried again."""
+        """Return whether another retry is allowed after ``delivery_count`` retries."""
         return self.max_retries is None or delivery_count < self.max_retries
 
     def delay(self, attempt: int, *, random: Callable[[], float] = _random.random) -> float:
-        """Return the seconds to wait before the next retry.
+        """Return the number of seconds to wait before the next retry.
 
-        ``base_delay`` times ``2**attempt`` (exponential), ``attempt + 1`` (linear) or 1
-        (constant), at most ``max_delay``. The jitter is "Full Jitter" of Marc Brooker,
+        The delay is ``base_delay`` times ``2**attempt`` (exponential), ``attempt + 1`` (linear)
+        or 1 (constant), up to ``max_delay``. The jitter is "Full Jitter" from Marc Brooker,
         "Exponential Backoff And Jitter", AWS Architecture Blog, 2015.
 
         Args:
-            attempt: how often the job was retried so far, its ``delivery_count``.
-            random: returns a float from 0 up to, not including, 1.
+            attempt: The number of retries so far, which is the job's ``delivery_count``.
+            random: A function that returns a float in the range [0, 1).
 
         Raises:
-            ValidationError: when ``attempt`` is not a whole number >= 0.
+            ValidationError: ``attempt`` is not a non-negative integer.
         """
         check_whole(attempt, "attempt", 0, MAX_INT32)
         longest = self._longest(attempt)
@@ -93,23 +91,25 @@ class RetryPolicy:
 
     @classmethod
     def from_mapping(cls, mapping: Mapping[str, Any], path: str) -> Self:
-        """Return the policy that a setting describes; what is left out keeps its default.
+        """Create a policy from a settings dict, using defaults for missing keys.
 
         Args:
-            mapping: argument name -> value.
-            path: where the setting is, for the message.
+            mapping: The constructor's keyword arguments.
+            path: The name of the setting, for error messages.
 
         Raises:
-            ConfigurationError: for an unknown name, with the nearest valid one, or a bad value.
+            ConfigurationError: A key is unknown or a value is invalid.
         """
         if not isinstance(mapping, Mapping):
-            raise ConfigurationError(f"{path}: expected a mapping, got {describe(mapping)}")
+            raise ConfigurationError(f"{path}: Must be a dict, not {describe(mapping)}.")
         names = [field.name for field in fields(cls)]
         for name in mapping:
             if name not in names:
                 near = difflib.get_close_matches(str(name).lower(), names, 1, 0.5)
-                cure = f"did you mean {near[0]!r}?" if near else f"valid are {', '.join(names)}"
-                raise ConfigurationError(f"{path}: unknown name {describe(name)}; {cure}")
+                cure = (
+                    f"Did you mean {near[0]!r}?" if near else f"Valid keys are {', '.join(names)}."
+                )
+                raise ConfigurationError(f"{path}: Unknown key {describe(name)}. {cure}")
         try:
             return cls(**mapping)
         except ValidationError as exc:

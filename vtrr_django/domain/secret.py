@@ -29,15 +29,15 @@ def weakness(secret: str) -> str | None:
     It does not hold what the secret holds.
     """
     if secret != secret.strip():
-        return "begins or ends with white space, which not every client sends"
+        return "starts or ends with whitespace, which some clients remove"
     if len(secret) < SHORTEST:
-        return f"has {len(secret)} characters"
+        return f"is shorter than {SHORTEST} characters"
     if len(set(secret)) < _FEWEST_DIFFERENT:
-        return f"consists of {len(set(secret))} different characters"
+        return f"has fewer than {_FEWEST_DIFFERENT} unique characters"
     if _is_counted_up(secret):
-        return "is mostly a row of neighbours, such as abcd or 4321"
+        return "is mostly a sequence such as abcd or 4321"
     if len(_WORDS.sub("", re.sub(r"[\W_]+", "", secret.lower()))) < _FEWEST_OF_ITS_OWN:
-        return "consists of words that everybody tries"
+        return "consists of easily guessed words"
     return None
 
 

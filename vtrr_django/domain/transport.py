@@ -32,7 +32,7 @@ def time_from_text(text: str | None) -> datetime | None:
         return None
     moment = datetime.fromisoformat(text)
     if moment.utcoffset() is None:
-        raise ValueError(f"expected a time with an offset, such as Z, got {text!r}")
+        raise ValueError(f"The timestamp {text!r} needs a UTC offset, such as Z.")
     return moment.astimezone(UTC)
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import enum
 import json
-import math
 import re
 from datetime import UTC, datetime, timedelta
 
@@ -40,7 +39,7 @@ _QUEUE_NAME = re.compile(rf"[A-Za-z0-9_-]{{1,{MAX_QUEUE_NAME_LENGTH}}}")
 
 
 def describe(value: object) -> str:
-    """Return what ``value`` is, short and printable, for the "got Z" of a message.
+    """Return what ``value`` is, short and printable, for an error message.
 
     Only plain values are shown; of others only the type, for their repr may be long,
     secret or (a QuerySet) a database query.
@@ -52,11 +51,11 @@ def describe(value: object) -> str:
     if isinstance(value, str):
         return str.__repr__(value if len(value) <= 40 else value[:40] + "...")
     if isinstance(value, float):
-        return json.dumps(value) + (" (float)" if math.isfinite(value) else "")
+        return json.dumps(value)
     if isinstance(value, int):
         # Longer ones tell a reader nothing, and past MAX_INT_DIGITS repr() raises.
         bits = value.bit_length()
-        return f"{int(value)} (int)" if bits <= 128 else f"an int of {bits:,} bits"
+        return str(int(value)) if bits <= 128 else f"an integer of {bits:,} bits"
     return with_article(type(value).__name__)
 
 
@@ -67,13 +66,18 @@ def describe_kind(value: object) -> str:
     what tenants sent.
     """
     kinds = {type(None): "null", bool: "a boolean", str: "a string", list: "a list"}
-    kinds |= {int: "a whole number", float: "a number", dict: "an object"}
+    kinds |= {int: "an integer", float: "a number", dict: "an object"}
     return kinds.get(type(value)) or with_article(type(value).__name__)
 
 
 def with_article(name: str) -> str:
     """Return ``name`` behind "a" or "an"."""
     return f"{'an' if name[:1] in 'AEIOaeio' else 'a'} {name}"
+
+
+def pluralize(count: int, noun: str) -> str:
+    """Return a count with a regular noun, such as "1 job" or "1,200 jobs"."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def child_path(path: str, key: str | int) -> str:
@@ -91,10 +95,11 @@ def check_number(value: object, path: str, least: float, most: float) -> float:
     """Return ``value`` as a float; refuse all but an int or float within the bounds."""
     good = isinstance(value, (int, float)) and not isinstance(value, bool)
     if not good or not least <= value <= most:  # type: ignore[operator]
-        cure = "; pass its .total_seconds()" if isinstance(value, timedelta) else ""
+        cure = " Convert it with .total_seconds()." if isinstance(value, timedelta) else ""
+        lowest = f"{least:,f}".rstrip("0").rstrip(".")  # 0.000001 rather than 1e-06
         raise ValidationError(
             path,
-            f"expected a finite number from {least:,} to {most:,}, got {describe(value)}{cure}",
+            f"Must be a number from {lowest} to {most:,}, not {describe(value)}.{cure}",
         )
     return float(value)  # type: ignore[arg-type]
 
@@ -103,7 +108,7 @@ def check_whole(value: object, path: str, least: int, most: int) -> int:
     """Return ``value`` as an int; refuse all but an int within the bounds."""
     if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
         raise ValidationError(
-            path, f"expected a whole number from {least:,} to {most:,}, got {describe(value)}"
+            path, f"Must be an integer from {least:,} to {most:,}, not {describe(value)}."
         )
     return int(value)
 
@@ -114,16 +119,18 @@ def _check_name(value: object, path: str, longest: int) -> str:
         got = describe(value)
         if isinstance(value, str) and value:
             got = f"{len(value):,} characters"
-        cure = "; pass str(value)" if type(value) is int else ""
+        elif type(value) is int:
+            got = "an integer"
+        cure = " Convert it with str()." if type(value) is int else ""
         raise ValidationError(
-            path, f"expected a string of 1 to {longest} characters, got {got}{cure}"
+            path, f"Must be a string of 1 to {longest} characters, not {got}.{cure}"
         )
     bad = None if value.isprintable() else _UNPRINTABLE.search(value)
     if bad:
         raise ValidationError(
             path,
-            "expected no control characters and valid Unicode, "
-            f"got {bad[0]!r} at character {bad.start()}",
+            f"Must not contain control characters or invalid Unicode. Found {bad[0]!r} at index "
+            f"{bad.start()}.",
         )
     return str.__str__(value)
 
@@ -161,8 +168,8 @@ def check_job_id(value: object, path: str) -> str:
     if not isinstance(value, str) or not _JOB_ID.fullmatch(value):
         raise ValidationError(
             path,
-            f"expected 1 to {MAX_ID_LENGTH} printable ASCII characters without spaces, "
-            f"got {describe(value)}",
+            f"Must be a string of 1 to {MAX_ID_LENGTH} printable ASCII characters without spaces, "
+            f"not {describe(value)}.",
         )
     return str.__str__(value)
 
@@ -177,8 +184,8 @@ def check_queue_name(value: object, path: str) -> str:
     if not isinstance(value, str) or not _QUEUE_NAME.fullmatch(value):
         raise ValidationError(
             path,
-            f"expected 1 to {MAX_QUEUE_NAME_LENGTH} of the characters A-Z a-z 0-9 _ -, "
-            f"got {describe(value)}",
+            f"Must be a string of 1 to {MAX_QUEUE_NAME_LENGTH} ASCII letters, digits, underscores "
+            f"or hyphens, not {describe(value)}.",
         )
     return str.__str__(value)
 
@@ -211,12 +218,12 @@ def check_delay(value: object, path: str) -> float:
 def check_due_at(value: object, path: str) -> datetime:
     """Return a moment in UTC: an aware datetime, past or future, of the years 1970 to 2199."""
     if not isinstance(value, datetime):
-        raise ValidationError(path, f"expected an aware datetime, got {describe(value)}")
+        raise ValidationError(path, f"Must be an aware datetime, not {describe(value)}.")
     if value.utcoffset() is None:
         raise ValidationError(
             path,
-            "expected an aware datetime, got a naive one; "
-            "start from django.utils.timezone.now() or use timezone.make_aware()",
+            "Must be an aware datetime, not a naive one. Use django.utils.timezone.now() or "
+            "timezone.make_aware().",
         )
     try:
         moment = value.astimezone(UTC)
@@ -225,6 +232,6 @@ def check_due_at(value: object, path: str) -> datetime:
     if not MIN_DUE_YEAR <= moment.year <= MAX_DUE_YEAR:
         raise ValidationError(
             path,
-            f"expected a year from {MIN_DUE_YEAR} to {MAX_DUE_YEAR}, got {moment.year}",
+            f"The year must be from {MIN_DUE_YEAR} to {MAX_DUE_YEAR}, not {moment.year}.",
         )
     return moment
