@@ -12,6 +12,7 @@ from django.test import override_settings
 
 from vtrr_django import Discard, Queue, Snooze, get_queue, logs, signals
 from vtrr_django.models import Job
+from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -76,6 +77,7 @@ def test_leases_that_ran_out(queue, task, caplog):
         expire(queue)
         queue.reclaim()
     assert logged(caplog) == [("WARNING", job_id), ("ERROR", job_id)]
+    assert all(task.name in text and "acme" in text for text in caplog.messages)
     assert "MAX_TIMEOUTS" in caplog.messages[1]
     record = caplog.records[0]
     told = {key: getattr(record, key) for key in ("queue", "job_id", "task_name", "partition_key")}
@@ -90,6 +92,7 @@ def test_leases_that_ran_out(queue, task, caplog):
 def test_what_other_code_leases_and_ends(queue, task, records):
     done, dead, again, later, back = task.queue(partition_key="acme", tasks=[{}] * 5)
     jobs = queue.lease(5)
+    queue.renew(jobs[1])
     records.clear()
     queue.ack(jobs[0])
     queue.fail(jobs[1], "broken")
@@ -103,6 +106,9 @@ def test_what_other_code_leases_and_ends(queue, task, records):
         ("INFO", later),
         ("DEBUG", back),
     ]
+    assert all(task.name in text and "acme" in text for text in records.messages)
+    # Logging filters rely on error_class to hide the text of exceptions.
+    assert all(hasattr(record, "error_class") for record in records.records[1:3])
     assert "broken" in records.messages[1]
     assert "busy" in records.messages[2]
     assert all(record.queue == queue.name for record in records.records)
@@ -119,6 +125,29 @@ def test_what_a_worker_runs_is_said_once(queue, task, records):
         assert task.name in started.getMessage()
         assert started.worker_id == "me"
         assert len({r.getMessage() for r in about}) == len(about)
+
+
+@pytest.mark.parametrize("run", [run_jobs, lambda queue: queue.worker().run_burst()])
+def test_retries_and_failures_name_the_task_and_tenant(queue, caplog, run):
+    @queue.task(max_retries=1)
+    def flaky(self):
+        self.retry(exc=KeyError("busy"), countdown=0)
+
+    job_id = flaky.enqueue(partition_key="100%s acme")
+    run(queue)
+    records = [record for record in caplog.records if hasattr(record, "error_class")]
+    assert [record.levelname for record in records] == ["WARNING", "ERROR"]
+    for record in records:
+        assert all(fact in record.getMessage() for fact in (job_id, flaky.name, "100%s acme"))
+
+
+def test_a_job_that_another_process_leased(queue, task, records):
+    job_id = task.enqueue(partition_key="acme")
+    [job] = Queue(queue.name).lease()
+    records.clear()
+    queue.retry(job)
+    assert logged(records) == [("INFO", job_id)]
+    assert "None" not in records.messages[0]
 
 
 def test_what_comes_in(queue, task, records):

@@ -1,7 +1,9 @@
 """Background jobs for Django that are fair between tenants.
 
-Importing this package reads no settings and loads no model: every public name is
-fetched from its module the first time it is asked for.
+Get a queue with :func:`get_queue`, register a function with ``@queue.task``, and call the
+task's ``enqueue()`` method with the tenant as ``partition_key``.
+
+Public names are imported lazily, so importing this package does not load settings or models.
 """
 
 from __future__ import annotations

@@ -83,9 +83,10 @@ class DjangoHooks(NoHooks):
         for connection in connections.all(initialized_only=True):
             if connection.in_atomic_block:
                 raise WorkerError(
-                    f"expected no open transaction on database {connection.alias!r}: a worker's "
-                    "threads would not see what was enqueued in it. In a TestCase call "
-                    "vtrr_django.testing.run_jobs(queue), or use a TransactionTestCase"
+                    "Cannot start a worker inside a transaction on database "
+                    f"{connection.alias!r}, because its threads would not see uncommitted jobs. "
+                    "In a TestCase, call vtrr_django.testing.run_jobs(queue), or use "
+                    "TransactionTestCase."
                 )
 
     def before_job(self) -> None:

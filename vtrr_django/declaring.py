@@ -49,13 +49,13 @@ class Declaring(ABC):
         path: str = "",
         on_commit: bool | None = None,
     ) -> list[str]:
-        """Do :meth:`put` from async code: here in the thread that Django's database wants."""
+        """Asynchronous version of :meth:`put`."""
         put = sync_to_async(self.put)
         return await put(task, items, partition_key, path=path, on_commit=on_commit)
 
     @property
     def runnables(self) -> Mapping[str, Runnable]:
-        """The tasks and handlers this process knows, by task name."""
+        """The tasks and handlers that are registered in this process, by name."""
         return self._runnables
 
     def resolve(self, task_name: str) -> Runnable | None:
@@ -69,14 +69,15 @@ class Declaring(ABC):
     def task(
         self, function: Callable[..., Any] | None = None, /, **options: Any
     ) -> Task | Callable[[Callable[..., Any]], Task]:
-        """Make a task of a function whose first argument is ``self``.
+        """Register a function as a task. Its first argument must be ``self``.
+
+        Use it as ``@queue.task``, or with options, as in ``@queue.task(max_retries=5)``.
 
         Raises:
-            TypeError: an option is not supported, or the function takes no ``self``.
-            ValidationError: an option's value is wrong.
-            ValueError: the queue is run by Celery and has its one task already (which
-                ``django.setup()`` says of what is declared before the apps are ready), or
-                the name is taken.
+            TypeError: An option is not supported, or the function has no ``self`` argument.
+            ValidationError: An option has an invalid value.
+            ValueError: The name is already registered, or Celery runs the queue and it already
+                has a task. During startup, ``django.setup()`` raises the latter error.
         """
         checked = TaskOptions.of(options)
 
@@ -95,23 +96,23 @@ class Declaring(ABC):
         policy: RetryPolicy | None = None,
         **options: Any,
     ) -> Any:
-        """Make a handler of a function whose argument is annotated with a dataclass.
+        """Register a function as the handler for the dataclass that annotates its argument.
 
         Args:
-            function: the function, when used without parentheses.
-            policy: what happens when it raises; None: as the queue's ``RETRY`` says.
-            options: task options, such as ``time_limit``.
+            function: The function, when the decorator is used without parentheses.
+            policy: The retry policy. Defaults to the queue's ``RETRY`` setting.
+            options: Task options, such as ``time_limit``.
 
         Raises:
-            TypeError: an option is not supported, or the argument is not annotated.
-            ValidationError: an option's value or the policy is wrong, or the dataclass has
-                fields that cannot travel as JSON.
-            ValueError: the message type has a handler already.
+            TypeError: An option is not supported, or the argument is not annotated.
+            ValidationError: An option or the policy is invalid, or a field of the dataclass
+                cannot be stored as JSON.
+            ValueError: The dataclass already has a handler.
         """
         checked = TaskOptions.of(options)
         if policy is not None and not isinstance(policy, RetryPolicy):
             raise ValidationError(
-                "policy", f"expected a RetryPolicy or None, got {describe(policy)}"
+                "policy", f"Must be a RetryPolicy or None, not {describe(policy)}."
             )
 
         def decorate(function: Callable[[Any], Any]) -> Handler:
@@ -125,7 +126,7 @@ class Declaring(ABC):
         known = self._runnables.get(runnable.name)
         if known is not None and not same_function(known, runnable):
             raise ValueError(
-                f"expected one handler or task named {runnable.name!r} on queue {self.name!r}, "
-                "got a second; rename it or use another queue"
+                f"A task or handler named {runnable.name!r} is already registered on queue "
+                f"{self.name!r}. Rename one of them or use another queue."
             )
         self._runnables[runnable.name] = runnable

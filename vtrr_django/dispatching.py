@@ -62,9 +62,9 @@ def load_dispatcher(queue: Queue) -> Dispatcher:
         return cast("Dispatcher", import_string(CELERY)(queue))
     except ImportError as error:
         raise ConfigurationError(
-            f"expected Celery to be installed for queue {queue.name!r}, which has a CELERY_QUEUE, "
-            f"got: {error}; pip install 'vtrr-django[celery]', or set CELERY_QUEUE to None and run "
-            f"manage.py vtrr_worker --queue {queue.name}"
+            f"Queue {queue.name!r} has a CELERY_QUEUE, but Celery could not be imported: {error}. "
+            'Install it with "pip install celery packaging" (the vtrr-django[celery] extra), or '
+            f'set CELERY_QUEUE to None and run "manage.py vtrr_worker --queue {queue.name}".'
         ) from error
 
 

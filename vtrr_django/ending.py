@@ -26,21 +26,21 @@ class Ending(ABC):
 
     @abstractmethod
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """End leases, each in its way; False: that lease was not ours any more."""
+        """Save job outcomes. Return a boolean for each, which is False if its lease was lost."""
 
     def ack(self, job: Leased, *, runtime: float | None = None) -> bool:
-        """End a lease: the job is completed. False: the lease was not ours any more.
+        """Mark a leased job as completed. Return False if the lease was lost.
 
-        ``runtime`` is how many seconds the job ran; by default since it was leased.
+        ``runtime`` is the job's run time in seconds. It defaults to the age of the lease.
         """
         return self.finish([_outcome(OutcomeKind.ACK, job, runtime=runtime)])[0]
 
     def fail(
         self, job: Leased, reason: str | BaseException, *, runtime: float | None = None
     ) -> bool:
-        """End a lease: the job is a dead letter. False: the lease was not ours any more.
+        """Mark a leased job as failed, without retrying it. Return False if the lease was lost.
 
-        ``reason`` is text for people, or the exception, whose traceback is kept too.
+        ``reason`` is a message or an exception. An exception's traceback is stored too.
         """
         return self.finish([_outcome(OutcomeKind.FAIL, job, reason=reason, runtime=runtime)])[0]
 
@@ -52,16 +52,22 @@ class Ending(ABC):
         reason: str | BaseException = "",
         runtime: float | None = None,
     ) -> bool:
-        """End a lease: the job runs again in ``delay`` seconds, one attempt used."""
+        """Retry a leased job in ``delay`` seconds. Return False if the lease was lost."""
         outcome = _outcome(OutcomeKind.RETRY, job, delay=delay, reason=reason, runtime=runtime)
         return self.finish([outcome])[0]
 
     def snooze(self, job: Leased, delay: float = 0.0, *, runtime: float | None = None) -> bool:
-        """End a lease: the job runs again in ``delay`` seconds, no attempt used."""
+        """Run a leased job again in ``delay`` seconds without using a retry.
+
+        Return False if the lease was lost.
+        """
         return self.finish([_outcome(OutcomeKind.SNOOZE, job, delay=delay, runtime=runtime)])[0]
 
     def release(self, job: Leased) -> bool:
-        """End a lease: the job is ready again at its old place, no attempt used."""
+        """Put a leased job back at its previous position without using a retry.
+
+        Return False if the lease was lost.
+        """
         return self.finish([_outcome(OutcomeKind.RELEASE, job)])[0]
 
 
@@ -70,16 +76,16 @@ class AsyncEnding(ABC):
 
     @abstractmethod
     async def afinish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """Do :meth:`Ending.finish` from async code."""
+        """Asynchronous version of :meth:`Ending.finish`."""
 
     async def aack(self, job: Leased, *, runtime: float | None = None) -> bool:
-        """Do :meth:`Ending.ack` from async code."""
+        """Asynchronous version of :meth:`Ending.ack`."""
         return (await self.afinish([_outcome(OutcomeKind.ACK, job, runtime=runtime)]))[0]
 
     async def afail(
         self, job: Leased, reason: str | BaseException, *, runtime: float | None = None
     ) -> bool:
-        """Do :meth:`Ending.fail` from async code."""
+        """Asynchronous version of :meth:`Ending.fail`."""
         outcome = _outcome(OutcomeKind.FAIL, job, reason=reason, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
@@ -91,19 +97,19 @@ class AsyncEnding(ABC):
         reason: str | BaseException = "",
         runtime: float | None = None,
     ) -> bool:
-        """Do :meth:`Ending.retry` from async code."""
+        """Asynchronous version of :meth:`Ending.retry`."""
         outcome = _outcome(OutcomeKind.RETRY, job, delay=delay, reason=reason, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
     async def asnooze(
         self, job: Leased, delay: float = 0.0, *, runtime: float | None = None
     ) -> bool:
-        """Do :meth:`Ending.snooze` from async code."""
+        """Asynchronous version of :meth:`Ending.snooze`."""
         outcome = _outcome(OutcomeKind.SNOOZE, job, delay=delay, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
     async def arelease(self, job: Leased) -> bool:
-        """Do :meth:`Ending.release` from async code."""
+        """Asynchronous version of :meth:`Ending.release`."""
         return (await self.afinish([_outcome(OutcomeKind.RELEASE, job)]))[0]
 
 
@@ -123,8 +129,7 @@ def _check_leased(job: object) -> None:
     if not all(isinstance(getattr(job, name, None), str) for name in ("id", "token")):
         raise ValidationError(
             "job",
-            "expected a leased job, or what else has the id and the token of a lease, got "
-            + describe(job),
+            f"Must be a leased job or an object with its id and token, not {describe(job)}.",
         )
 
 

@@ -13,6 +13,7 @@ from vtrr_django import signals
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind, Reclaimed
 
 if TYPE_CHECKING:
+    from vtrr_django.figures.recorder import JobNames
     from vtrr_django.queue import Queue
 
 logger = logging.getLogger("vtrr_django.signals")
@@ -47,7 +48,12 @@ def started(queue: Queue, job: LeasedJob, worker_id: str) -> None:
 
 
 def finished(
-    queue: Queue, outcomes: Sequence[Outcome], done: Sequence[bool], *, worker_id: str
+    queue: Queue,
+    outcomes: Sequence[Outcome],
+    done: Sequence[bool],
+    names: JobNames,
+    *,
+    worker_id: str,
 ) -> None:
     """Send ``job_finished`` or ``job_retried`` for each outcome the store accepted."""
     ends = signals.job_finished.has_listeners(queue)
@@ -59,23 +65,30 @@ def finished(
             continue
         if outcome.kind in _STATUS:
             if ends:
+                task_name, partition_key = names.get(outcome.token, (None, None))
                 _send(
                     signals.job_finished,
                     queue,
                     job_id=outcome.job_id,
+                    task_name=task_name,
+                    partition_key=partition_key,
                     status=_STATUS[outcome.kind],
                     reason=outcome.reason,
                     error_class=outcome.error_class,
                     worker_id=worker_id,
                 )
         elif retries:
+            task_name, partition_key = names.get(outcome.token, (None, None))
             _send(
                 signals.job_retried,
                 queue,
                 job_id=outcome.job_id,
+                task_name=task_name,
+                partition_key=partition_key,
                 kind=outcome.kind.value,
                 delay=outcome.delay,
                 reason=outcome.reason,
+                error_class=outcome.error_class,
                 worker_id=worker_id,
             )
 
@@ -100,7 +113,7 @@ def _send(signal: Signal, queue: Queue, **details: Any) -> None:
     for receiver, response in signal.send_robust(queue, queue=queue, **details):
         if isinstance(response, Exception):
             logger.error(
-                "Receiver %r of a signal of queue %s raised; the job is not affected.",
+                "Signal receiver %r raised an exception on queue %s. The job is not affected.",
                 receiver,
                 queue.name,
                 exc_info=response,

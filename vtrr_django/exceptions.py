@@ -1,7 +1,7 @@
-"""Every error this package raises on purpose.
+"""Exceptions used by vtrr_django.
 
-All of them derive from :class:`VTRRError`, so one ``except`` clause catches the
-family, and each message says what was expected, what came and what to do.
+Errors derive from :class:`VTRRError`. ``Snooze``, ``Discard``, ``Retry`` and
+``SoftTimeLimitExceeded`` control a running job and do not derive from it.
 """
 
 from __future__ import annotations
@@ -11,13 +11,12 @@ from contextlib import contextmanager
 
 
 class VTRRError(Exception):
-    """Base class of every error raised by ``vtrr_django``.
+    """Base class for vtrr_django errors.
 
     Attributes:
-        done: with how many jobs a verb that works in steps had done it when this stopped it;
-            1 for what is done once. It stays done, if no transaction of the caller's undoes it.
-            The step that failed is not counted, though a store that did not answer may have
-            done it.
+        done: The number of jobs that a bulk operation processed before the error, or 1 if a
+            single operation took effect. Those changes remain unless your transaction rolls them
+            back. The batch that failed is not counted, although it may have been applied.
     """
 
     done: int = 0
@@ -25,7 +24,7 @@ class VTRRError(Exception):
 
 @contextmanager
 def so_far(done: Callable[[], int]) -> Iterator[None]:
-    """Have an error tell how much was done before it, which ``done`` counts then."""
+    """Add the result of ``done()`` to the ``done`` count of a VTRRError raised in the block."""
     try:
         yield
     except VTRRError as error:
@@ -34,18 +33,19 @@ def so_far(done: Callable[[], int]) -> Iterator[None]:
 
 
 class ConfigurationError(VTRRError):
-    """``settings.VTRR`` is wrong; the message names the path of the culprit."""
+    """A setting or worker option is invalid. The message names it."""
 
 
 class UnknownQueueError(ConfigurationError):
-    """A queue was asked for that ``settings.VTRR["QUEUES"]`` does not declare."""
+    """The queue is not configured in ``settings.VTRR["QUEUES"]``."""
 
 
 class ValidationError(VTRRError, ValueError):
-    """A job was refused before anything was written.
+    """An argument is invalid. Nothing was stored.
 
     Attributes:
-        path: where the culprit is, e.g. ``args[2].rows[0]`` or ``tasks[3].weight``.
+        path: The location of the value, such as ``args[2].rows[0]`` or ``tasks[3].weight``.
+        problem: The message without the path.
     """
 
     def __init__(self, path: str, problem: str) -> None:
@@ -58,18 +58,18 @@ class ValidationError(VTRRError, ValueError):
 
 
 class DuplicateJobError(VTRRError):
-    """The id a caller gave belongs to a different job already."""
+    """The specified job id already belongs to a different job."""
 
 
 class StoreUnavailable(VTRRError):
-    """The store did not answer, or refused a write, after the bounded retries."""
+    """The database or Redis is unavailable or rejected a write."""
 
 
 class Snooze(Exception):
-    """Raise inside a job to run it again later without using up an attempt.
+    """Raise this in a task to run the job again later without using a retry.
 
     Args:
-        delay: seconds until the job is due again, a finite number >= 0.
+        delay: The number of seconds to wait, from 0 to ten years.
     """
 
     def __init__(self, delay: float = 0.0) -> None:
@@ -77,27 +77,27 @@ class Snooze(Exception):
         super().__init__(delay)
 
     def __str__(self) -> str:
-        return f"snoozed for {self.delay} s"
+        return f"Snoozed for {self.delay} s"
 
 
 class Discard(Exception):
-    """Raise inside a job to give it up at once: it becomes a dead letter, unretried.
+    """Raise this in a task to fail the job immediately, without retries.
 
     Args:
-        reason: kept as the dead letter's reason.
+        reason: The failure reason to store with the job.
     """
 
-    def __init__(self, reason: str = "discarded by the job") -> None:
+    def __init__(self, reason: str = "Discarded by the task.") -> None:
         self.reason = reason
         super().__init__(reason)
 
 
 class Retry(Exception):
-    """What ``self.retry()`` raises under ``vtrr_worker``: run the job again later.
+    """Raised by ``self.retry()`` under ``vtrr_worker`` to run the job again later.
 
     Args:
-        delay: seconds until the job is due again.
-        exc: the exception that made the job ask for it, if one did.
+        delay: The number of seconds to wait.
+        exc: The exception that caused the retry, if any.
     """
 
     def __init__(self, delay: float, exc: BaseException | None = None) -> None:
@@ -106,7 +106,7 @@ class Retry(Exception):
         super().__init__(delay, exc)
 
     def __str__(self) -> str:
-        return f"retry in {self.delay} s" + (f": {self.exc!r}" if self.exc is not None else "")
+        return f"Retry in {self.delay} s" + (f": {self.exc!r}" if self.exc is not None else "")
 
 
 class SoftTimeLimitExceeded(Exception):

@@ -59,7 +59,7 @@ def new_job(
     delay = given("delay", checks.check_delay)
     due_at = given("scheduled_at", _check_due_at)
     if delay is not None and due_at is not None:
-        raise ValidationError(prefix + "delay", "expected delay or scheduled_at, got both")
+        raise ValidationError(prefix + "delay", "Specify either delay or scheduled_at, not both.")
     own_id = given("id", checks.check_job_id)
     return NewJob(
         id=fresh_id if own_id is None else own_id,
@@ -119,9 +119,9 @@ def copy_of(letter: NewJob, fresh_id: str, once: str | None = None) -> NewJob:
     except ValidationError as error:
         # What it says may quote arguments, which not everybody may see.
         raise ValidationError(
-            f"dead letter {letter.id}",
-            f"expected a job that can run, got one whose {error.path} somebody has spoilt; "
-            "discard it, and enqueue what was meant anew",
+            f"failed job {letter.id}",
+            f"Its stored {error.path} is corrupt, so it cannot be copied. Discard it and enqueue "
+            "a new job.",
         ) from error
     if once is not None:
         fresh_id = str(uuid.uuid5(uuid.NAMESPACE_OID, f"vtrr_django/{once}/{letter.id}"))
@@ -251,8 +251,8 @@ def declared_shares(shares: Shares | None, keys: Iterable[str]) -> dict[str, flo
         except Exception as error:
             # Not what it says: it may quote anything, and this is shown to whoever steers.
             raise ConfigurationError(
-                f"SHARES: expected {_name(ask)} to return a share for partition {key!r}, got "
-                f"{type(error).__name__}"
+                f"The SHARES function {_name(ask)} raised {type(error).__name__} for tenant "
+                f"{key!r}. It must return a number or None."
             ) from error
         found[key] = 1.0 if share is None else checks.check_share(share, f"SHARES[{key!r}]")
     return found

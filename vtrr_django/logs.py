@@ -20,6 +20,7 @@ from django.dispatch import Signal
 
 from vtrr_django import signals
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.worker.logs import job_label, label
 
 if TYPE_CHECKING:
     from vtrr_django.queue import Queue
@@ -57,11 +58,9 @@ def on_enqueued(
     """Say which jobs came in."""
     for job_id, task_name, partition_key in zip(ids, task_names, partition_keys, strict=True):
         logger.debug(
-            "job %s of %s was enqueued to queue %s for partition %r",
-            job_id,
-            task_name,
+            "Job %s was enqueued on queue %s.",
+            job_label(job_id, task_name, partition_key),
             queue.name,
-            partition_key,
             extra={
                 "queue": queue.name,
                 "job_id": job_id,
@@ -74,9 +73,8 @@ def on_enqueued(
 def on_started(*, queue: Queue, job: LeasedJob, worker_id: str, **more: Any) -> None:
     """Say that a job begins."""
     logger.debug(
-        "job %s of %s starts (attempt %d)",
-        job.id,
-        job.task_name,
+        "Job %s started (attempt %d).",
+        label(job),
         job.delivery_count + 1,
         extra={
             "queue": queue.name,
@@ -88,41 +86,51 @@ def on_started(*, queue: Queue, job: LeasedJob, worker_id: str, **more: Any) -> 
     )
 
 
-def on_finished(
-    *,
-    queue: Queue,
-    job_id: str,
-    status: str,
-    reason: str,
-    error_class: str,
-    worker_id: str,
-    **more: Any,
-) -> None:
-    """Say that a job that no worker ran is completed, or a dead letter."""
-    if worker_id:  # then the worker says it itself
+def on_finished(*, status: str, reason: str, error_class: str, worker_id: str, **more: Any) -> None:
+    """Log that a job completed or failed outside a worker. Workers log their own jobs."""
+    if worker_id:
         return
-    extra = {"queue": queue.name, "job_id": job_id, "error_class": error_class}
+    job, extra = _label_and_extra(**more)
+    extra["error_class"] = error_class
     if status == "failed":
-        logger.warning(
-            "job %s of queue %s is a dead letter: %s", job_id, queue.name, reason, extra=extra
-        )
+        logger.warning("Job %s failed: %s", job, reason, extra=extra)
     else:
-        logger.debug("job %s of queue %s is completed", job_id, queue.name, extra=extra)
+        logger.debug("Job %s completed.", job, extra=extra)
 
 
 def on_retried(
-    *, queue: Queue, job_id: str, kind: str, delay: float, reason: str, worker_id: str, **more: Any
+    *, kind: str, delay: float, reason: str, worker_id: str, error_class: str = "", **more: Any
 ) -> None:
-    """Say that a job that no worker ran was put back."""
-    if worker_id:  # then the worker says it itself
+    """Log that a job was retried, snoozed or released outside a worker."""
+    if worker_id:
         return
-    extra = {"queue": queue.name, "job_id": job_id}
+    job, extra = _label_and_extra(**more)
     if kind == "retry":
-        logger.info("job %s is retried in %.1f s: %s", job_id, delay, reason, extra=extra)
+        # Logging filters use error_class to find the records that quote an exception.
+        extra["error_class"] = error_class
+        reason = reason or "No reason was given."
+        logger.info("Job %s will be retried in %.1f s: %s", job, delay, reason, extra=extra)
     elif kind == "snooze":
-        logger.info("job %s is snoozed for %.1f s", job_id, delay, extra=extra)
+        logger.info("Job %s was snoozed for %.1f s.", job, delay, extra=extra)
     else:
-        logger.debug("job %s was released", job_id, extra=extra)
+        logger.debug("Job %s was released.", job, extra=extra)
+
+
+def _label_and_extra(
+    *,
+    queue: Queue,
+    job_id: str,
+    task_name: str | None = None,
+    partition_key: str | None = None,
+    **more: Any,
+) -> tuple[str, dict[str, str | None]]:
+    extra = {
+        "queue": queue.name,
+        "job_id": job_id,
+        "task_name": task_name,
+        "partition_key": partition_key,
+    }
+    return f"{job_label(job_id, task_name, partition_key)} on queue {queue.name}", extra
 
 
 def on_reclaimed(
@@ -144,18 +152,16 @@ def on_reclaimed(
     }
     if dead:
         logger.error(
-            "job %s of %s is a dead letter: its lease ran out %d times, the most MAX_TIMEOUTS "
-            "allows; it probably kills its worker",
-            job_id,
-            task_name,
+            "Job %s failed: Its lease expired and it reached MAX_TIMEOUTS (%d). Check whether it "
+            "crashes its worker or exceeds its hard time limit.",
+            job_label(job_id, task_name, partition_key),
             timeouts,
             extra=extra,
         )
     else:
         logger.warning(
-            "the lease of job %s of %s ran out (%d so far): it runs again",
-            job_id,
-            task_name,
+            "Job %s will run again because its lease expired (timeouts so far: %d).",
+            job_label(job_id, task_name, partition_key),
             timeouts,
             extra=extra,
         )

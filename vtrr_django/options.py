@@ -75,11 +75,11 @@ class TaskOptions:
             value = getattr(self, name)
             number = isinstance(value, (int, float)) and not isinstance(value, bool)
             if value is not None and not (number and 0 < value < math.inf):
-                raise ValidationError(name, f"expected a number of seconds > 0, got {value!r}")
+                raise ValidationError(name, f"Must be a positive number of seconds, not {value!r}.")
         soft, hard = self.soft_time_limit, self.time_limit
         if soft is not None and hard is not None and soft >= hard:
             raise ValidationError(
-                "soft_time_limit", f"expected less than time_limit ({hard}), got {soft}"
+                "soft_time_limit", f"Must be less than time_limit ({hard}), not {soft}."
             )
 
     def _check_retries(self) -> None:
@@ -88,7 +88,7 @@ class TaskOptions:
             inspect.isclass(one) and issubclass(one, BaseException) for one in self.autoretry_for
         ):
             raise ValidationError(
-                "autoretry_for", f"expected exception classes, got {self.autoretry_for!r}"
+                "autoretry_for", f"Must contain only exception classes, not {self.autoretry_for!r}."
             )
         _check_most(self.max_retries, "max_retries")
         delay = self.default_retry_delay
@@ -111,7 +111,8 @@ class TaskOptions:
         unknown = sorted(set(given) - set(allowed))
         if unknown:
             raise TypeError(
-                f"unsupported task option(s) {', '.join(unknown)}; allowed are {', '.join(allowed)}"
+                f"Tasks do not support {', '.join(unknown)}. The supported options are "
+                f"{', '.join(allowed)}."
             )
         if "autoretry_for" in given:
             one = given["autoretry_for"]
@@ -142,7 +143,7 @@ class TaskOptions:
 
 def _switch(value: object, name: str) -> bool:
     if value not in (None, False, True):  # 0 and 1 are those
-        raise ValidationError(name, f"expected True or False, got {describe(value)}")
+        raise ValidationError(name, f"Must be True or False, not {describe(value)}.")
     return bool(value)
 
 
@@ -150,19 +151,19 @@ def _check_most(value: object, path: str) -> None:
     whole = isinstance(value, int) and not isinstance(value, bool)
     if value is not None and not (whole and 0 <= value <= MAX_INT32):  # type: ignore[operator]
         raise ValidationError(
-            path, f"expected a whole number from 0 to {MAX_INT32:,} or None, got {describe(value)}"
+            path, f"Must be None or an integer from 0 to {MAX_INT32:,}, not {describe(value)}."
         )
 
 
 def _checked_kwargs(given: object) -> dict[str, Any]:
     """Return what ``retry_kwargs`` says; None says nothing there, as with Celery."""
     if not isinstance(given, Mapping):
-        raise ValidationError("retry_kwargs", f"expected a mapping, got {describe(given)}")
+        raise ValidationError("retry_kwargs", f"Must be a dict, not {describe(given)}.")
     for name in given:
         if name not in _RETRY_KWARGS:
             raise ValidationError(
                 child_path("retry_kwargs", str(name)),
-                f"expected one of {', '.join(_RETRY_KWARGS)}, got an unknown key",
+                f"Unknown key. Valid keys are {', '.join(_RETRY_KWARGS)}.",
             )
     said = {name: value for name, value in given.items() if value is not None}
     _check_most(said.get("max_retries"), "retry_kwargs.max_retries")

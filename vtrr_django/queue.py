@@ -64,6 +64,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("vtrr_django.queue")
 
 MOST_PER_LEASE = 1000
+MOST_PER_REQUEUE = 1_000_000
 
 BATCH = 500
 """Jobs of many partitions that are stored at once."""
@@ -87,7 +88,10 @@ at_fork(after_in_child=_begin_anew)
 
 
 class Queue(Declaring, Ending):
-    """A named stream of jobs, fair between partitions. Get one with ``get_queue(name)``."""
+    """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
+
+    The API calls a tenant a partition and identifies it by its ``partition_key``.
+    """
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -104,17 +108,17 @@ class Queue(Declaring, Ending):
 
     @property
     def config(self) -> QueueConfig:
-        """The queue's settings, as they are now.
+        """The queue's current settings.
 
         Raises:
-            UnknownQueueError: settings declare no queue of this name.
-            ConfigurationError: ``settings.VTRR`` is wrong.
+            UnknownQueueError: The queue is not configured.
+            ConfigurationError: ``settings.VTRR`` is invalid.
         """
         return conf.get_config(self.name)
 
     @property
     def engine(self) -> Engine:
-        """The store behind the queue; a new one when the settings have changed."""
+        """The storage engine. It is recreated when the settings change."""
         config = self.config
         engine = self._engine
         if engine is None or engine.config is not config:
@@ -138,8 +142,8 @@ class Queue(Declaring, Ending):
 
     def _on_left_undone(self, error: Exception) -> None:
         logger.warning(
-            "queue %s: jobs were leased or ended, but what follows was not done, and is left to "
-            "the next reclaim: %s",
+            "Cleanup failed on queue %s after jobs were leased or finished. The next reclaim "
+            "will complete it. Error: %s",
             self.name,
             error,
             exc_info=error,
@@ -147,10 +151,10 @@ class Queue(Declaring, Ending):
 
     @property
     def dispatcher(self) -> Dispatcher | None:
-        """What tells Celery about jobs; None: ``vtrr_worker`` runs this queue.
+        """The object that sends Celery triggers, or None if ``vtrr_worker`` runs the queue.
 
         Raises:
-            ConfigurationError: Celery is needed and not installed.
+            ConfigurationError: The queue needs Celery, which is not installed.
         """
         if self.config.celery_queue is None:
             return None
@@ -161,12 +165,12 @@ class Queue(Declaring, Ending):
         return self._dispatcher
 
     def attach(self) -> None:
-        """Make what was declared known to Celery, if it runs this queue; again does no harm.
+        """Register the queue's task with Celery, if Celery runs the queue.
 
-        Done by itself: for what is declared before the apps are ready, when they are.
+        This happens automatically once the apps are ready. It is safe to call again.
 
         Raises:
-            ValueError: Celery runs the queue and it has several tasks.
+            ValueError: Celery runs the queue and it has more than one task.
         """
         dispatcher = None if self._celery_queue() is None else self.dispatcher
         if dispatcher is not None:
@@ -191,10 +195,10 @@ class Queue(Declaring, Ending):
         celery_queue = self._celery_queue() if others else None
         if celery_queue is not None:
             raise ValueError(
-                f"expected one task on queue {self.name!r}, which is run by Celery "
-                f"(CELERY_QUEUE={celery_queue!r}) where triggers are "
-                f"interchangeable, got {others[0]!r} besides {first!r}; give it a "
-                "queue of its own, or set CELERY_QUEUE to None and run vtrr_worker"
+                f"Cannot register {others[0]!r} because queue {self.name!r} already has the task "
+                f"{first!r}. A queue that Celery runs (CELERY_QUEUE={celery_queue!r}) can have "
+                "only one task. Use a separate queue, or set CELERY_QUEUE to None and run "
+                "vtrr_worker."
             )
 
     def _celery_queue(self) -> str | None:
@@ -220,10 +224,10 @@ class Queue(Declaring, Ending):
         id: str | None = None,
         on_commit: bool | None = None,
     ) -> str:
-        """Enqueue a message, an instance of a dataclass, and return its job's id.
+        """Enqueue a dataclass instance for its handler and return the job's id.
 
-        Without a ``partition_key`` it belongs to partition ``""``, one among others. The
-        other arguments and the errors are those of :meth:`Task.enqueue`.
+        Messages without a ``partition_key`` share the tenant ``""``. See :meth:`Task.enqueue`
+        for the other arguments and the exceptions.
         """
         item = {
             "kwargs": encode(message),
@@ -269,15 +273,15 @@ class Queue(Declaring, Ending):
         return store(self, jobs, on_commit) if jobs else []
 
     def put_each(self, name: str, items: Sequence[tuple[str, Mapping[str, Any]]]) -> list[str]:
-        """Validate jobs of many partitions, then enqueue them in batches; return their ids.
+        """Validate jobs for many tenants, enqueue them in batches and return their ids.
 
         Args:
-            name: of the task or message, whose arguments fit.
-            items: partition keys, checked, with items as in :meth:`Task.queue`.
+            name: The task or message name. Arguments are not checked against its signature.
+            items: Pairs of a validated partition key and a dict as in :meth:`Task.queue`.
 
         Raises:
-            ValidationError: an item is wrong; nothing was written.
-            StoreUnavailable: the store did not answer; earlier batches are written.
+            ValidationError: An item is invalid. Nothing was stored.
+            StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
         most = self.config.max_payload_bytes
         jobs = [
@@ -287,26 +291,26 @@ class Queue(Declaring, Ending):
         return [job_id for batch in parts(jobs, BATCH) for job_id in store(self, batch, None)]
 
     def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
-        """Validate and enqueue jobs of any tasks and partitions, all or none; return their ids.
+        """Atomically enqueue jobs for any tasks and tenants, and return their ids.
 
         Args:
-            items: as in :meth:`Task.queue`, each with its ``task``, by name and whether or not
-                this process knows it, and perhaps its ``partition_key``.
-            path: of the items, for errors; "": there is one, which needs no path.
+            items: Dicts as in :meth:`Task.queue`, each with a ``task`` name and an optional
+                ``partition_key``. The task doesn't have to be registered in this process.
+            path: The name of the list in error messages. Leave it empty for a single item.
 
         Raises:
-            ValidationError: an item is wrong; nothing was written.
-            DuplicateJobError: an ``id`` belongs to a different job; nothing was written.
-            StoreUnavailable: the store did not answer.
+            ValidationError: An item is invalid. Nothing was stored.
+            DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
+            StoreUnavailable: The database or Redis is unavailable.
         """
         jobs = named_jobs(items, max_bytes=self.config.max_payload_bytes, path=path)
         return store(self, jobs, None) if jobs else []
 
     def take_over(self, task_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        """Store a job that vtrr-queue knew, in partition ``""``, at once; return its id.
+        """Import a vtrr-queue job for tenant ``""`` immediately and return its id.
 
         Raises:
-            ValidationError: its arguments do not come back equal from JSON.
+            ValidationError: The arguments cannot be stored as JSON.
         """
         item = {"args": args, "kwargs": kwargs}
         most = self.config.max_payload_bytes
@@ -318,15 +322,15 @@ class Queue(Declaring, Ending):
     def lease(
         self, n: int = 1, worker_id: str | None = None, *, lease_seconds: float | None = None
     ) -> list[LeasedJob]:
-        """Lease up to ``n`` jobs in fair order; empty when nothing may run.
+        """Lease up to ``n`` jobs in fair order. Return an empty list if none can run.
 
-        Each must be ended with one of the finishing verbs, or renewed, before its lease runs
-        out; otherwise it is reclaimed and runs again.
+        Call :meth:`ack`, :meth:`fail`, :meth:`retry`, :meth:`snooze`, :meth:`release` or
+        :meth:`renew` for each job before its lease expires. Otherwise it is reclaimed.
 
         Args:
-            n: 1 to 1,000.
-            worker_id: who leases, for people; this process by default.
-            lease_seconds: how long the leases last; None: ``LEASE_SECONDS``.
+            n: The maximum number of jobs, 1 to 1,000.
+            worker_id: The worker name to record. Defaults to a name for this process.
+            lease_seconds: The length of the leases. Defaults to ``LEASE_SECONDS``.
         """
         checks.check_whole(n, "n", 1, MOST_PER_LEASE)
         worker_id, seconds = self._own_id(worker_id), self._lease_seconds(lease_seconds)
@@ -347,33 +351,33 @@ class Queue(Declaring, Ending):
     def renew(
         self, job: Leased, *, runtime: float | None = None, lease_seconds: float | None = None
     ) -> bool:
-        """Let the lease run for ``lease_seconds`` from now. False: it was not ours any more.
+        """Make a lease expire ``lease_seconds`` from now. Return False if it was lost.
 
-        None: for ``LEASE_SECONDS``.
+        ``lease_seconds`` defaults to ``LEASE_SECONDS``.
         """
         return self.renew_many([renewal(job, runtime)], self._lease_seconds(lease_seconds))[0]
 
     def renew_many(
         self, renewals: Sequence[Renewal], lease_seconds: float | None = None
     ) -> list[bool]:
-        """Renew several leases in one transaction; None: for ``LEASE_SECONDS``."""
+        """Renew several leases in one transaction. See :meth:`renew`."""
         seconds = self.config.lease_seconds if lease_seconds is None else lease_seconds
         done = self.engine.renew(renewals, lease_seconds=seconds)
         self.recorder.renewed(renewals, done, seconds)
         return done
 
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """End leases, each in its way; False: that lease was not ours any more."""
+        """Save job outcomes. Return a boolean for each, which is False if its lease was lost."""
         done = self.engine.finish(outcomes)
-        self.recorder.finished(outcomes, done)
-        events.finished(self, outcomes, done, worker_id="")
+        names = self.recorder.finished(outcomes, done)
+        events.finished(self, outcomes, done, names, worker_id="")
         self.dispatch_after(outcomes, done)
         return done
 
     def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
-        """Have Celery, if it runs the queue, take what ends of leases made room for.
+        """Send Celery triggers for jobs that can run now that these leases have ended.
 
-        :meth:`finish_and_lease` leaves that to its caller, who may take it himself.
+        :meth:`finish_and_lease` doesn't do this, because its caller may run those jobs itself.
         """
         ended = [outcome for outcome, accepted in zip(outcomes, done, strict=True) if accepted]
         if not ended or (dispatcher := self.dispatcher) is None:
@@ -398,18 +402,18 @@ class Queue(Declaring, Ending):
         worker_id: str,
         lease_seconds: float | None = None,
     ) -> tuple[list[bool], list[LeasedJob]]:
-        """End leases and lease up to ``n`` more jobs in one transaction; workers call it."""
+        """Save outcomes and lease up to ``n`` more jobs in one transaction. Workers call this."""
         seconds = self._lease_seconds(lease_seconds)
         done, jobs = self.engine.finish_and_lease(
             outcomes, n, worker_id=worker_id, lease_seconds=seconds
         )
-        self.recorder.finished(outcomes, done)
+        names = self.recorder.finished(outcomes, done)
         self.recorder.leased(jobs, worker_id, seconds)
-        events.finished(self, outcomes, done, worker_id=worker_id)
+        events.finished(self, outcomes, done, names, worker_id=worker_id)
         return done, jobs
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
-        """Tell listeners that a job is about to run; workers call it."""
+        """Send the ``job_started`` signal. Workers call this."""
         events.started(self, job, worker_id)
 
     def worker(
@@ -424,11 +428,11 @@ class Queue(Declaring, Ending):
         """Return a worker for this queue.
 
         Args:
-            concurrency: jobs run at once, each in a thread.
-            poll_interval: seconds between looks while the queue is empty.
-            backoff_interval: seconds between looks after ``max_empty`` empty ones.
-            max_empty: see ``backoff_interval``.
-            more: the other arguments of :class:`~vtrr_django.worker.worker.Worker`.
+            concurrency: The number of threads that run jobs.
+            poll_interval: Seconds between polls while the queue is empty.
+            backoff_interval: Seconds between polls after ``max_empty`` empty polls.
+            max_empty: The number of empty polls before the worker slows down.
+            more: Other arguments for :class:`~vtrr_django.worker.worker.Worker`.
         """
         more.setdefault("hooks", DjangoHooks())
         return Worker(
@@ -443,16 +447,15 @@ class Queue(Declaring, Ending):
     # -- upkeep --------------------------------------------------------------------
 
     def reclaim(self) -> int:
-        """Bring back jobs whose lease ran out and jobs that are due; return how many leases."""
+        """Reclaim expired leases and make due jobs ready. Return the number of expired leases."""
         reclaimed = self.engine.reclaim()
         self.recorder.looked()
         return len(reclaimed)
 
     def reclaim_and_dispatch(self) -> int:
-        """Reclaim, then make sure that somebody runs what waits; return how many leases.
+        """Call :meth:`reclaim`, then send triggers for ready jobs if Celery runs the queue.
 
-        On a queue with a ``CELERY_QUEUE`` it sends triggers for the jobs that wait.
-        ``vtrr_worker`` polls, so on queues it runs this is :meth:`reclaim`.
+        Return the number of expired leases.
         """
         _ = self.dispatcher  # what it may lack is said before the first write; so below
         reclaimed = self.reclaim()
@@ -464,10 +467,9 @@ class Queue(Declaring, Ending):
             self._after_commit(dispatcher.dispatch_waiting)
 
     def archive(self) -> int:
-        """Move ended jobs from the store to the history tables; return how many.
+        """Move finished jobs from Redis to the history tables and return their number.
 
-        Redis keeps them on an outbox until then; other stores write their history at once.
-        Workers do this every second.
+        Workers call this every second. Database queues write their history immediately.
         """
         return self.engine.archive()
 
@@ -476,18 +478,18 @@ class Queue(Declaring, Ending):
         return self.engine.prune()
 
     def measure(self, worker_id: str = "", *, beat: bool = False) -> None:
-        """Write down what this process has counted and, once a minute, how the queue stands.
+        """Save this process's statistics, and sample the queue's size once a minute.
 
-        Workers do this every few seconds, ``vtrr_reclaim`` and beat each time. What pages,
-        metrics and health checks show comes from here.
+        The admin, metrics and health checks use this data. Workers call this every few seconds,
+        and ``vtrr_reclaim`` and Celery beat call it on each run.
 
         Args:
-            worker_id: the worker that is alive and says so; "": none.
-            beat: whether Celery's beat asked for it.
+            worker_id: A worker to record as alive, if any.
+            beat: Whether Celery beat caused the call.
 
         Raises:
-            StoreUnavailable: the database did not take it, and what was counted is kept for the
-                next time; or the store did not say how the queue stands.
+            StoreUnavailable: The database or Redis is unavailable. Unsaved statistics are kept
+                for the next call.
         """
         # Not at the top: a queue is imported before models may be.
         from vtrr_django.figures.keeping import LONGEST_LINES, Keeper, Told
@@ -511,12 +513,12 @@ class Queue(Declaring, Ending):
     # -- steering ------------------------------------------------------------------
 
     def pause(self, partition_key: str | None = None) -> None:
-        """Stop giving out jobs, of one partition or (None) of the queue. Nothing is lost."""
+        """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
         key = _checked_key(partition_key)
         self.engine.pause(key, shares=self._shares_of(key))
 
     def resume(self, partition_key: str | None = None) -> None:
-        """Undo :meth:`pause`."""
+        """Resume the queue, or one tenant, after :meth:`pause`."""
         key, _ = _checked_key(partition_key), self.dispatcher
         held = holds_back(self.engine, key)
         self.engine.resume(key, shares=self._shares_of(key))
@@ -529,12 +531,12 @@ class Queue(Declaring, Ending):
         share: float | Unset | None = UNSET,
         limit: int | Unset | None = UNSET,
     ) -> None:
-        """Set a partition's share or in-flight limit; jobs that wait already obey it.
+        """Set a tenant's share or concurrency limit. The change also applies to waiting jobs.
 
         Args:
-            partition_key: the tenant.
-            share: what it is due, relative to the others; None: back to ``SHARES``.
-            limit: most jobs of it that run at once; None: back to ``PARTITION_LIMIT``.
+            partition_key: The tenant.
+            share: Its share relative to other tenants. None restores the ``SHARES`` setting.
+            limit: Its maximum number of running jobs. None restores ``PARTITION_LIMIT``.
         """
         if share is not None and not isinstance(share, Unset):
             share = checks.check_share(share, "share")
@@ -560,7 +562,12 @@ class Queue(Declaring, Ending):
                 Keeper(self.name, Store(self.config.database)).note_resumed()
         except StoreUnavailable as error:
             # It is done all the same: a health check may blame workers for a few seconds.
-            logger.warning("that jobs of queue %s go on was not noted: %s", self.name, error)
+            logger.warning(
+                "Jobs on queue %s were resumed, but the time could not be recorded for health "
+                "checks: %s",
+                self.name,
+                error,
+            )
 
     def _shares_of(self, key: str | None) -> dict[str, float]:
         return {} if key is None else self._declared_shares([key])
@@ -574,8 +581,8 @@ class Queue(Declaring, Ending):
             return declared_shares(self.config.shares, partition_keys)
         except (ConfigurationError, ValidationError) as error:
             logger.error(
-                "queue %s: until they enqueue again, partitions keep the share that was declared, "
-                "or have share 1: %s",
+                "Could not read SHARES for queue %s. Tenants keep their previous share, or 1, "
+                "until their next enqueue. Error: %s",
                 self.name,
                 error,
                 exc_info=error,
@@ -583,56 +590,66 @@ class Queue(Declaring, Ending):
             return {}
 
     def cancel(self, ids: str | Sequence[str]) -> list[str]:
-        """Remove jobs that wait; return the ids removed. Leased jobs run to their end."""
+        """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
         return self.engine.cancel(_checked_ids(ids))
 
     def purge(self, partition_key: str | None = None) -> int:
-        """Remove all jobs that wait, of one partition or (None) of the queue; return how many."""
+        """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
         return self.engine.purge(_checked_key(partition_key))
 
-    def requeue(self, ids: str | Sequence[str] | None = None, *, limit: int = 1000) -> list[str]:
-        """Bring dead letters back with a fresh attempt budget; return their ids.
+    def requeue(
+        self,
+        ids: str | Sequence[str] | None = None,
+        *,
+        limit: int = 1000,
+        partition_key: str | None = None,
+    ) -> list[str]:
+        """Requeue failed jobs with their retry counts reset, and return their ids.
 
-        They keep their ids. Of a ``msg_id`` there is one live job: a letter comes back without
-        the one that a live job has, or an older letter of the same call. A letter whose own job
-        is live, as one that was taken over may be, is dropped, and not among those returned.
+        Jobs keep their ids. A job loses its ``msg_id`` if a waiting or running job has the same
+        one. If a job with the same id is already waiting or running, the failed job is deleted
+        and its id is not returned. Jobs that another process is requeuing are skipped.
 
         Args:
-            ids: of dead letters; others are passed over. None: the queue's oldest, until
-                ``limit`` are back or all have been looked at; those that somebody else takes
-                at the same moment are left to them.
-            limit: the most that are brought back without ``ids``, 1 to 1,000,000.
+            ids: The failed jobs to requeue. Other ids are ignored. By default, the oldest failed
+                jobs are requeued.
+            limit: The maximum number of jobs to requeue without ``ids``, 1 to 1,000,000.
+            partition_key: Requeue only this tenant's jobs. Cannot be combined with ``ids``.
 
         Raises:
-            ValidationError: an argument is wrong, or what ``SHARES`` says is no share.
-            ConfigurationError: ``SHARES`` raised.
-            StoreUnavailable: the store did not answer; ``done`` is how many are back.
+            ValidationError: An argument is invalid, or ``SHARES`` returned an invalid share.
+            ConfigurationError: The ``SHARES`` function raised an exception.
+            StoreUnavailable: The database or Redis is unavailable. The exception's ``done`` is
+                the number of jobs already requeued.
         """
-        checks.check_whole(limit, "limit", 1, 1_000_000)
-        requeued = bring_back(self, None if ids is None else _checked_ids(ids), limit)
+        checks.check_whole(limit, "limit", 1, MOST_PER_REQUEUE)
+        key = _checked_key(partition_key)
+        if ids is not None and key is not None:
+            raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
+        requeued = bring_back(self, None if ids is None else _checked_ids(ids), limit, key)
         if requeued and (dispatcher := self.dispatcher) is not None:
             self._after_commit(partial(dispatcher.dispatch, len(requeued)))
         return requeued
 
     def discard(self, ids: str | Sequence[str]) -> list[str]:
-        """Delete dead letters for good; return the ids of those there were."""
+        """Permanently delete failed jobs and return the deleted ids."""
         return self.engine.discard(_checked_ids(ids))
 
     def copy(self, ids: str | Sequence[str], *, once: str | None = None) -> list[str]:
-        """Enqueue a fresh job like each of these dead letters, which stay; return the new ids.
+        """Enqueue copies of failed jobs and return the new ids. The failed jobs are kept.
 
-        Each has its letter's task, arguments, partition, weight and priority, its id as
-        ``parent_id``, and no ``msg_id``. Ids of which there is no dead letter are passed over.
-        As any enqueue, it waits for the transaction it is called in.
+        A copy has the original's task, arguments, tenant, weight and priority. Its
+        ``parent_id`` is the original's id, and it has no ``msg_id``. Transactions work as for
+        any enqueue.
 
         Args:
-            ids: of the dead letters.
-            once: any text; asked again for a letter with the same one, it returns the copy
-                that was made then, as long as that is live or in the history.
+            ids: The failed jobs to copy. Other ids are ignored.
+            once: An idempotency key. Copying a job again with the same key returns the first
+                copy, as long as that copy is in the queue or its history.
 
         Raises:
-            ValidationError: a letter's record is spoilt; nothing is enqueued.
-            DuplicateJobError: a letter was changed since it was copied with this ``once``.
+            ValidationError: A failed job's data is corrupt. Nothing was enqueued.
+            DuplicateJobError: A failed job has changed since it was copied with this key.
         """
         letters = self.engine.dead_letters(_checked_ids(ids))
         copies = [
@@ -651,39 +668,38 @@ class Queue(Declaring, Ending):
         after: str | None = None,
         limit: int = 50,
     ) -> JobPage:
-        """Return a page of live jobs.
+        """Return a page of ready, scheduled or running jobs.
 
-        Ready ones come by partition, those of one partition in the order in which they will
-        run; scheduled ones as they fall due; leased ones as their leases run out. However
-        many there are, a page takes bounded time. Jobs that move while somebody turns pages
-        may be missed or come twice. Pages of one partition's scheduled or leased jobs may be
-        short, or empty, and yet have a next.
+        Ready jobs are grouped by tenant, in the order they will run. Scheduled jobs are ordered
+        by due time, and running jobs by lease expiry. A page takes bounded time in a queue of
+        any size. Jobs that change state between pages may be missed or repeated. A page of one
+        tenant's scheduled or running jobs can be short or empty and still have a next page.
 
         Args:
-            state: "ready", "scheduled" or "leased".
-            partition_key: only this partition's; None: all.
-            after: ``next`` of the page before; None: the first page.
-            limit: most jobs of the page, 1 to 1,000.
+            state: "ready", "scheduled" or "leased" (running).
+            partition_key: Return only this tenant's jobs.
+            after: The ``next`` value of the previous page. Omit it for the first page.
+            limit: The maximum page size, 1 to 1,000.
 
         Raises:
-            ValidationError: an argument is wrong.
+            ValidationError: An argument is invalid.
         """
         if not isinstance(state, str) or state not in _LIVE:
             raise ValidationError(
-                "state", f"expected one of {', '.join(_LIVE)}, got {checks.describe(state)}"
+                "state", f"Must be one of {', '.join(_LIVE)}, not {checks.describe(state)}."
             )
         checks.check_whole(limit, "limit", 1, MOST_PER_PAGE)
         key = _checked_key(partition_key)
         return self.engine.jobs(_LIVE[state], partition_key=key, after=after, limit=limit)
 
     def job(self, job_id: str) -> JobInfo | None:
-        """Return the job of that id if it is ready, scheduled or leased, else None."""
+        """Return the ready, scheduled or running job with this id, or None."""
         return self.engine.job(checks.check_job_id(job_id, "job_id"))
 
     def depth(self) -> QueueStats:
-        """Count live jobs and the partitions that wait, without looking at the history.
+        """Count ready, scheduled and running jobs, and the tenants that are waiting.
 
-        What :meth:`stats` tells of ended jobs is left at 0 and empty.
+        This doesn't query the history, so the fields for finished jobs are zero or empty.
         """
         return self.engine.depth()
 
@@ -712,7 +728,7 @@ class Queue(Declaring, Ending):
 
     @property
     def figures(self) -> Reader:
-        """What happened on the queue, over time: what :meth:`measure` has written down."""
+        """A reader for the statistics that :meth:`measure` has saved."""
         from vtrr_django.figures.reading import Reader  # as in measure()
 
         return Reader(self.name, Store(self.config.database))
@@ -720,15 +736,15 @@ class Queue(Declaring, Ending):
     def partitions(
         self, partition_key: str | None = None, *, limit: int = 1000
     ) -> list[PartitionStats]:
-        """Return the partitions with live jobs or settings, most ready jobs first."""
+        """Return tenants with unfinished jobs or their own settings, most ready jobs first."""
         return self.engine.partitions(partition_key=_checked_key(partition_key), limit=limit)
 
     async def apublish(self, message: object, **options: Any) -> str:
-        """Do :meth:`publish` from async code."""
+        """Asynchronous version of :meth:`publish`."""
         return await sync_to_async(self.publish)(message, **options)
 
     async def astats(self) -> dict[str, Any]:
-        """Do :meth:`stats` from async code."""
+        """Asynchronous version of :meth:`stats`."""
         return await sync_to_async(self.stats)()
 
 
@@ -754,13 +770,10 @@ def _engine_class(name: str) -> type[Engine]:
         found = import_string(conf.ENGINES.get(name, name))
     except ImportError as error:
         raise ConfigurationError(
-            f"expected ENGINE {name!r} to be importable, got: {error}; install what it needs, "
-            "or choose another engine"
+            f"Could not import ENGINE {name!r}. Check its name and dependencies. Error: {error}"
         ) from error
     if not (isinstance(found, type) and issubclass(found, Engine)):
-        raise ConfigurationError(
-            f"expected ENGINE {name!r} to be an Engine subclass, got {found!r}"
-        )
+        raise ConfigurationError(f"ENGINE {name!r} must be an Engine subclass, not {found!r}.")
     return found
 
 

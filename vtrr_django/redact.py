@@ -10,7 +10,7 @@ from vtrr_django.conf import get_settings
 
 logger = logging.getLogger("vtrr_django.redact")
 
-HIDDEN: Final = "(hidden: VTRR['REDACT'] failed for this job; the log says how)"
+HIDDEN: Final = "(Hidden because VTRR['REDACT'] failed for this job. See the log.)"
 
 
 def arguments_for_people(task_name: str, payload: str) -> str:
@@ -37,7 +37,7 @@ def arguments_for_people(task_name: str, payload: str) -> str:
     except Exception as error:  # noqa: BLE001 - the project's code; nothing may get past it
         # Neither its text nor its traceback: they may quote what is to be hidden.
         logger.error(
-            "VTRR['REDACT'] raised %s for a job of task %s; its arguments are hidden",
+            "VTRR['REDACT'] raised %s for task %s. The job's arguments are hidden.",
             type(error).__name__,
             task_name,
         )

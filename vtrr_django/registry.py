@@ -25,13 +25,13 @@ _lock = threading.Lock()
 
 
 def get_queue(name: str = DEFAULT_QUEUE) -> Queue:
-    """Return the queue of that name; always the same object.
+    """Return the queue with this name. Every call returns the same object.
 
-    Reads no settings, so it is safe at import time; a name that settings do not declare
-    is refused at the queue's first use.
+    This is safe to call at import time because it does not read settings. A queue that is not
+    configured raises ``UnknownQueueError`` when it is first used.
 
     Raises:
-        ValidationError: the name is not 1 to 64 of ``A-Z a-z 0-9 _ -``.
+        ValidationError: The name is not 1 to 64 ASCII letters, digits, underscores or hyphens.
     """
     with _lock:
         try:

@@ -1,8 +1,7 @@
-"""What happens to jobs, as Django signals. The sender is the :class:`~vtrr_django.Queue`.
+"""Django signals for job events.
 
-A receiver that raises is logged and harms no job. Receivers run in the process that
-caused the event: ``job_enqueued`` in the web server (after the commit), the others in
-a worker. ``vtrr_django.logs`` is itself only a receiver.
+The sender is the :class:`~vtrr_django.Queue`, which is also passed as ``queue``. Receivers run in
+the process that caused the event. An exception in a receiver is logged and does not affect the job.
 """
 
 from __future__ import annotations
@@ -10,18 +9,37 @@ from __future__ import annotations
 from django.dispatch import Signal
 
 job_enqueued = Signal(use_caching=True)
-"""``queue``, ``ids`` (list, in order), ``task_names`` and ``partition_keys`` (lists alike)."""
+"""Sent after jobs are stored and their transaction has committed.
+
+Arguments: ``queue``, and the parallel lists ``ids``, ``task_names`` and ``partition_keys``.
+"""
 
 job_started = Signal(use_caching=True)
-"""``queue``, ``job`` (LeasedJob), ``worker_id``."""
+"""Sent just before a worker runs a job.
+
+Arguments: ``queue``, ``job`` (a ``LeasedJob``) and ``worker_id``.
+"""
 
 job_finished = Signal(use_caching=True)
-"""``queue``, ``job_id``, ``status`` ("completed" or "failed"), ``reason``, ``error_class``,
-``worker_id`` ("" when other code than a worker ended it)."""
+"""Sent when a job completes or fails permanently.
+
+Arguments: ``queue``, ``job_id``, ``task_name``, ``partition_key``, ``status`` ("completed" or
+"failed"), ``reason``, ``error_class`` and ``worker_id`` ("" outside a worker). ``task_name`` and
+``partition_key`` can be None if another process leased the job.
+
+A job that reaches ``MAX_TIMEOUTS`` sends ``job_reclaimed`` instead.
+"""
 
 job_retried = Signal(use_caching=True)
-"""``queue``, ``job_id``, ``kind`` ("retry", "snooze" or "release"), ``delay``, ``reason``,
-``worker_id``."""
+"""Sent when a running job is returned to the queue.
+
+It has the arguments of ``job_finished``, with ``kind`` ("retry", "snooze" or "release") and
+``delay`` (seconds) instead of ``status``. It is not sent for a retry that waits in Celery's broker.
+"""
 
 job_reclaimed = Signal(use_caching=True)
-"""``queue``, ``job_id``, ``partition_key``, ``task_name``, ``timeouts``, ``dead`` (bool)."""
+"""Sent when a job is reclaimed because its lease expired.
+
+Arguments: ``queue``, ``job_id``, ``partition_key``, ``task_name``, ``timeouts`` (the number of
+expired leases so far) and ``dead`` (True if the job failed because it reached ``MAX_TIMEOUTS``).
+"""

@@ -6,6 +6,7 @@ And back to it from the dead letters.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
@@ -45,7 +46,9 @@ def store(queue: Queue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[
     return _store_now(queue, engine, jobs, shares)
 
 
-def bring_back(queue: Queue, ids: Sequence[str] | None, limit: int) -> list[str]:
+def bring_back(
+    queue: Queue, ids: Sequence[str] | None, limit: int, partition_key: str | None = None
+) -> list[str]:
     """Requeue dead letters as :meth:`Queue.requeue` does; partitions get what ``SHARES`` says.
 
     Raises:
@@ -55,6 +58,8 @@ def bring_back(queue: Queue, ids: Sequence[str] | None, limit: int) -> list[str]
     """
     engine, shares = queue.engine, queue.config.shares
     _ = queue.dispatcher  # as in store()
+    if partition_key is not None:
+        return _requeue_tenant(queue, partition_key, limit)
     if shares is None:
         return engine.requeue(ids, limit=limit)
     back: list[str] = []
@@ -64,6 +69,19 @@ def bring_back(queue: Queue, ids: Sequence[str] | None, limit: int) -> list[str]
             declared = declared_shares(shares, {one.partition_key for one in letters})
             back += engine.requeue([one.id for one in letters], shares=declared)
     return back
+
+
+def _requeue_tenant(queue: Queue, partition_key: str, limit: int) -> list[str]:
+    """Requeue up to ``limit`` of a tenant's failed jobs, oldest first.
+
+    The ids are read once, so a job that fails again during the call is not requeued twice.
+    """
+    ids = iter(queue.engine.failed_job_ids(partition_key))
+    requeued: list[str] = []
+    with so_far(lambda: len(requeued)):
+        while batch := list(islice(ids, min(_CHUNK, limit - len(requeued)))):
+            requeued += bring_back(queue, batch, limit)
+    return requeued
 
 
 def _named(engine: Engine, ids: Sequence[str]) -> Iterator[list[NewJob]]:

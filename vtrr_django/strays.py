@@ -77,21 +77,24 @@ def told(strays: Iterable[Stray]) -> list[str]:
     sentences = [_told(one) for one in strays[:MOST_NAMED]]
     more = len(strays) - MOST_NAMED
     if more > 0:
-        sentences.append(f"Jobs were left in {more:,} more such queues.")
+        sentences.append(
+            f"{more:,} more {'queue has' if more == 1 else 'queues have'} orphaned jobs."
+        )
     return sentences
 
 
 def _told(stray: Stray) -> str:
     counts = ((stray.ready, "ready"), (stray.scheduled, "scheduled"), (stray.leased, "leased"))
     jobs = ", ".join(f"{count:,} {state}" for count, state in counts if count)
-    left = f"Left behind in queue {stray.queue}, in {stray.place}: {jobs}."
+    left = f"Queue {stray.queue} has orphaned jobs in {stray.place}: {jobs}."
     if stray.queue in get_settings().queues:
         return (
-            f"{left} Settings keep this queue elsewhere now, so no worker runs these. Have "
-            f"VTRR['QUEUES'][{stray.queue!r}] lead back there until workers have run them."
+            f"{left} No worker will run them because the queue now stores its jobs elsewhere. "
+            f"Restore the previous settings of VTRR['QUEUES'][{stray.queue!r}] until they have "
+            "run."
         )
     return (
-        f"{left} Settings declare no queue of that name, so no worker runs these. If it was "
-        f"renamed or removed, put {stray.queue!r} back into VTRR['QUEUES'] until workers have run "
-        f"them, or manage.py vtrr_purge --queue {stray.queue} has removed them."
+        f"{left} No worker will run them because the queue is not configured. Add {stray.queue!r} "
+        "back to VTRR['QUEUES'], then let workers run them or delete them with \"manage.py "
+        f'vtrr_purge --queue {stray.queue}".'
     )

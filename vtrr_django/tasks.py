@@ -1,4 +1,4 @@
-"""Tasks and handlers: what a queue's decorators turn a function into."""
+"""The objects that ``@queue.task`` and ``@queue.handler`` return."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Owner(Protocol):
 
 
 class Runnable:
-    """What a worker runs: shared by tasks and handlers."""
+    """Base class for tasks and handlers."""
 
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue
@@ -71,14 +71,14 @@ class Runnable:
         self.default_retry_delay = options.default_retry_delay
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
-        """Run one job; whatever it raises decides how its lease ends."""
+        """Run one job. Workers call this."""
         raise NotImplementedError
 
     def policy(self, exc: BaseException) -> RetryPolicy | None:
-        """Return the policy that counts for an exception; None: no retry.
+        """Return the retry policy for an exception, or None if it is not retried.
 
-        Whoever has said how often the task is retried does not mean by ``self.retry()`` alone:
-        so often it is by the queue's ``RETRY``, too. (None, which means no end, is not that.)
+        ``autoretry_for`` takes precedence over the queue's ``RETRY`` setting. If the task sets
+        ``max_retries`` to a number, that number also replaces the limit in ``RETRY``.
         """
         options, policy = self.options, self.owner.config.retry
         if options.autoretry_for and isinstance(exc, options.autoretry_for):
@@ -88,7 +88,7 @@ class Runnable:
         return replace(policy, max_retries=options.max_retries)
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
-        """Return the seconds until a job that raised is retried; None: it is a dead letter."""
+        """Return the number of seconds until the next retry, or None if the job should fail."""
         policy = self.policy(exc)
         if policy is None or not policy.allows(job.delivery_count):
             return None
@@ -99,9 +99,10 @@ _MOST_FITTING = 100
 
 
 class Task(Runnable):
-    """A function whose first argument is ``self``, run with args and kwargs.
+    """A function that is registered with ``@queue.task``.
 
-    Calling a task calls its function here and now, outside any queue.
+    Use :meth:`enqueue` or :meth:`queue` to run it in the background. Calling the task directly
+    runs the function immediately, without the queue.
     """
 
     def __init__(self, queue: Owner, function: Callable[..., Any], options: TaskOptions) -> None:
@@ -127,11 +128,7 @@ class Task(Runnable):
         return _finished(self._call(context, *job.args, **job.kwargs), self.name)
 
     def check_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
-        """Refuse arguments the function would not take.
-
-        Raises:
-            ValidationError: naming ``path`` and what the function expects.
-        """
+        """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
         shape = (str(len(args)), *map(str, kwargs))
         if shape in self._fitting:
             return
@@ -140,7 +137,7 @@ class Task(Runnable):
         except TypeError as error:
             raise ValidationError(
                 path or "args",
-                f"expected arguments for {self.name}{self._signature}, got: {error}",
+                f"The arguments do not match {self.name}{self._signature}: {error}.",
             ) from None
         # Whether arguments fit is a matter of their number and names; a bulk has few of those.
         if len(self._fitting) < _MOST_FITTING:
@@ -163,28 +160,25 @@ class Task(Runnable):
     ) -> str:
         """Enqueue one job and return its id.
 
-        Keywords that are no option here are the task's own; a task that has a parameter
-        named like an option gets it through ``kwargs={...}``.
-
         Args:
-            args: the task's positional arguments.
-            partition_key: the tenant the job belongs to, 1 to 255 characters.
-            weight: what it costs its tenant, 1 to 1,000,000.
-            priority: -100 to 100; higher goes first inside the partition.
-            delay: seconds until it is due.
-            scheduled_at: aware datetime when it is due, instead of ``delay``.
-            msg_id: idempotency key: a second call returns the first job's id.
-            parent_id: id of the job that made this one.
-            id: the job's own id, 1 to 64 printable ASCII characters; a UUIDv7 by default.
-            on_commit: whether a store outside the database waits for the open
-                transaction; None: as ``ENQUEUE_ON_COMMIT`` says.
-            kwargs: the task's keyword arguments, besides ``task_kwargs``.
-            task_kwargs: the task's keyword arguments.
+            args: The task's positional arguments.
+            partition_key: The job's tenant, 1 to 255 characters.
+            weight: The job's cost in fair scheduling, 1 to 1,000,000.
+            priority: -100 to 100. Within a tenant, higher priorities run first.
+            delay: Seconds to wait before the job is ready.
+            scheduled_at: An aware datetime at which the job is ready, instead of ``delay``.
+            msg_id: An idempotency key. Repeating it returns the first job's id.
+            parent_id: The id of the job that created this one.
+            id: A custom job id of 1 to 64 printable ASCII characters. Defaults to a UUIDv7.
+            on_commit: Whether to wait for the current transaction to commit, if the queue is
+                stored outside that database. Defaults to ``ENQUEUE_ON_COMMIT``.
+            kwargs: Keyword arguments for the task whose names clash with these options.
+            task_kwargs: The task's other keyword arguments.
 
         Raises:
-            ValidationError: something is wrong with the arguments; nothing was written.
+            ValidationError: An argument is invalid. Nothing was stored.
             DuplicateJobError: ``id`` belongs to a different job.
-            StoreUnavailable: the store did not answer.
+            StoreUnavailable: The database or Redis is unavailable.
         """
         item = _item(
             args,
@@ -207,18 +201,18 @@ class Task(Runnable):
         tasks: Sequence[Mapping[str, Any]],
         on_commit: bool | None = None,
     ) -> list[str]:
-        """Enqueue many jobs of one tenant in one round trip; return their ids in order.
+        """Enqueue many jobs for one tenant and return their ids in order.
 
         Args:
-            partition_key: the tenant, 1 to 255 characters.
-            tasks: one mapping a job, with any of ``args``, ``kwargs``, ``weight``,
-                ``priority``, ``id``, ``msg_id``, ``parent_id``, ``delay``, ``scheduled_at``.
-            on_commit: as for :meth:`enqueue`.
+            partition_key: The tenant, 1 to 255 characters.
+            tasks: One dict per job, with any of the keys ``args``, ``kwargs``, ``weight``,
+                ``priority``, ``id``, ``msg_id``, ``parent_id``, ``delay`` and ``scheduled_at``.
+            on_commit: See :meth:`enqueue`.
 
         Raises:
-            ValidationError: an item is wrong (the message names it); none was written.
-            DuplicateJobError: an ``id`` belongs to a different job; none was written.
-            StoreUnavailable: the store did not answer.
+            ValidationError: An item is invalid. Nothing was stored.
+            DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
+            StoreUnavailable: The database or Redis is unavailable.
         """
         _check_items(tasks)
         return self.owner.put(self, tasks, partition_key, path="tasks", on_commit=on_commit)
@@ -226,7 +220,7 @@ class Task(Runnable):
     async def aenqueue(
         self, *args: Any, partition_key: str, on_commit: bool | None = None, **more: Any
     ) -> str:
-        """Do :meth:`enqueue` from async code."""
+        """Asynchronous version of :meth:`enqueue`."""
         item = _item(args, **more)
         return (await self.owner.aput(self, [item], partition_key, on_commit=on_commit))[0]
 
@@ -237,7 +231,7 @@ class Task(Runnable):
         tasks: Sequence[Mapping[str, Any]],
         on_commit: bool | None = None,
     ) -> list[str]:
-        """Do :meth:`queue` from async code."""
+        """Asynchronous version of :meth:`queue`."""
         _check_items(tasks)
         return await self.owner.aput(self, tasks, partition_key, path="tasks", on_commit=on_commit)
 
@@ -266,7 +260,7 @@ class Handler(Runnable):
         return self.function(message)
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
-        """Rebuild the message and hand it over."""
+        """Decode the job's message and call the function with it."""
         return _finished(self._call(decode(self.message_type, job.kwargs)), self.name)
 
     def policy(self, exc: BaseException) -> RetryPolicy | None:
@@ -279,22 +273,22 @@ def _item(
 ) -> dict[str, Any]:
     """Return a call of :meth:`Task.enqueue` as an item; ``more``: options, and task's keywords."""
     if kwargs is not None and not isinstance(kwargs, Mapping):
-        raise ValidationError("kwargs", f"expected a mapping, got {describe(kwargs)}")
+        raise ValidationError("kwargs", f"Must be a dict, not {describe(kwargs)}.")
     options = {name: more.pop(name) for name in ITEM_OPTIONS if name in more}
     return {"args": list(args), "kwargs": {**(kwargs or {}), **more}, **options}
 
 
 def _check_items(tasks: object) -> None:
     if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Sequence):
-        raise ValidationError("tasks", f"expected a list of mappings, got {describe(tasks)}")
+        raise ValidationError("tasks", f"Must be a list of dicts, not {describe(tasks)}.")
     for index, item in enumerate(tasks):
         if not isinstance(item, Mapping):
-            raise ValidationError(f"tasks[{index}]", f"expected a mapping, got {describe(item)}")
+            raise ValidationError(f"tasks[{index}]", f"Must be a dict, not {describe(item)}.")
         unknown = item.keys() - set(ITEM_KEYS)
         if unknown:
             raise ValidationError(
                 child_path(f"tasks[{index}]", min(map(str, unknown))),
-                f"expected one of {', '.join(ITEM_KEYS)}, got an unknown key",
+                f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}.",
             )
 
 
@@ -306,8 +300,7 @@ def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
     """
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(
-            f"expected {name} to be a function that does its work when it is called, got a "
-            "generator; take out the yield"
+            f"{name} is a generator function, so its body would never run. Remove the yield."
         )
     if inspect.iscoroutinefunction(function):
         return functools.partial(coroutines.run, function)
@@ -319,8 +312,8 @@ def _finished(result: object, name: str) -> object:
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(
-            f"expected {name} to do its work when it is called, got something that wants to be "
-            "awaited; declare it with async def"
+            f"{name} returned an awaitable that would never run. Define the function with async "
+            "def and await the result."
         )
     return result
 
@@ -355,8 +348,8 @@ def _signature_behind_self(function: Callable[..., Any], name: str) -> inspect.S
     )
     if not parameters or parameters[0].kind not in positional:
         raise TypeError(
-            f"expected {name} to take self as its first argument, got {name}{signature}; "
-            "write def task(self, ...)"
+            f"Task {name}{signature} must take self as its first argument, as in def task(self, "
+            "...)."
         )
     if parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
         parameters = parameters[1:]
@@ -375,8 +368,8 @@ def message_type_of(function: Callable[..., Any]) -> type:
     found = hints.get(parameters[0].name) if parameters else None
     if not (inspect.isclass(found) and is_dataclass(found)):
         raise TypeError(
-            f"expected handler {name} to take one message annotated with a dataclass, got "
-            f"{name}{inspect.signature(function)}; write def handler(message: MyDataclass)"
+            f"Handler {name}{inspect.signature(function)} must take one argument annotated with a "
+            "dataclass, as in def handler(message: MyDataclass)."
         )
     return found
 

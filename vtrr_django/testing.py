@@ -1,7 +1,7 @@
-"""For the tests of a project: run what its code enqueued, here and now.
+"""Helpers for testing code that enqueues jobs.
 
-A worker runs jobs in threads, which see nothing of the transaction a ``TestCase`` wraps
-around each test. :func:`run_jobs` runs them in the calling thread, inside it.
+Worker threads cannot see the transaction that ``TestCase`` wraps around each test.
+:func:`run_jobs` runs jobs in the calling thread, so it works inside that transaction.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ __all__ = ["run_jobs"]
 
 
 def run_jobs(queue: Queue, *, max_jobs: int = 1000) -> WorkerSummary:
-    """Run the jobs of ``queue`` that are ready, in fair order, until none is left.
+    """Run ready jobs in fair order until none are left, and return a summary.
 
-    Jobs end as under a worker: retried, snoozed, completed or dead letters. Time limits
-    are not enforced. Jobs that are due later stay.
+    Jobs complete, fail, retry and snooze as they do in a worker, but time limits are not
+    enforced. Jobs that are scheduled for later stay in the queue.
 
     Args:
-        queue: whose jobs.
-        max_jobs: end after so many, should jobs enqueue jobs for ever.
+        queue: The queue to run jobs from.
+        max_jobs: The maximum number of jobs to run, in case jobs keep enqueuing more jobs.
     """
     worker_id, hooks = default_worker_id(), NoHooks()
     lane = Lane(queue, worker_id, hooks)

@@ -107,7 +107,7 @@ def test_enqueue_for_each_tenant(app, names, monkeypatch, caplog):
     with caplog.at_level(logging.INFO, logger="vtrr_django.beat"):
         assert app.tasks["vtrr_queue.enqueue"].apply(kwargs=given).get() == 3
     [record] = [one for one in caplog.records if one.name == "vtrr_django.beat"]
-    assert {3, job.name, queue.name} <= set(record.args)
+    assert {"3 jobs", job.name, queue.name} <= set(record.args)
 
 
 def test_wrong_arguments_fail_the_task(app, names):

@@ -154,7 +154,7 @@ class Site:
         until(extended, "the lease to be extended")
 
     def warned(self, job_id: str) -> bool:
-        """Return whether a worker has logged a warning about a job."""
+        """Return whether a worker has logged a warning about a job, other than a retry."""
         return ("WARNING", job_id) in self.journal.said("log")
 
     def message_ids(self, label: str) -> list[str]:

@@ -128,6 +128,14 @@ class AnyPool:
             ("drain", [["retry", 0.1], END], RETRIED, OK),
         )
 
+    def test_retries_and_failures_are_logged_with_the_task_and_tenant(self, site):
+        task = site.tasks["plain"]
+        job_id = task.enqueue("logged", ["retry or raise"], partition_key="acme")
+        assert site.end_of("plain", job_id) == "Wanted"
+        lines = site.heard("attempt log", job_id, count=2)
+        assert sorted(level for _, level, _ in lines) == ["ERROR", "WARNING"]
+        assert all(task.name in text and "acme" in text for _, _, text in lines)
+
     def test_soft_time_limits(self, site):
         caught, _, _, cancelled = check(
             site,

@@ -14,7 +14,7 @@ from django.core.cache import caches
 from django.db import connection
 from django.utils import timezone, translation
 
-from tests.test_readme import BLOCKS
+from tests.docs.pages import example
 from tests.worker.fakes import MemorySource, burst
 from vtrr_django import connections, get_queue
 from vtrr_django.connections import DjangoHooks
@@ -152,8 +152,7 @@ def test_a_cache_that_cannot_be_made_stops_nobody(settings):
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("anew", [False, True])
 def test_a_connection_is_kept_unless_each_job_begins_with_a_new_one(anew, settings):
-    """As README says."""
-    [code] = [code for *_, code in BLOCKS if "def begin_anew" in code]
+    code = example("tenants", "def reconnect")
     made: dict[str, Any] = {}
     if anew:
         exec(code, made)  # noqa: S102 - ours
@@ -171,5 +170,5 @@ def test_a_connection_is_kept_unless_each_job_begins_with_a_new_one(anew, settin
         assert queue.worker(burst=True, concurrency=1, poll_interval=0.01).run().succeeded == 3
     finally:
         if anew:
-            job_started.disconnect(made["begin_anew"])
+            job_started.disconnect(made["reconnect"])
     assert seen == ([0, 0, 0] if anew else [0, 1, 2])

@@ -187,7 +187,7 @@ def stuck():
     job.go.set()
 
 
-def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck):
+def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck, caplog):
     source = MemorySource()
     source.task(stuck, time_limit=0.05)
     stuck_id = source.put()
@@ -204,6 +204,8 @@ def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck):
     assert (summary.stuck, summary.jobs) == (1, 1)
     assert not summary.aborted
     stuck.go.set()
+    [record] = [record for record in caplog.records if record.levelname == "ERROR"]
+    assert f"task {record.task_name}, tenant {record.partition_key!r}" in record.getMessage()
 
 
 def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropped(stuck):

@@ -43,4 +43,4 @@ def test_threads_that_fail_at_once_make_no_longer_pause(clock, caplog):
     outage.recovered()
     outage.recovered()
     [recovery] = logged(caplog, "INFO")
-    assert {0.5, 11} <= set(recovery.args)
+    assert {0.5, "11 failures"} <= set(recovery.args)

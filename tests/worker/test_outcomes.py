@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.test_readme import BLOCKS
+from tests.docs.pages import example
 from tests.worker.fakes import FakeTask, MemorySource, burst, logged
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Discard, Retry, Snooze, ValidationError
@@ -252,10 +252,10 @@ def test_records_carry_the_job_and_never_its_arguments(caplog):
 
 
 @pytest.mark.parametrize("retry_delay", [None, 60.0])
-def test_what_a_task_raises_is_logged_unless_the_filter_of_the_readme_keeps_it_out(
+def test_what_a_task_raises_is_logged_unless_the_documented_filter_keeps_it_out(
     caplog, retry_delay
 ):
-    [code] = [code for *_, code in BLOCKS if "class NoErrorTexts" in code]
+    code = example("monitoring", "class NoErrorTexts")
     made: dict[str, Any] = {}
     exec(code, made)  # noqa: S102 - ours
     kept_out = made["NoErrorTexts"]()

@@ -310,3 +310,13 @@ class Engine(ABC):
 
         In the order of ``ids``; None: up to ``limit`` of the queue's, the oldest first.
         """
+
+    def failed_job_ids(self, partition_key: str) -> list[str]:
+        """Return the ids of one tenant's failed jobs, oldest first.
+
+        The default reads all of the queue's failed jobs. Override it to use an index.
+        """
+        limit = 1000
+        while len(jobs := self.dead_letters(limit=limit)) >= limit:
+            limit *= 10
+        return [job.id for job in jobs if job.partition_key == partition_key]

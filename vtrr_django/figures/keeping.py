@@ -115,8 +115,8 @@ class Keeper:
                 return found
             if time.monotonic() >= deadline:
                 raise StoreUnavailable(
-                    f"figures of queue {self.name} are being written by another process for more "
-                    f"than {seconds:g} s"
+                    f"Timed out after {seconds:g} s waiting for another process to save "
+                    f"statistics for queue {self.name}."
                 )
             time.sleep(random.uniform(0.0, _LONGEST_PAUSE))  # noqa: S311 - spreads writers only
 

@@ -35,6 +35,9 @@ MOST_WORKERS: Final = 500
 MOST_ATTEMPTS: Final = 50
 """Failed attempts that one process tells about each time, the newest."""
 
+JobNames = dict[str, tuple[str | None, str]]
+"""Maps a lease token to its job's task name (None if unknown) and partition key."""
+
 _MOST_HELD = 20_000
 _HELD_PAST_ITS_END = 3600.0
 """Seconds for which an end of a lease is still expected after the lease ran out."""
@@ -186,8 +189,9 @@ class Recorder:
         self._lock = threading.Lock()
         self._counted = Counted()
         # Who ends a lease names its token only. The token -> partition, worker, when the lease
-        # began and when it runs out by this process's clock, seconds charged to the partition.
-        self._held: dict[str, tuple[str, str, float, float, float]] = {}
+        # began and when it runs out by this process's clock, seconds charged to the partition,
+        # and the task name if it is known.
+        self._held: dict[str, tuple[str, str, float, float, float, str | None]] = {}
 
     def leased(self, jobs: Sequence[LeasedJob], worker_id: str, lease_seconds: float) -> None:
         """Count leases, and how long their jobs waited by the clock of the store."""
@@ -203,7 +207,7 @@ class Recorder:
             counted.got(worker_id, len(jobs))
             for job in jobs:
                 key = job.partition_key
-                held[job.token] = key, worker_id, now, until, 0.0
+                held[job.token] = key, worker_id, now, until, 0.0, job.task_name
                 left = (job.lease_expires_at - (job.ready_at or job.enqueued_at)).total_seconds()
                 wait = left - lease_seconds
                 tenant = tenants.get(key) or counted.tenant(key)
@@ -216,8 +220,9 @@ class Recorder:
     def took_over(self, job: LeasedJob, worker_id: str, lease_seconds: float) -> None:
         """Know of a lease that another process began."""
         now = time.monotonic()
+        until = now + lease_seconds
         with self._lock:
-            self._held[job.token] = job.partition_key, worker_id, now, now + lease_seconds, 0.0
+            self._held[job.token] = job.partition_key, worker_id, now, until, 0.0, job.task_name
 
     def heard_of(
         self, token: str, partition_key: str, worker_id: str, *, age: float, lease_seconds: float
@@ -236,7 +241,7 @@ class Recorder:
             if token not in self._held:
                 if len(self._held) >= _MOST_HELD:
                     self._make_room()
-                held = partition_key, worker_id, now - age, now + lease_seconds, 0.0
+                held = partition_key, worker_id, now - age, now + lease_seconds, 0.0, None
                 self._held[token] = held
 
     def seen(self, worker_id: str) -> None:
@@ -259,18 +264,19 @@ class Recorder:
                 held = self._held.pop(renewal.token, None)
                 if held is None or not accepted:
                     continue
-                key, worker_id, since, _, charged = held
+                key, worker_id, since, _, charged, task_name = held
                 ran = renewal.runtime or 0.0
                 if ran > charged:
                     self._counted.tenant(key).worker_seconds += ran - charged
                     charged = ran
                 token = renewal.new_token or renewal.token
-                self._held[token] = key, worker_id, since, until, charged
+                self._held[token] = key, worker_id, since, until, charged, task_name
 
-    def finished(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
-        """Count the ends of leases, and how long their jobs ran."""
+    def finished(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> JobNames:
+        """Count outcomes and run times. Return the task and tenant of each known lease."""
+        names: JobNames = {}
         if not outcomes:
-            return
+            return names
         now = time.monotonic()
         with self._lock:
             counted, runs = self._counted, self._counted.runs
@@ -281,15 +287,16 @@ class Recorder:
                 if not accepted:
                     counted.refused += 1
                     continue
+                if held is not None:
+                    names[outcome.token] = held[5], held[0]
                 if kind is _RELEASE:
                     counted.released += 1
                     continue
                 ran, tenant = outcome.runtime, None
                 if held is not None:
-                    key, _, since, _, charged = held
+                    key, _, since, _, charged, _ = held
                     tenant = tenants.get(key) or counted.tenant(key)
-                    if ran is None:
-                        ran = now - since
+                    ran = now - since if ran is None else ran
                     if ran > charged:
                         tenant.worker_seconds += ran - charged
                 if ran is not None:
@@ -298,6 +305,7 @@ class Recorder:
                 _count_end(kind, counted, tenant)
                 if kind is not _ACK:
                     _note_reason(outcome, counted, now, "" if held is None else held[1])
+        return names
 
     def reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
         """Count leases that ran out, and the dead letters they became."""
@@ -309,7 +317,7 @@ class Recorder:
                 if job.dead:
                     _count_end(OutcomeKind.FAIL, counted, counted.tenant(job.partition_key))
                 else:
-                    lost = Attempt(job.job_id, now, "", LEASE_TIMEOUT, "its lease ran out")
+                    lost = Attempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
                     counted.attempts.append(lost)
 
     def looked(self) -> None:

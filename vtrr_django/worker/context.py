@@ -138,24 +138,24 @@ class TaskContext:
         countdown: float | None = None,
         max_retries: int | None = None,
     ) -> Retry:
-        """Have the job run again later, with the same arguments.
+        """Run the job again later with the same arguments.
 
-        A task that was called like a function cannot run again: then ``exc`` is raised, or
-        the ``Retry``.
+        A task that was called directly cannot be retried, so ``exc`` or ``Retry`` is raised to
+        its caller.
 
         Args:
-            args: only for Celery's signature: the arguments of the job, unchanged.
-            kwargs: likewise.
-            exc: why; raised instead when no retry is left.
-            throw: False: return the ``Retry`` instead of raising it.
-            eta: when; a naive one is UTC.
-            countdown: in how many seconds; without both, ``default_retry_delay``.
-            max_retries: instead of the task's; None: the task's.
+            args: Accepted for compatibility with Celery. Must match the job's arguments.
+            kwargs: Must match the job's keyword arguments.
+            exc: The cause of the retry. It is raised if no retries are left.
+            throw: If False, return the ``Retry`` instead of raising it.
+            eta: When to retry. A naive datetime is treated as UTC.
+            countdown: Seconds to wait. Defaults to ``default_retry_delay``.
+            max_retries: Overrides the task's ``max_retries``.
 
         Raises:
-            Retry: the job runs again.
-            MaxRetriesExceeded: no retry is left and ``exc`` was not given.
-            ValidationError: other arguments than the job's.
+            Retry: The job will run again.
+            MaxRetriesExceeded: No retries are left and ``exc`` was not given.
+            ValidationError: The arguments differ from the job's.
         """
         job = self.job
         refuse_change("args", None if args is None else list(args), job.args)
@@ -166,8 +166,7 @@ class TaskContext:
         limit = self.max_retries if max_retries is None else max_retries
         if limit is not None and job.delivery_count >= limit:
             self.given_up = exc or MaxRetriesExceeded(
-                f"job {job.id} of {self.name} was retried {job.delivery_count} times, "
-                f"max_retries is {limit}"
+                f"Job {job.id} of task {self.name} has no retries left (max_retries is {limit})."
             )
             raise self.given_up
         if eta is not None:
@@ -189,6 +188,5 @@ def refuse_change(name: str, given: object, own: object) -> None:
     if given is not None and given != own:
         raise ValidationError(
             f"retry.{name}",
-            "expected the job's own, got others: a job that is retried keeps its arguments; "
-            "enqueue a new job instead",
+            "A retry cannot change the job's arguments. Enqueue a new job instead.",
         )

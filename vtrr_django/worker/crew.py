@@ -10,12 +10,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.worker.handing import HandIn
 from vtrr_django.worker.heartbeat import Keeper
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, Watched
 from vtrr_django.worker.lanes import Lane, Lease, Tally, by_store
 from vtrr_django.worker.limits import Watchdog
-from vtrr_django.worker.logs import call_hook, job_extra, logger
+from vtrr_django.worker.logs import call_hook, job_extra, label, logger
 from vtrr_django.worker.process import WorkerError
 from vtrr_django.worker.rota import Rota
 from vtrr_django.worker.run import Runner
@@ -167,7 +168,9 @@ class Crew:
         if interrupted:
             raise KeyboardInterrupt
         if self._failure is not None:
-            raise WorkerError("a thread of the worker failed in itself") from self._failure
+            raise WorkerError(
+                "A worker thread crashed because of an internal error."
+            ) from self._failure
 
     # -- told by other threads -----------------------------------------------------
 
@@ -175,7 +178,7 @@ class Crew:
         if failure is not None:
             self._failure = failure
             logger.critical(
-                "slot %s failed in itself: the worker stops",
+                "Worker thread %s crashed because of an internal error. The worker is stopping.",
                 slot.name,
                 exc_info=failure,
                 extra=self._extra,
@@ -186,9 +189,10 @@ class Crew:
     def _on_overdue(self, lease: Lease) -> None:
         lease.lane.drop(lease, "stuck")
         logger.error(
-            "job %s passed its hard time limit and its thread cannot be ended: its lease runs "
-            "out, then it runs again; this worker takes no more jobs and asks to be replaced",
-            lease.job.id,
+            "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. "
+            "Its thread cannot be stopped, so this worker will take no new jobs until it "
+            "restarts.",
+            label(lease.job),
             extra=job_extra(lease.job, self._plan.worker_id),
         )
         self.mailbox.put(Order.STUCK)
@@ -245,7 +249,8 @@ class Crew:
             self.wants_replacing, self._deadline = False, None
             self._stop_leasing()
             logger.info(
-                "worker %s stops: %d slots finish their jobs; a second signal releases them",
+                "Worker %s is stopping. Running jobs (%d) will finish. Send a second signal to "
+                "release them and stop immediately.",
                 self._plan.worker_id,
                 self._running(),
                 extra=self._extra,
@@ -285,12 +290,12 @@ class Crew:
         done = tally.jobs - put_off
         if done > done_before or put_off > put_off_before or running:
             logger.info(
-                "worker %s: %d jobs done, %d running, %.1f jobs/s%s",
+                "Worker %s: %d finished, %d running, %.1f jobs/s%s.",
                 self._plan.worker_id,
                 done,
                 running,
                 (done - done_before) / (now - at),
-                f"; put off {put_off} times" if put_off else "",
+                f", {put_off} snoozed" if put_off else "",
                 extra=self._extra,
             )
         self._reported = (done, put_off, now)
@@ -322,8 +327,8 @@ class Crew:
             left = deadline - time.monotonic()
             if left <= 0:
                 logger.error(
-                    "the store did not take %d outcomes before their leases ran out: these jobs "
-                    "run again",
+                    "The worker could not save some job results (%d) before their leases "
+                    "expired. Those jobs will be reclaimed.",
                     sum(lease.outcome is not None for lane in self.lanes for lease in lane.held()),
                     extra=self._extra,
                 )
@@ -358,12 +363,16 @@ class Crew:
             try:
                 released = lane.release_held()
             except BaseException:  # noqa: BLE001 - the other lanes still have their turn
-                logger.exception("could not release: the leases run out by themselves", extra=extra)
+                logger.exception(
+                    "Could not release the unfinished jobs. They will be reclaimed when their "
+                    "leases expire.",
+                    extra=extra,
+                )
                 continue
             if released:
                 logger.warning(
-                    "released %d leases of queue %s whose jobs had not ended: they run again now",
-                    released,
+                    "Released %s on queue %s to run again.",
+                    pluralize(released, "unfinished job"),
                     lane.name,
                     extra=extra,
                 )

@@ -10,7 +10,7 @@ MAX_REASON = 1_000
 MAX_ERROR_CLASS = 255
 MAX_TRACEBACK = 50_000
 
-RETRY_ASKED = "the job asked for a retry"
+RETRY_ASKED = "The task requested a retry."
 """The reason where there was no exception."""
 
 # PostgreSQL refuses NUL in text; no database encodes lone surrogates.
@@ -21,7 +21,7 @@ _OWN_MODULES = "vtrr_django."
 def storable(text: str, limit: int) -> str:
     """Return ``text`` as UTF-8 can carry it, its middle cut out beyond ``limit`` characters."""
     if len(text) > limit:
-        mark = f" ... [{len(text) - limit:,} characters cut] ... "
+        mark = f" ... [{len(text) - limit:,} characters omitted] ... "
         keep = max(0, limit - len(mark))
         text = text[: keep - keep // 2] + mark + text[len(text) - keep // 2 :]
         text = text[:limit]
@@ -49,7 +49,7 @@ def reason(exc: BaseException) -> str:
     try:
         text = str(exc)
     except BaseException:  # noqa: BLE001 - the job's own __str__ may raise anything, even SystemExit
-        text = "(its message cannot be shown: str() of it raises)"
+        text = "(The message is unavailable because str() raised an exception.)"
     return storable(f"{name}: {text}" if text else name, MAX_REASON)
 
 
@@ -58,7 +58,7 @@ def format_traceback(exc: BaseException) -> str:
     try:
         text = "".join(traceback.format_exception(type(exc), exc, _job_frames(exc.__traceback__)))
     except BaseException as failure:  # noqa: BLE001 - as in reason(); also RecursionError, MemoryError
-        text = f"(the traceback cannot be formatted: {type(failure).__name__})\n{reason(exc)}\n"
+        text = f"(Could not format the traceback: {type(failure).__name__})\n{reason(exc)}\n"
     return storable(text, MAX_TRACEBACK)
 
 

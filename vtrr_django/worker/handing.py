@@ -67,5 +67,5 @@ class HandIn(threading.Thread):
                 lane.exchange([], 0, stale=True)
             except BaseException:  # noqa: BLE001 - the lane keeps them
                 extra = {"queue": lane.name, "worker_id": self._worker_id}
-                logger.debug("handing in failed", exc_info=True, extra=extra)
+                logger.debug("Could not save job results.", exc_info=True, extra=extra)
         return not any(lane.kept for lane in self._lanes)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from vtrr_django.domain.job import Renewal
 from vtrr_django.domain.parts import parts
 from vtrr_django.worker.lanes import Lane, Lease, count_released
-from vtrr_django.worker.logs import Outage, call_hook, job_extra, logger
+from vtrr_django.worker.logs import Outage, call_hook, job_extra, label, logger
 from vtrr_django.worker.rota import Rota
 from vtrr_django.worker.slot import Slot
 from vtrr_django.worker.source import WorkerHooks
@@ -34,7 +34,7 @@ class Beat:
         self._period = lane.config.lease_seconds / 3
         self.due = now + self._period if lane.config.heartbeat else math.inf
         self._outage = Outage(
-            f"renewing the leases of queue {lane.name}",
+            f"renewing leases for queue {lane.name}",
             {"queue": lane.name, "worker_id": lane.worker_id},
             logging.WARNING,
         )
@@ -69,9 +69,9 @@ class Beat:
                 lease.renewed_at = now
             elif self._lane.lose(lease):
                 logger.warning(
-                    "the lease of job %s is not ours any more: it ran out and was reclaimed, or "
-                    "the job was ended elsewhere; it may run a second time now",
-                    lease.job.id,
+                    "Job %s lost its lease because it was reclaimed or finished elsewhere. It "
+                    "may run twice.",
+                    label(lease.job),
                     extra=job_extra(lease.job, self._lane.worker_id),
                 )
 
@@ -138,7 +138,10 @@ class Keeper(threading.Thread):
                 try:
                     pause = self._round()
                 except BaseException:  # noqa: BLE001 - without this thread every lease runs out
-                    logger.exception("looking after leases failed", extra=self._extra)
+                    logger.exception(
+                        "The lease renewal thread raised an exception. It will try again.",
+                        extra=self._extra,
+                    )
                     pause = PAUSE_AFTER_FAILURE
                 self.calling_since = math.inf
                 self._kicked.wait(pause)

@@ -66,14 +66,14 @@ class HeartbeatFile:
         try:
             if self.path.exists() and not self.path.is_file():
                 raise ConfigurationError(
-                    f"heartbeat_file: expected the path of a file, got {str(self.path)!r}, which "
-                    "is something else; choose another path"
+                    f"heartbeat_file: {str(self.path)!r} is not a regular file. Choose another "
+                    "path."
                 )
             self._write()
         except OSError as error:
             raise ConfigurationError(
-                f"heartbeat_file: expected a path that can be written, got {str(self.path)!r}: "
-                f"{error.strerror or error}; create its folder, or let this user write there"
+                f"heartbeat_file: Cannot write to {str(self.path)!r}: {error.strerror or error}. "
+                "Check that the directory exists and is writable."
             ) from error
 
     @property
@@ -100,9 +100,9 @@ class HeartbeatFile:
     def _say(self, problem: str) -> None:
         extra = {"worker_id": self._worker_id}
         if problem:
-            logger.error("%s: the heartbeat file is not written", problem, extra=extra)
+            logger.error("%s The heartbeat file is no longer being updated.", problem, extra=extra)
         else:
-            logger.info("all threads make progress again", extra=extra)
+            logger.info("All worker threads are responding again.", extra=extra)
 
     def _write(self) -> None:
         fresh = f"{self.path}.new"
@@ -123,7 +123,7 @@ def problem_of(threads: Iterable[Watched], now: float) -> str:
     """Return which thread is dead or hangs, for people; empty: none does."""
     for thread in threads:
         if not thread.is_alive():
-            return f"thread {thread.name} is dead"
+            return f"Thread {thread.name} has died."
         if now - thread.calling_since > HUNG_SECONDS:
-            return f"thread {thread.name} is in one call for more than {HUNG_SECONDS:.0f} s"
+            return f"Thread {thread.name} has been blocked for more than {HUNG_SECONDS:.0f} s."
     return ""

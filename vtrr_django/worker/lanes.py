@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields
 
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.worker.logs import job_extra, logger
+from vtrr_django.worker.logs import job_extra, label, logger
 from vtrr_django.worker.source import JobSource, WorkerHooks
 
 MAX_HAND_IN = 100
@@ -200,11 +200,11 @@ class Lane:
                 self._suspects.remove(lease)
                 self.drop(lease, "lost")
                 logger.error(
-                    "the store failed %d times over the outcome (%s) of job %s, not otherwise: "
-                    "giving it up, the lease runs out and the job runs again",
+                    "Gave up after %d attempts to save the result (%s) of job %s. The job will "
+                    "be reclaimed when its lease expires.",
                     lease.tries,
                     lease.outcome and lease.outcome.kind.value,
-                    lease.job.id,
+                    label(lease.job),
                     extra=job_extra(lease.job, self.worker_id),
                 )
 
@@ -233,8 +233,8 @@ class Lane:
         for lease in refused:
             if not lease.lost:
                 logger.warning(
-                    "job %s ended, but its lease was not ours any more: its result is dropped",
-                    lease.job.id,
+                    "Job %s finished after losing its lease. Its result was discarded.",
+                    label(lease.job),
                     extra=job_extra(lease.job, self.worker_id),
                 )
 

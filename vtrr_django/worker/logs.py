@@ -9,11 +9,27 @@ import time
 from collections.abc import Callable
 
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import StoreUnavailable
 
 logger = logging.getLogger("vtrr_django.worker")
 
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 30.0
+
+
+def job_label(job_id: str, task_name: str | None, partition_key: str | None) -> str:
+    """Return a job's id for a log message, with its task and tenant if they are known."""
+    details = []
+    if task_name is not None:
+        details.append(f"task {task_name}")
+    if partition_key is not None:
+        details.append(f"tenant {partition_key!r}")
+    return f"{job_id} ({', '.join(details)})" if details else job_id
+
+
+def label(job: LeasedJob) -> str:
+    """Return the :func:`job_label` of a leased job."""
+    return job_label(job.id, job.task_name, job.partition_key)
 
 
 def job_extra(job: LeasedJob, worker_id: str) -> dict[str, str]:
@@ -33,7 +49,7 @@ def call_hook(hook: Callable[[], None], worker_id: str, job: LeasedJob | None = 
         hook()
     except BaseException:  # a hook ends no thread, not even with SystemExit
         extra = job_extra(job, worker_id) if job is not None else {"worker_id": worker_id}
-        logger.exception("the worker's hook %r failed", hook, extra=extra)
+        logger.exception("Worker hook %r raised an exception.", hook, extra=extra)
 
 
 class Outage:
@@ -48,7 +64,7 @@ class Outage:
     """
 
     def __init__(self, what: str, extra: dict[str, str], level: int = logging.ERROR) -> None:
-        self._what = what
+        self._what = what[:1].upper() + what[1:]
         self._extra = extra
         self._level = level
         self._since = 0.0
@@ -80,7 +96,7 @@ class Outage:
             trace = None if isinstance(exc, StoreUnavailable) else exc
             logger.log(
                 self._level,
-                "%s does not work (%s: %s); trying again, with pauses of up to %d s",
+                "%s failed (%s: %s). Retrying at intervals of up to %d s.",
                 self._what,
                 type(exc).__name__,
                 exc,
@@ -99,9 +115,9 @@ class Outage:
             self._pauses, self._paused_until = 0, 0.0
         if failures:
             logger.info(
-                "%s works again after %.1f s and %d failures",
+                "%s recovered after %.1f s and %s.",
                 self._what,
                 time.monotonic() - self._since,
-                failures,
+                pluralize(failures, "failure"),
                 extra=self._extra,
             )

@@ -57,8 +57,8 @@ def replace_process() -> NoReturn:
     """
     if not sys.executable or not sys.orig_argv:
         raise WorkerError(
-            "expected Python to know its own command line, got none (is it embedded?): "
-            "pass another callable as replace="
+            "Cannot restart the worker because Python's command line is unknown, as in an "
+            "embedded interpreter. Pass a different function as the replace argument."
         )
     flush_output()
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own argv
@@ -89,9 +89,8 @@ def handle_signals(on_signal: Callable[[int], None]) -> Callable[[], None]:
     """
     if threading.current_thread() is not threading.main_thread():
         raise WorkerError(
-            "expected install_signal_handlers() in the main thread, got "
-            f"{threading.current_thread().name!r}: Python delivers signals there only; "
-            "a worker in another thread is ended with stop()"
+            "install_signal_handlers() must be called from the main thread, not "
+            f"{threading.current_thread().name!r}. Use stop() to stop a worker in another thread."
         )
 
     def handler(number: int, frame: FrameType | None) -> None:

@@ -114,7 +114,9 @@ class Rota:
         self._burst = burst
         self._budget = math.inf if max_jobs is None else max_jobs
         self._flows = [
-            Flow(lane, Outage(f"leasing from queue {lane.name}", {**extra, "queue": lane.name}))
+            Flow(
+                lane, Outage(f"leasing jobs from queue {lane.name}", {**extra, "queue": lane.name})
+            )
             for lane in lanes
         ]
         self._changed = threading.Condition()

@@ -20,7 +20,7 @@ from vtrr_django.worker import describe
 from vtrr_django.worker.context import MaxRetriesExceeded, TaskContext
 from vtrr_django.worker.lanes import Lease
 from vtrr_django.worker.limits import Watchdog
-from vtrr_django.worker.logs import call_hook, job_extra, logger
+from vtrr_django.worker.logs import call_hook, job_extra, label, logger
 from vtrr_django.worker.source import JobSource, Runnable, WorkerHooks
 
 UNKNOWN_TASK_DELAY = 5.0
@@ -68,7 +68,9 @@ class Runner:
             try:
                 source.job_started(job, self._worker_id)
             except Exception:  # noqa: BLE001 - a listener is no part of the job
-                logger.exception("a listener of job_started failed", extra=self._extra(job))
+                logger.exception(
+                    "A job_started receiver raised an exception.", extra=self._extra(job)
+                )
             self.call(lease, runnable, context)
             if context.pending_retry is not None:
                 raise context.pending_retry
@@ -84,8 +86,8 @@ class Runner:
         finally:
             call_hook(self._hooks.after_job, self._worker_id, job)
         logger.warning(
-            "job %s ended after its hard time limit: its result is dropped",
-            job.id,
+            "Job %s finished after its hard time limit. Its result was discarded.",
+            label(job),
             extra=self._extra(job),
         )
         return None
@@ -107,9 +109,9 @@ class Runner:
         """Return how a job that raised ends; None: it counts as dead."""
         if is_death(exc):
             logger.error(
-                "job %s raised %s, which counts as the death of its worker: its lease runs out, "
-                "then it runs again",
-                lease.job.id,
+                "Job %s raised %s, which is treated as a worker crash. It will be reclaimed when "
+                "its lease expires.",
+                label(lease.job),
                 type(exc).__name__,
                 exc_info=exc,
                 extra=self._extra(lease.job),
@@ -124,8 +126,8 @@ class Runner:
         why = ""
         if isinstance(exc, SoftTimeLimitExceeded) and not exc.args:
             limit = runnable.soft_time_limit  # None: the trigger brought one from elsewhere
-            long = "its soft time limit allows" if limit is None else f"{limit} s"
-            why = f"SoftTimeLimitExceeded: it ran for more than {long}"
+            long = "" if limit is None else f" of {limit} s"
+            why = f"SoftTimeLimitExceeded: The job exceeded its soft time limit{long}."
         hopeless = isinstance(exc, (ValidationError, MaxRetriesExceeded))
         if hopeless or exc is context.given_up:
             return self.failed(exc, lease, why)
@@ -154,9 +156,8 @@ class Runner:
             return None if delay is None else check_delay(delay, "retry_delay")
         except BaseException:  # noqa: BLE001 - not to lose the job over a broken policy
             logger.exception(
-                "the retry policy of task %s failed: job %s becomes a dead letter",
-                job.task_name,
-                job.id,
+                "Job %s will not be retried because its retry policy raised an exception.",
+                label(job),
                 extra=self._extra(job),
             )
             return None
@@ -165,8 +166,8 @@ class Runner:
         """Return the outcome of a job that becomes a dead letter."""
         reason = reason or describe.reason(exc)
         logger.error(
-            "job %s failed: %s",
-            lease.job.id,
+            "Job %s failed: %s",
+            label(lease.job),
             reason,
             exc_info=exc,
             extra=self._extra_raised(lease.job, exc),
@@ -176,16 +177,20 @@ class Runner:
     def _retried(
         self, exc: BaseException | None, lease: Lease, delay: float, reason: str = ""
     ) -> Outcome:
+        reason = self.log_retry(lease.job, exc, delay, reason)
+        return outcome_of(OutcomeKind.RETRY, lease, delay=delay, reason=reason, exc=exc)
+
+    def log_retry(
+        self, job: LeasedJob, exc: BaseException | None, delay: float, reason: str = ""
+    ) -> str:
+        """Log that a job will be retried. Return the reason, which defaults to the exception."""
         if not reason:
             reason = describe.reason(exc) if exc is not None else describe.RETRY_ASKED
+        extra = self._extra_raised(job, exc)
         logger.warning(
-            "job %s is retried in %.1f s: %s",
-            lease.job.id,
-            delay,
-            reason,
-            extra=self._extra_raised(lease.job, exc),
+            "Job %s will be retried in %.1f s: %s", label(job), delay, reason, extra=extra
         )
-        return outcome_of(OutcomeKind.RETRY, lease, delay=delay, reason=reason, exc=exc)
+        return reason
 
     def resolve(self, source: JobSource, job: LeasedJob) -> Runnable | None:
         """Return what runs the job; None, said once, when this process does not know it."""
@@ -194,8 +199,8 @@ class Runner:
         except BaseException as exc:  # noqa: BLE001 - e.g. a module of a deploy that does not import
             if self._is_news(source.name, job.task_name):
                 logger.error(
-                    "task %r of queue %s cannot be loaded: its jobs are put back for %d s each "
-                    "time; fix the error, then restart this worker",
+                    "Could not load task %r on queue %s. Its jobs are postponed by %d s at a "
+                    "time. Fix the error and restart this worker.",
                     job.task_name,
                     source.name,
                     UNKNOWN_TASK_DELAY,
@@ -205,9 +210,9 @@ class Runner:
             return None
         if runnable is None and self._is_news(source.name, job.task_name):
             logger.error(
-                "expected task %r of queue %s to be known here, but nothing registered it: its "
-                "jobs are put back for %d s each time and use no attempt; restart this worker "
-                "with the code that has the task, or cancel the jobs",
+                "Task %r is not registered on queue %s in this worker. Its jobs are postponed by "
+                "%d s at a time without using a retry. Restart the worker with code that defines "
+                "the task, or cancel the jobs.",
                 job.task_name,
                 source.name,
                 UNKNOWN_TASK_DELAY,
@@ -235,9 +240,8 @@ class Runner:
         """Log the end of one job at DEBUG."""
         logger.log(
             logging.DEBUG,
-            "job %s of %s ended: %s",
-            lease.job.id,
-            lease.job.task_name,
+            'Job %s finished with outcome "%s".',
+            label(lease.job),
             outcome.kind.value if outcome is not None else "died",
             extra=self._extra(lease.job),
         )

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 
 from vtrr_django.worker.lanes import Lane, Lease, count_released
-from vtrr_django.worker.logs import call_hook, job_extra, logger
+from vtrr_django.worker.logs import call_hook, job_extra, label, logger
 from vtrr_django.worker.rota import Rota, Seat, Turn
 from vtrr_django.worker.run import Runner
 from vtrr_django.worker.source import WorkerHooks
@@ -132,8 +132,9 @@ class Slot(threading.Thread):
             outcome = self._runner.run(lease)
         except BaseException:  # noqa: BLE001 - not even MemoryError may end the slot
             logger.critical(
-                "running job %s failed in the worker itself: its lease runs out",
-                lease.job.id,
+                "Job %s was interrupted by an internal worker error. It will be reclaimed when "
+                "its lease expires.",
+                label(lease.job),
                 exc_info=True,
                 extra=job_extra(lease.job, self._worker_id),
             )

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.worker.lanes import Lane
 from vtrr_django.worker.logs import Outage, call_hook, logger
 from vtrr_django.worker.rota import Rota
@@ -101,7 +102,7 @@ class Upkeep(threading.Thread):
         def chore(
             what: str, lane: Lane, do: Callable[[], object], interval: float, first: float
         ) -> Chore:
-            what = f"{what} of queue {lane.name}"
+            what = f"{what} for queue {lane.name}"
             return Chore(what, lane, do, hooks, interval=interval, due=now + first)
 
         self._reclaims = [
@@ -109,18 +110,16 @@ class Upkeep(threading.Thread):
             for one in lanes
         ]
         self._archives = [
-            chore(
-                "writing the history", one, one.source.archive, ARCHIVE_INTERVAL, ARCHIVE_INTERVAL
-            )
+            chore("saving history", one, one.source.archive, ARCHIVE_INTERVAL, ARCHIVE_INTERVAL)
             for one in lanes
         ]
         self._prunes = [
-            chore("pruning the history", one, one.source.prune, PRUNE_INTERVAL, FIRST_PRUNE)
+            chore("pruning history", one, one.source.prune, PRUNE_INTERVAL, FIRST_PRUNE)
             for one in lanes
         ]
         self._measures = [
             chore(
-                "writing down figures",
+                "saving statistics",
                 one,
                 partial(one.source.measure, worker_id),
                 MEASURE_INTERVAL,
@@ -159,8 +158,8 @@ class Upkeep(threading.Thread):
             count = lane.source.reclaim()
             if count:
                 logger.info(
-                    "%d leases of queue %s had run out and were reclaimed",
-                    count,
+                    "Reclaimed %s on queue %s.",
+                    pluralize(count, "expired lease"),
                     lane.name,
                     extra={"queue": lane.name, "worker_id": self._worker_id},
                 )

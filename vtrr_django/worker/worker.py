@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields
 
-from vtrr_django.domain.values import check_worker_id, describe
+from vtrr_django.domain.values import check_worker_id, describe, pluralize
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.worker.crew import Crew, CrewPlan, Order
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
@@ -97,8 +97,8 @@ class Worker:
         names = [source.name for source in self.sources]
         if not names or len(set(names)) < len(names):
             raise ConfigurationError(
-                "sources: expected one queue or more, each named once, "
-                f"got {', '.join(names) or 'none'}"
+                "sources: Specify at least one queue, without duplicates. Queues given: "
+                f"{', '.join(names) or 'none'}."
             )
         self.worker_id = None if worker_id is None else check_worker_id(worker_id, "worker_id")
         self.concurrency = _whole("concurrency", concurrency, 1)
@@ -182,7 +182,7 @@ class Worker:
 
     def _run(self, burst: bool) -> WorkerSummary:
         if self._crew is not None:
-            raise WorkerError("expected a worker that does not run yet, got one that does")
+            raise WorkerError("This worker is already running.")
         self.hooks.before_run()
         plan = self._plan(burst)
         self._crew = crew = Crew(self.sources, plan)
@@ -191,7 +191,7 @@ class Worker:
         extra = {"worker_id": plan.worker_id}
         queues = ", ".join(source.name for source in self.sources)
         logger.info(
-            "worker %s starts: queues %s, concurrency %d",
+            "Worker %s started (queues: %s; concurrency: %d).",
             plan.worker_id,
             queues,
             plan.concurrency,
@@ -203,7 +203,10 @@ class Worker:
             self._crew = None
             summary = summarize(crew.tally, aborted=crew.aborted)
             logger.info(
-                "worker %s stopped after %d jobs", plan.worker_id, summary.jobs, extra=extra
+                "Worker %s stopped after %s.",
+                plan.worker_id,
+                pluralize(summary.jobs, "job"),
+                extra=extra,
             )
             replace = None if self._stopped or not crew.wants_replacing else self.replace
             if plan.heartbeat is not None and replace is None:
@@ -211,7 +214,7 @@ class Worker:
             if self._exit_status is not None:
                 exit_hard(self._exit_status)
         if replace is not None:
-            logger.warning("worker %s is replaced", plan.worker_id, extra=extra)
+            logger.warning("Worker %s is restarting.", plan.worker_id, extra=extra)
             replace()
         return summary
 
@@ -244,7 +247,7 @@ def summarize(tally: Tally, *, aborted: bool) -> WorkerSummary:
 def _whole(name: str, value: object, least: int) -> int:
     if isinstance(value, bool) or not isinstance(value, int) or value < least:
         raise ConfigurationError(
-            f"{name}: expected a whole number >= {least}, got {describe(value)}"
+            f"{name}: Must be an integer of at least {least}, not {describe(value)}."
         )
     return value
 
@@ -252,5 +255,7 @@ def _whole(name: str, value: object, least: int) -> int:
 def _seconds(name: str, value: object) -> float:
     good = isinstance(value, (int, float)) and not isinstance(value, bool)
     if not good or not math.isfinite(value) or value <= 0:  # type: ignore[arg-type,operator]
-        raise ConfigurationError(f"{name}: expected a number of seconds > 0, got {describe(value)}")
+        raise ConfigurationError(
+            f"{name}: Must be a positive number of seconds, not {describe(value)}."
+        )
     return float(value)  # type: ignore[arg-type]

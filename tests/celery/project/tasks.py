@@ -451,7 +451,11 @@ TASKS = {queue: _declare(queue) for queue in plan.queues}
 
 class JournalHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
-        say("log", record.levelname, getattr(record, "job_id", None))
+        job_id = getattr(record, "job_id", None)
+        if hasattr(record, "error_class"):
+            say("attempt log", job_id, record.levelname, record.getMessage())
+        else:
+            say("log", record.levelname, job_id)
 
 
 if sys.argv[1:4] == ["-A", "tests.celery.project", "worker"]:

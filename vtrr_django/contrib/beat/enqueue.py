@@ -42,7 +42,7 @@ def enqueue(given: Mapping[str, Any], message_id: str | None) -> list[str]:
     """
     for key in given:
         if key not in KEYS:
-            _refuse_name(key, "one of " + ", ".join(KEYS), key, KEYS)
+            _refuse_name(key, f"Unknown key. Valid keys are {', '.join(KEYS)}.", key, KEYS)
     name = _text(given, "queue")
     get_config(name)
     queue = get_queue(name)
@@ -57,17 +57,18 @@ def enqueue(given: Mapping[str, Any], message_id: str | None) -> list[str]:
 
 
 def _text(given: Mapping[str, Any], key: str) -> str:
-    value = given.get(key)
+    if key not in given:
+        raise ValidationError(key, "This argument is required.")
+    value = given[key]
     if not isinstance(value, str) or not value:
-        got = checks.describe(value) if key in given else "none"
-        raise ValidationError(key, f"expected its name, got {got}")
+        raise ValidationError(key, f"Must be a non-empty string, not {checks.describe(value)}.")
     return value
 
 
-def _refuse_name(path: str, expected: str, name: str, known: Iterable[str]) -> NoReturn:
+def _refuse_name(path: str, problem: str, name: str, known: Iterable[str]) -> NoReturn:
     close = difflib.get_close_matches(str(name), list(known), n=1)
-    nearest = f"; did you mean {close[0]!r}?" if close else ""
-    raise ValidationError(path, f"expected {expected}, got {checks.describe(name)}{nearest}")
+    nearest = f" Did you mean {close[0]!r}?" if close else ""
+    raise ValidationError(path, problem + nearest)
 
 
 # -- what is to run --------------------------------------------------------------------
@@ -80,21 +81,24 @@ def _runnable(queue: Queue, name: str) -> Runnable:
         found = queue.resolve(name)
     if found is None:
         known = queue.runnables
-        expected = (
-            f"a task or message of queue {queue.name!r} ({', '.join(known) or 'it has none'})"
+        problem = (
+            f"{checks.describe(name)} is not registered on queue {queue.name!r}. Registered tasks "
+            f"and handlers: {', '.join(known) or 'none'}."
         )
-        _refuse_name("task", expected, name, known)
+        _refuse_name("task", problem, name, known)
     return found
 
 
 def _checked_call(runnable: Runnable, args: Any, kwargs: Any) -> dict[str, Any]:
     if not isinstance(args, (list, tuple)):
-        raise ValidationError("args", f"expected a list, got {checks.describe_kind(args)}")
+        raise ValidationError("args", f"Must be a list, not {checks.describe_kind(args)}.")
     if not isinstance(kwargs, Mapping):
-        raise ValidationError("kwargs", f"expected a mapping, got {checks.describe_kind(kwargs)}")
+        raise ValidationError("kwargs", f"Must be a dict, not {checks.describe_kind(kwargs)}.")
     if isinstance(runnable, Handler):
         if args:
-            raise ValidationError("args", "expected none, for a message's fields go into kwargs")
+            raise ValidationError(
+                "args", "Must be empty for a handler. Put the message's fields in kwargs."
+            )
         message: Any = decode(runnable.message_type, dict(kwargs), on_unknown=refuse_unknown)
         return {"kwargs": encode(message)}
     if isinstance(runnable, Task):
@@ -108,13 +112,15 @@ def _checked_call(runnable: Runnable, args: Any, kwargs: Any) -> dict[str, Any]:
 def _partition_keys(given: Mapping[str, Any], runnable: Runnable) -> list[str]:
     if "partitions" in given:
         if "partition_key" in given:
-            raise ValidationError("partitions", "expected it or partition_key, got both")
+            raise ValidationError(
+                "partitions", "Specify either partitions or partition_key, not both."
+            )
         return _called(_text(given, "partitions"))
     if "partition_key" not in given and not isinstance(runnable, Handler):
         raise ValidationError(
             "partition_key",
-            "expected the tenant, got none; or give partitions, the dotted path of a callable "
-            "that returns the keys of all tenants",
+            "A tenant is required. Specify partition_key, or set partitions to the dotted path "
+            "of a function that returns tenant keys.",
         )
     key = given.get("partition_key", "")
     required = not isinstance(runnable, Handler)
@@ -127,8 +133,7 @@ def _called(path: str) -> list[str]:
     if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
         raise ValidationError(
             "partitions",
-            f"expected {path}() to return partition keys to go through, got "
-            f"{checks.describe(keys)}",
+            f"{path}() must return an iterable of tenant keys, not {checks.describe(keys)}.",
         )
     checked: dict[str, None] = {}
     for index, key in enumerate(keys):
@@ -146,19 +151,17 @@ def _callable(path: str) -> Any:
     if apps.get_containing_app_config(path) is None:
         raise ValidationError(
             "partitions",
-            f"expected the dotted path of a callable in an installed app, got "
-            f"{checks.describe(path)}; move it into an app of INSTALLED_APPS",
+            f"{checks.describe(path)} is not in an installed app. Use the dotted path of a "
+            "function in one of the INSTALLED_APPS.",
         )
     try:
         found = import_string(path)
     except ImportError as error:
-        raise ValidationError(
-            "partitions", f"expected the dotted path of a callable, got {path!r}: {error}"
-        ) from error
+        raise ValidationError("partitions", f"Could not import {path!r}: {error}.") from error
     if not callable(found) or inspect.iscoroutinefunction(found):
         raise ValidationError(
             "partitions",
-            f"expected {path} to be a function without async, got {checks.describe(found)}",
+            f"{path} must be a synchronous function.",
         )
     return found
 

@@ -35,8 +35,8 @@ def make_rows(*, using: str, verbosity: int = 1, **kwargs: Any) -> None:
         changes = rows.sync(wanted_rows())
     except (DatabaseError, ValidationError, VTRRError) as error:
         logger.warning(
-            "the periodic tasks of the queues could not be made (%s: %s); correct that, then run "
-            "manage.py vtrr_schedule",
+            "Could not create the periodic tasks for the queues (%s: %s). Fix the error and run "
+            '"manage.py vtrr_schedule".',
             type(error).__name__,
             error,
         )

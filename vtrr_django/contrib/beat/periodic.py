@@ -14,6 +14,7 @@ from django.utils.module_loading import import_string
 from vtrr_django.contrib.beat.enqueue import enqueue
 from vtrr_django.contrib.celery import reclaim
 from vtrr_django.domain.chores import UPKEEP
+from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.queue import Queue
 from vtrr_django.registry import all_queues
@@ -63,11 +64,11 @@ def run_enqueue(self: Any, *args: Any, **kwargs: Any) -> int:
     or partitions, the dotted path of a callable that returns the keys of all tenants.
     """
     if args:
-        raise TypeError(f"expected no positional arguments for {ENQUEUE}, got {len(args)}")
+        raise TypeError(f"{ENQUEUE} takes no positional arguments. Use keyword arguments instead.")
     ids = enqueue(kwargs, self.request.id)
     logger.info(
-        "%d jobs of %s were enqueued to queue %s",
-        len(ids),
+        "Enqueued %s for task %s on queue %s.",
+        pluralize(len(ids), "job"),
         kwargs["task"],
         kwargs["queue"],
         extra={"queue": kwargs["queue"]},
@@ -86,7 +87,9 @@ def upkeep() -> None:
         if queue.config.celery_queue is None and not _seen_to(queue):
             failed.append(queue.name)
     if failed:
-        raise VTRRError(f"upkeep failed for queues {', '.join(failed)}; the log says how")
+        raise VTRRError(
+            f"Queue maintenance failed for {', '.join(failed)}. See the log for details."
+        )
 
 
 def _seen_to(queue: Queue) -> bool:
@@ -94,7 +97,7 @@ def _seen_to(queue: Queue) -> bool:
         reclaim.run(queue)
     except Exception as error:
         logger.warning(
-            "the upkeep of queue %s failed (%s: %s)",
+            "Maintenance failed for queue %s (%s: %s).",
             queue.name,
             type(error).__name__,
             error,
@@ -119,9 +122,9 @@ def schedule_reclaims(sender: Any, **kwargs: Any) -> None:
     if reads_rows(type(scheduler)):
         return
     logger.warning(
-        "beat's scheduler, %s, does not read the rows of django-celery-beat: queues are reclaimed "
-        "as settings say; start beat with --scheduler "
-        "django_celery_beat.schedulers:DatabaseScheduler to have the rows count",
+        "Celery beat is using %s, which ignores the periodic tasks in the database. Reclaim will "
+        "run at the intervals in your settings. To use the database schedule, start beat with "
+        "--scheduler django_celery_beat.schedulers:DatabaseScheduler.",
         type(scheduler).__name__,
     )
     for queue in all_queues():

@@ -71,8 +71,8 @@ def wanted_rows() -> list[Wanted]:
             Wanted(
                 task=UPKEEP,
                 purpose=(
-                    "Reclaims leases, writes history and figures and trims them, for the queues "
-                    "that vtrr_worker runs, also while no worker is up."
+                    "Maintains the queues that vtrr_worker runs, even when no worker is running. "
+                    "Reclaims expired leases, and saves and prunes history and statistics."
                 ),
                 interval=UPKEEP_INTERVAL,
             )
@@ -85,8 +85,8 @@ def _reclaim_of(queue: Queue) -> Wanted:
     return Wanted(
         task=reclaim.task_name(queue),
         purpose=(
-            f"Brings back jobs of queue {queue.name} whose lease ran out, sends its triggers, "
-            "writes its history and figures and trims them."
+            f"Maintains queue {queue.name}. Reclaims expired leases, sends triggers, and saves "
+            "and prunes history and statistics."
         ),
         interval=config.reclaim_interval,
         queue=config.reclaim_queue or config.celery_queue,

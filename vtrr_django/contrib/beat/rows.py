@@ -32,9 +32,9 @@ LEFT_ALONE: Final = "left alone"
 CHANGED: Final = frozenset((CREATED, UPDATED, REMOVED))
 
 _DESCRIPTION = (
-    "{purpose}\n"
-    "Made by vtrr_django. What you change here stays as you set it; the rest follows settings. "
-    "To stop it, disable it: once deleted, it is made again. The next line is how it is known.\n"
+    "{purpose}\nCreated by vtrr_django. Fields that you edit here keep their values, and the "
+    "others follow your settings. To stop this task, disable it. If you delete it, it will be "
+    "recreated. Do not edit the next line, which identifies the task.\n"
 )
 
 

@@ -27,8 +27,8 @@ def schedule(*, dry_run: bool, remove: bool) -> Iterator[str]:
     alias = rows.database()
     if not rows.has_table(alias):
         raise ConfigurationError(
-            f"expected the tables of django_celery_beat in database {alias!r}, got none; run "
-            f"manage.py migrate --database={alias} first"
+            f'Database {alias!r} has no django_celery_beat tables. Run "manage.py migrate '
+            f'--database={alias}" first.'
         )
     for change in rows.sync([] if remove else wanted_rows(), dry_run=dry_run):
         yield told(change, would_be="would be " if dry_run else "")
@@ -39,8 +39,8 @@ def told(change: Change, *, would_be: str = "") -> str:
     task = f"Periodic task {change.name}"
     if change.what == rows.LEFT_ALONE:
         return (
-            f"{task}: left alone, for it is not ours, and ours cannot have its name too. Rename "
-            "or delete it, then run manage.py vtrr_schedule."
+            f"{task}: skipped. A task with this name exists but is not managed by vtrr_django. "
+            'Rename or delete it, then run "manage.py vtrr_schedule".'
         )
     done = f"{would_be if change.what in rows.CHANGED else ''}{change.what}"
     written = [
@@ -49,5 +49,5 @@ def told(change: Change, *, would_be: str = "") -> str:
     kept = [field.replace("_", " ") for field in change.kept]
     if not change.enabled:
         kept.append("disabled")
-    by_hand = f"; kept as edited by hand: {', '.join(kept)}" if kept else ""
+    by_hand = f". Manual changes kept: {', '.join(kept)}" if kept else ""
     return f"{task}: {', '.join([done, *written])}{by_hand}."

@@ -57,7 +57,7 @@ class _Minder(threading.Thread, ABC):
                 try:
                     due = self._round()
                 except BaseException:  # noqa: BLE001 - without these threads every lease runs out
-                    logger.exception("%s failed", self.name)
+                    logger.exception("Thread %s raised an exception. It will try again.", self.name)
                     due = time.monotonic() + AGAIN_SECONDS
                 # It rests now: a connection of a pool is for those who work.
                 call_hook(self._station.hooks.before_job, self._station.worker_id)
@@ -126,20 +126,20 @@ class Upkeep(_Minder):
         queue, config = station.queue, station.lane.config
         self.owed = 0
         self.measure = self._chore(
-            "writing down figures", station.measure, MEASURE_INTERVAL, MEASURE_INTERVAL
+            "saving statistics", station.measure, MEASURE_INTERVAL, MEASURE_INTERVAL
         )
         reclaim, often = queue.reclaim_and_dispatch, config.reclaim_interval
         self._chores = [
             self._chore("reclaiming leases", reclaim, often, often),
-            self._chore("writing the history", queue.archive, ARCHIVE_INTERVAL, ARCHIVE_INTERVAL),
-            self._chore("pruning the history", queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
+            self._chore("saving history", queue.archive, ARCHIVE_INTERVAL, ARCHIVE_INTERVAL),
+            self._chore("pruning history", queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
             self.measure,
         ]
 
     def _chore(self, what: str, do: Callable[[], object], first: float, interval: float) -> Chore:
         lane = self._station.lane
         return Chore(
-            f"{what} of queue {lane.name}",
+            f"{what} for queue {lane.name}",
             lane,
             do,
             self._station.hooks,

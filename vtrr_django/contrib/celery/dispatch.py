@@ -98,8 +98,9 @@ class CeleryDispatcher:
             first = self._wanted
             if first is not None and first.name != runnable.name:
                 raise ValueError(
-                    f"expected one task on queue {self._queue.name!r}, which is run by Celery, "
-                    f"got {runnable.name!r} besides {first.name!r}"
+                    f"Cannot register {runnable.name!r} because queue {self._queue.name!r} "
+                    f"already has the task {first.name!r}. A queue that Celery runs can have only "
+                    "one task. Use a separate queue."
                 )
             self._wanted = runnable
         if self._app is not None:
@@ -139,8 +140,9 @@ class CeleryDispatcher:
             autodiscover_modules("tasks")
         if self._runnable is None:
             raise CeleryError(
-                f"expected a task on queue {self._queue.name!r}, got none: declare it with "
-                "@queue.task in a tasks module of an installed app, or import its module"
+                f"No task is registered on queue {self._queue.name!r}. Define one with "
+                "@queue.task in the tasks module of an installed app, or import the module that "
+                "defines it."
             )
         return self.app.tasks[self._runnable.name]
 
@@ -296,8 +298,8 @@ class CeleryDispatcher:
             unsaid = self._complaints.broken()
             if unsaid is not None:
                 logger.warning(
-                    "the triggers of queue %s that wait in the broker cannot be counted (%s: %s): "
-                    "sending up to %d",
+                    "Could not count the triggers for queue %s in the Celery broker (%s: %s). "
+                    "Sending up to %d.",
                     self._queue.name,
                     type(error).__name__,
                     error,
@@ -314,12 +316,12 @@ class CeleryDispatcher:
         if unsaid is None:
             return
         logger.error(
-            "triggers of queue %s could not be sent (%s: %s)%s: its jobs are stored and wait for "
-            "the next reclaim (beat, manage.py vtrr_reclaim) or the next enqueue",
+            "Could not send Celery triggers for queue %s (%s: %s). The jobs are saved. The next "
+            'enqueue or reclaim (Celery beat or "manage.py vtrr_reclaim") will try again.%s',
             self._queue.name,
             type(error).__name__,
             error,
-            f", nor {unsaid} times before" if unsaid else "",
+            f" Similar errors since the last message: {unsaid}." if unsaid else "",
             exc_info=None if isinstance(error, (CeleryError, OSError)) else error,
             extra={"queue": self._queue.name},
         )

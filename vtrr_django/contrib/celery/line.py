@@ -90,7 +90,10 @@ class _Line:
             try:
                 template = self._templates[key] = self._template(name, celery_queue, options)
             except Exception:
-                logger.debug("no message could be made for later", exc_info=True)
+                logger.debug(
+                    "Could not build a trigger template. Using Celery's producer instead.",
+                    exc_info=True,
+                )
                 self._may_send = False
                 return False
         texts = [uuid().join(template.parts) for _ in range(count)]
@@ -125,7 +128,10 @@ class _Line:
         [(key, text)] = listener.pushed
         tag = json.loads(text)["properties"]["delivery_tag"]
         if not text.count(tag) == 1 <= text.count(task_id):
-            raise ValueError(f"expected the ids {task_id} and {tag} in a message, got {text}")
+            raise ValueError(
+                f"The trigger must contain task id {task_id} and exactly one delivery tag {tag}: "
+                f"{text}"
+            )
         # One id will do for both: nothing but their being new is asked of them.
         return _Template(key, text.replace(tag, task_id).split(task_id))
 
@@ -171,7 +177,9 @@ def _with_line(app: Any, work: Callable[[_Line], T]) -> T | None:
         line.close()
         if not isinstance(error, Exception):
             raise
-        logger.debug("the broker could not be used the quick way", exc_info=True)
+        logger.debug(
+            "The direct broker connection failed. Using Celery's producer instead.", exc_info=True
+        )
         return None
     if idle is not None:
         idle.append(line)
@@ -193,7 +201,10 @@ def prepare(app: Any) -> None:
         else:
             app.__dict__[_ATTRIBUTE] = (_generation, None)
     except Exception:
-        logger.debug("the broker cannot be used the quick way", exc_info=True)
+        logger.debug(
+            "Could not open a direct broker connection. Using Celery's producer instead.",
+            exc_info=True,
+        )
         kombu.release()
 
 

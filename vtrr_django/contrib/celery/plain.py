@@ -86,8 +86,8 @@ class VTRRQueue:
             raise ConfigurationError(str(error)) from error
         if not hasattr(redis_client, "execute_command"):
             raise ConfigurationError(
-                "redis_client: expected a client of redis-py, such as redis.Redis.from_url(...), "
-                f"got a {type(redis_client).__name__}"
+                "redis_client: Must be a redis-py client, such as redis.Redis.from_url(...), not "
+                f"{type(redis_client).__name__}."
             )
         said: dict[str, Any] = {
             "ENGINE": "redis",

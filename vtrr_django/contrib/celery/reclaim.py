@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
 from vtrr_django.domain.chores import reclaim_task
+from vtrr_django.domain.values import pluralize
 from vtrr_django.worker.logs import Outage
 from vtrr_django.worker.upkeep import PRUNE_INTERVAL
 
@@ -57,7 +58,7 @@ def declare(app: Any, queue: Queue, *, periodic: bool) -> None:
         def reclaim() -> int:
             return run(queue)
 
-        reclaim.__doc__ = f"Bring back what workers of queue {queue.name} left, and send triggers."
+        reclaim.__doc__ = f"Reclaim expired leases and send triggers for queue {queue.name}."
         app.task(
             reclaim, name=name, shared=False, ignore_result=True, acks_late=False, max_retries=0
         )
@@ -78,8 +79,8 @@ def run(queue: Queue) -> int:
     _measure(queue)
     if reclaimed:
         logger.info(
-            "%d leases of queue %s had run out and were reclaimed",
-            reclaimed,
+            "Reclaimed %s on queue %s.",
+            pluralize(reclaimed, "expired lease"),
             queue.name,
             extra={"queue": queue.name},
         )
@@ -97,7 +98,7 @@ def _measure(queue: Queue) -> None:
     """Write figures down. Without them jobs run as well: what is wrong is said once."""
     outage = _outages.get(queue.name)
     if outage is None:
-        what = f"writing down figures of queue {queue.name}"
+        what = f"saving statistics for queue {queue.name}"
         outage = _outages[queue.name] = Outage(what, {"queue": queue.name}, logging.WARNING)
     try:
         queue.measure(beat=True)

@@ -225,10 +225,10 @@ class CeleryRunner(Runner):
             case Ignore():
                 return outcome_of(OutcomeKind.ACK, lease)
             case Reject() if exc.requeue:
-                reason = f"rejected: {exc.reason}"
+                reason = f"Rejected: {exc.reason}"
                 return outcome_of(
                     OutcomeKind.SNOOZE, lease, delay=UNKNOWN_TASK_DELAY, reason=reason
                 )
             case Reject():
-                return self.failed(exc, lease, f"rejected: {exc.reason}")
+                return self.failed(exc, lease, f"Rejected: {exc.reason}")
         return super().ended_by(exc, lease, runnable, context)

@@ -21,7 +21,7 @@ from vtrr_django.contrib.celery.wire import load_job
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.worker import describe
 from vtrr_django.worker.lanes import Lease
-from vtrr_django.worker.logs import job_extra, logger
+from vtrr_django.worker.logs import job_extra, label, logger
 
 
 class JobFailed(Exception):
@@ -134,9 +134,9 @@ class _Trigger:
             return None
         if lease is None:
             logger.warning(
-                "a retry of job %s is dropped: its message was delivered before, or came too late "
-                "and its lease was reclaimed; a job that did not end runs again",
-                job.id,
+                "Ignored a retry message for job %s because it is a duplicate or the job was "
+                "already reclaimed.",
+                label(job),
                 extra=job_extra(job, self._station.worker_id),
             )
         return lease

@@ -21,7 +21,7 @@ from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.worker import describe
 from vtrr_django.worker.lanes import Lane, Lease
 from vtrr_django.worker.limits import Watchdog
-from vtrr_django.worker.logs import Outage, job_extra, logger
+from vtrr_django.worker.logs import Outage, job_extra, label, logger
 from vtrr_django.worker.process import default_worker_id
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class Station:
         self.hooks = DjangoHooks()
         self.lane = Lane(queue, self.worker_id, self.hooks)
         extra = {"queue": queue.name, "worker_id": self.worker_id}
-        self.leasing = Outage(f"leasing from queue {queue.name}", extra)
+        self.leasing = Outage(f"leasing jobs from queue {queue.name}", extra)
         self._caretaker = Caretaker(self)
         self._upkeep = Upkeep(self)
         self._watchdog = Watchdog(
@@ -158,9 +158,11 @@ class Station:
         """End what cannot be ended otherwise: a process can, a thread cannot."""
         prefork = is_prefork()
         logger.error(
-            "job %s passed its hard time limit: its lease runs out, then it runs again%s",
-            lease.job.id,
-            "; its process is killed" if prefork else "; its thread goes on, which nobody can end",
+            "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. %s",
+            label(lease.job),
+            "Its process will be killed."
+            if prefork
+            else "Its thread cannot be stopped and is still running.",
             extra=job_extra(lease.job, self.worker_id),
         )
         if prefork:

@@ -27,7 +27,7 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import Discard, Retry, Snooze, StoreUnavailable, ValidationError
 from vtrr_django.tasks import Runnable
 from vtrr_django.worker.context import refuse_change
-from vtrr_django.worker.logs import job_extra, logger
+from vtrr_django.worker.logs import job_extra, label, logger
 from vtrr_django.worker.run import DEATHS
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class _NotNoted:
     """An attribute that may be set and deleted, and is never there."""
 
     def __get__(self, task: object, kind: type | None = None) -> Any:
-        raise AttributeError("expected nobody to ask: what one job sets is not for the next")
+        raise AttributeError("This attribute is not stored because all jobs share the task object.")
 
     def __set__(self, task: object, value: object) -> None:
         pass
@@ -155,8 +155,9 @@ class TriggerTask:
         """
         if args or set(kwargs or ()) - {RETRIED}:
             raise TypeError(
-                f"expected no arguments: a message of {self.name} only says that a job waits; use "
-                f"{self.name.rpartition('.')[2]}.enqueue(..., partition_key=...)"
+                f"The Celery task {self.name} is only a trigger and takes no arguments. To "
+                f"enqueue a job, use {self.name.rpartition('.')[2]}.enqueue(..., "
+                "partition_key=...)."
             )
         options["queue"] = self.vtrr_queue.config.celery_queue
         return super().apply_async(args, kwargs, **options)  # type: ignore[misc]
@@ -250,14 +251,16 @@ class TriggerTask:
             )
         except Reject as reject:
             logger.warning(
-                "the retry of job %s could not be sent (%s): it goes through the store instead",
-                job.id,
+                "Could not send the retry of job %s to the Celery broker (%s). Scheduling it in "
+                "the queue instead.",
+                label(job),
                 reject.reason,
                 extra=job_extra(job, run.worker_id),
             )
             return Retry(wait, retry.exc)
         run.kept = True
         retry.sig = sent.sig
+        station_of(self.vtrr_queue).runner.log_retry(job, reason, wait)
         return cast("BaseException", retry)
 
     def send_retry_again(self, retried: Mapping[str, Any], pause: float) -> None:
@@ -285,8 +288,7 @@ class TriggerTask:
         if limit is None or self.request.retries < limit:
             return
         run.given_up = exc or self.MaxRetriesExceededError(  # type: ignore[attr-defined]
-            f"job {run.job.id} of {self.name} was retried {self.request.retries} times, "
-            f"max_retries is {limit}"
+            f"Job {run.job.id} of task {self.name} has no retries left (max_retries is {limit})."
         )
         raise run.given_up
 
@@ -313,18 +315,17 @@ def _extend(run: Run, wait: float, exc: BaseException | None) -> None:
     except StoreUnavailable:
         # Nobody knows; the retry run finds out.
         logger.warning(
-            "the lease of job %s could not be extended for its retry: if it runs out first, the "
-            "job is reclaimed and the retry is dropped",
-            job.id,
+            "Could not extend the lease of job %s for its retry. If the lease expires first, the "
+            "job will be reclaimed instead.",
+            label(job),
             extra=job_extra(job, run.worker_id),
         )
         return
     if not ours:
         run.gone = True
         logger.warning(
-            "job %s asked for a retry, but its lease was not ours any more: it was reclaimed and "
-            "runs again anyway",
-            job.id,
+            "Job %s requested a retry after it was reclaimed. The request was ignored.",
+            label(job),
             extra=job_extra(job, run.worker_id),
         )
         raise Ignore
@@ -367,14 +368,17 @@ def declare(app: Any, queue: Queue, runnable: Runnable) -> None:
     if known is not None:
         if getattr(known, "vtrr_queue", None) is not queue:
             raise ValueError(
-                f"expected no other Celery task named {runnable.name!r}, got {known!r}; rename one"
+                f"A Celery task named {runnable.name!r} is already registered: {known!r}. Rename "
+                "one of them."
             )
         return
 
     def run(self: Any, *args: Any, **kwargs: Any) -> object:
         current = RUNNING.get()
         if current is None:
-            raise TypeError(f"expected {runnable.name} to be run by a trigger")
+            raise TypeError(
+                f"The Celery task {runnable.name} cannot be run directly. Enqueue a job instead."
+            )
         job = current.job
         if kwargs != job.kwargs or list(args) != job.args:  # a base class changed them
             job = replace(job, args=list(args), kwargs=kwargs)
@@ -417,7 +421,7 @@ def weave(base: Any) -> Any:
         TypeError: ``base`` is no Celery task class.
     """
     if not (isinstance(base, type) and issubclass(base, CeleryTask)):
-        raise TypeError(f"expected base to be a subclass of celery.Task, got {base!r}")
+        raise TypeError(f"The base option must be a subclass of celery.Task, not {base!r}.")
     if issubclass(base, TriggerTask):
         return base
     body: dict[str, Any] = {"abstract": True, "__module__": base.__module__}

@@ -56,4 +56,6 @@ def load_job(values: Mapping[str, Any]) -> LeasedJob:
             }
         )
     except (KeyError, TypeError, ValueError) as error:
-        raise ValidationError(RETRIED, f"expected a job, got {error}") from error
+        raise ValidationError(
+            RETRIED, f"The retry message does not contain a valid job: {error}"
+        ) from error

@@ -250,7 +250,7 @@ class Claimer:
         )
         if changed != len(seqs):
             # A job was cancelled between our reading and our writing.
-            raise Conflict(f"{len(seqs) - changed} of {len(seqs)} jobs went away")
+            raise Conflict("A job was cancelled while it was being leased.")
         if self.config.cost == "runtime":
             cursor.run_each(
                 f"UPDATE {JOB} SET charged = %s WHERE seq = %s",

@@ -450,3 +450,6 @@ class OrmEngine(Engine):
 
     def dead_letters(self, ids: Sequence[str] | None = None, *, limit: int = 1000) -> list[NewJob]:
         return self._history.letters(ids, limit)
+
+    def failed_job_ids(self, partition_key: str) -> list[str]:
+        return self._history.failed_job_ids(partition_key)

@@ -132,7 +132,9 @@ class Inserter:
             self._revive(cursor, letters)
         except IntegrityError as error:
             # Of a transaction that committed meanwhile: the next look sees it.
-            raise Conflict(f"jobs of the same msg_id or id came into queue {self.name}") from error
+            raise Conflict(
+                f"Another transaction added a job with the same id or msg_id to queue {self.name}."
+            ) from error
         return letters
 
     def _out_of_the_way(self, cursor: Cursor, letters: Sequence[DeadLetter]) -> list[DeadLetter]:
@@ -212,7 +214,9 @@ class Inserter:
             seen = self._known(cursor, fresh, (COMPLETED, FAILED))
             if stored == len(fresh) and not seen:
                 return
-        raise Conflict(f"jobs of the same msg_id or id came into queue {self.name}")
+        raise Conflict(
+            f"Another transaction added a job with the same id or msg_id to queue {self.name}."
+        )
 
     @contextlib.contextmanager
     def _queueing_up(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:

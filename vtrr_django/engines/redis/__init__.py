@@ -3,4 +3,6 @@
 try:
     import redis as _redis  # noqa: F401 - whether it can be imported is the question
 except ImportError as error:
-    raise ImportError(f'{error}; pip install "vtrr-django[redis]"') from error
+    raise ImportError(
+        f'{error}. Install it with "pip install redis" (the vtrr-django[redis] extra).'
+    ) from error

@@ -27,7 +27,7 @@ def check_way(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     except ConfigurationError as error:
         yield Error(
             str(error),
-            hint="Say in CACHE or in URL where the Redis of this queue is.",
+            hint="Set either CACHE or URL to point to this queue's Redis server.",
             obj=_path(name),
             id="vtrr.E012",
         )
@@ -35,11 +35,12 @@ def check_way(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     where = _where(name, config)
     if client.connection_pool.connection_kwargs.get("socket_timeout") is None:
         yield checks.Warning(
-            "Without a timeout, web requests and workers wait for ever for a Redis that has "
-            "stopped to answer.",
+            "The Redis connection has no timeout. Web requests and workers will hang if Redis "
+            "stops responding.",
             hint=(
-                "Give the cache OPTIONS 'SOCKET_TIMEOUT': 5 and 'SOCKET_CONNECT_TIMEOUT': 3, for "
-                "Django's own RedisCache in small letters; or use URL, which has them."
+                "Add 'SOCKET_TIMEOUT': 5 and 'SOCKET_CONNECT_TIMEOUT': 3 to the cache's OPTIONS "
+                "(in lowercase for Django's built-in RedisCache), or use URL, which sets "
+                "timeouts by default."
             ),
             obj=where,
             id="vtrr.W007",
@@ -47,11 +48,11 @@ def check_way(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     clearing = [alias for alias in settings.CACHES if _is_cleared_with(alias, config, client)]
     if clearing:
         yield checks.Warning(
-            f"The jobs of this queue are in the Redis database of CACHES[{clearing[0]!r}]: "
-            "cache.clear() deletes them.",
+            f"This queue shares a Redis database with CACHES[{clearing[0]!r}], so cache.clear() "
+            "will delete its jobs.",
             hint=(
-                "Give the queue a database of its own: an alias that nothing else uses, with "
-                "another number at the end of its LOCATION."
+                "Give the queue its own Redis database. Use a dedicated cache alias with a "
+                "different database number at the end of its LOCATION."
             ),
             obj=where,
             id="vtrr.W008",
@@ -84,8 +85,8 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
         return  # E012 says it; this user may use the queue, but not ask about the server
     except redis.RedisError as error:
         yield checks.Warning(
-            f"Redis does not answer: {error}",
-            hint="Start it, or correct CACHE or URL.",
+            f"Redis is unavailable: {error}",
+            hint="Start Redis, or correct the queue's CACHE or URL setting.",
             obj=_where(name, config),
             id="vtrr.W014",
         )
@@ -97,25 +98,26 @@ def _check_info(info: dict[str, Any], where: str) -> Iterator[CheckMessage]:
     version = str(info["redis_version"])  # Valkey says which Redis it is compatible with
     if tuple(int(part) for part in version.split(".")[:2]) < OLDEST:
         yield Error(
-            f"The server is Redis {version}; queues need 6.2 or newer.",
-            hint="Upgrade the server, or give this queue another one.",
+            f"Redis 6.2 or newer is required, but the server runs {version}.",
+            hint="Upgrade Redis, or use another server for this queue.",
             obj=where,
             id="vtrr.E013",
         )
     # The other policies evict keys with an expiry time, and no job is in one.
     if info.get("maxmemory") and str(info.get("maxmemory_policy")).startswith("allkeys"):
         yield checks.Warning(
-            f"With maxmemory-policy {info['maxmemory_policy']}, a Redis that is full throws jobs "
-            "away.",
-            hint="Set maxmemory-policy noeviction: then it refuses new jobs, and says so.",
+            f"Redis uses maxmemory-policy {info['maxmemory_policy']}, so it will delete jobs when "
+            "it runs out of memory.",
+            hint='Set "maxmemory-policy noeviction" so that Redis rejects new jobs with an error '
+            "instead.",
             obj=where,
             id="vtrr.W010",
         )
     if not int(info.get("aof_enabled", 1)):
         yield checks.Warning(
-            "Redis writes no append-only file: a crash of it loses what happened since its last "
-            "snapshot, if it makes any.",
-            hint="Set appendonly yes.",
+            "The Redis append-only file is disabled. A crash will lose all changes since the "
+            "last snapshot, or all jobs if there is no snapshot.",
+            hint='Set "appendonly yes" in the Redis configuration.',
             obj=where,
             id="vtrr.W011",
         )

@@ -20,7 +20,9 @@ from redis.retry import Retry
 
 from vtrr_django.exceptions import ConfigurationError
 
-INSTALL: Final = 'pip install "vtrr-django[redis]"'
+INSTALL: Final = (
+    'Install django-redis with "pip install django-redis" (the vtrr-django[redis] extra).'
+)
 
 SCHEMES: Final = ("redis", "rediss", "unix")
 
@@ -61,8 +63,8 @@ def connect(options: Mapping[str, Any], queue: str = "...") -> redis.Redis:
     given = [(key, str(options[key])) for key in ("CACHE", "URL") if options.get(key)]
     if len(given) != 1:
         raise ConfigurationError(
-            f"{path}: expected exactly one of CACHE, the alias of a Redis cache in CACHES, and "
-            f"URL, like 'redis://localhost:6379/1', got {'both' if given else 'neither'}"
+            f"{path}: Set either CACHE (the alias of a Redis cache in CACHES) or URL (such as "
+            f"'redis://localhost:6379/1'){', not both' if given else ''}."
         )
     [(key, value)] = given
     found = _clients.get((key, value))
@@ -89,9 +91,10 @@ def _from_url(url: str, path: str) -> redis.Redis:
     scheme = url.partition("://")[0] if "://" in url else ""
     if scheme not in SCHEMES:
         # The value is not shown: it may hold a password.
+        found = f", not {scheme}://" if scheme else ""
         raise ConfigurationError(
-            f"{path}: expected redis://, rediss:// or unix://, got "
-            f"{f'{scheme}://' if scheme else 'no scheme'}; Sentinel is reached through CACHE"
+            f"{path}: Must start with redis://, rediss:// or unix://{found}. For Sentinel, use "
+            "CACHE instead."
         )
     limits: dict[str, Any] = {"socket_timeout": SOCKET_TIMEOUT}
     if scheme != "unix":
@@ -113,7 +116,7 @@ def _from_url(url: str, path: str) -> redis.Redis:
             **limits,
         )
     except ValueError as error:
-        raise ConfigurationError(f"{path}: expected the URL of a Redis server: {error}") from error
+        raise ConfigurationError(f"{path}: Invalid Redis URL: {error}") from error
 
 
 # -- CACHE -------------------------------------------------------------------------
@@ -132,7 +135,7 @@ def _from_cache(alias: str, path: str) -> redis.Redis:
 
         client = get_redis_connection(alias, write=True)
     except (ImportError, ImproperlyConfigured, NotImplementedError, TypeError) as error:
-        _refuse_backend(alias, path, str(error) or "its client knows no single server")
+        _refuse_backend(alias, path, str(error) or "its client does not use a single server")
     if not isinstance(client, redis.Redis):
         _refuse_backend(alias, path, f"its client is a {type(client).__name__}")
     return client
@@ -141,20 +144,20 @@ def _from_cache(alias: str, path: str) -> redis.Redis:
 def _refuse_alias(alias: str, path: str, error: Exception) -> NoReturn:
     known = sorted(settings.CACHES)
     if alias in known:  # its backend cannot be imported
-        cure = f"; {INSTALL}" if "redis" in str(error) else ""
-        raise ConfigurationError(f"{path}: CACHES[{alias!r}] cannot be used: {error}{cure}") from (
+        cure = f" {INSTALL}" if "redis" in str(error) else ""
+        raise ConfigurationError(f"{path}: Could not load CACHES[{alias!r}]: {error}.{cure}") from (
             error
         )
     near = difflib.get_close_matches(alias, known, n=1)
     raise ConfigurationError(
-        f"{path}: expected an alias of CACHES ({', '.join(known)}), got {alias!r}"
-        + (f"; did you mean {near[0]!r}?" if near else "; add it to CACHES, or give URL instead")
+        f"{path}: {alias!r} is not in CACHES ({', '.join(known)}). "
+        + (f"Did you mean {near[0]!r}?" if near else "Add it, or use URL instead.")
     ) from error
 
 
 def _refuse_backend(alias: str, path: str, reason: str) -> NoReturn:
     raise ConfigurationError(
-        f"{path}: expected CACHES[{alias!r}] to lead to one Redis server, or to Sentinel, through "
-        f"'django_redis.cache.RedisCache' ({INSTALL}), got {settings.CACHES[alias]['BACKEND']!r}: "
-        f"{reason}; use another alias, or give URL instead"
+        f"{path}: CACHES[{alias!r}] uses {settings.CACHES[alias]['BACKEND']!r}, which provides no "
+        f"usable Redis connection ({reason}). Use URL instead, or a "
+        f"'django_redis.cache.RedisCache' cache with a single server or Sentinel. {INSTALL}"
     )

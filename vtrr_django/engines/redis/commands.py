@@ -121,9 +121,9 @@ class Commands:
             found = text(self._call("TYPE", self.keys[key]))
             if found not in (kind, "none"):
                 raise ConfigurationError(
-                    f"expected Redis key {self.keys[key]!r} of queue {self.queue!r} to be a "
-                    f"{kind} or not to exist, got a {found}: something else uses this name; "
-                    "give the queue another name or a Redis database of its own"
+                    f"Queue {self.queue!r} needs the Redis key {self.keys[key]!r} for a {kind}, "
+                    f"but the key already holds a {found}. Rename the queue or give it its own "
+                    "Redis database."
                 )
         self._verified = True
 
@@ -135,11 +135,11 @@ class Commands:
                 return found
         if isinstance(error, errors.OutOfMemoryError) or "OOM command not allowed" in str(error):
             return StoreUnavailable(
-                f"Redis is out of memory (maxmemory) and refused to store more for queue "
-                f"{self.queue!r}; nothing was stored. Jobs that wait still run; raise maxmemory, "
-                f"or wait for them ({error})"
+                f"Redis is out of memory and rejected a write for queue {self.queue!r}. Nothing "
+                "was stored. Waiting jobs will still run. Increase maxmemory or wait for them to "
+                f"finish. Error: {error}"
             )
-        return StoreUnavailable(f"Redis did not answer for queue {self.queue!r}: {error}")
+        return StoreUnavailable(f"Redis is unavailable for queue {self.queue!r}: {error}")
 
 
 def _rules(config: QueueConfig) -> str:

@@ -323,6 +323,9 @@ class RedisEngine(Engine):
     def dead_letters(self, ids: Sequence[str] | None = None, *, limit: int = 1000) -> list[NewJob]:
         return self._outbox.letters(ids, limit)
 
+    def failed_job_ids(self, partition_key: str) -> list[str]:
+        return self._outbox.failed_job_ids(partition_key)
+
 
 def _setting(value: float | Unset | None) -> str:
     """Return a partition's setting as ``partition.lua`` takes it."""

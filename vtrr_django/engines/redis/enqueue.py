@@ -116,8 +116,9 @@ class Incoming:
             self._resolve(found, [(i, jobs[i]) for i in fresh], known, forgotten)
         else:
             raise StoreUnavailable(
-                f"jobs of the same msg_id or id came and went in queue {self._commands.queue!r} "
-                f"during {ROUNDS} attempts to enqueue; nothing was stored"
+                f"Could not enqueue on queue {self._commands.queue!r} after {ROUNDS} attempts "
+                "because jobs with the same id or msg_id kept changing. Nothing was stored. Try "
+                "again."
             )
         return [known.get(i, job.id) for i, job in enumerate(jobs)]
 

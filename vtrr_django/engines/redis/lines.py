@@ -41,7 +41,7 @@ class Place:
         """
         found = cls(bytes.fromhex(member), bytes.fromhex(block))
         if len(found.member) - len(found.start) <= _PLACE + 1:
-            raise ValueError("no member of a line")
+            raise ValueError("Invalid position in the backlog.")
         return found
 
     def words(self) -> tuple[str, str]:

@@ -225,6 +225,11 @@ class Outbox:
         self.archive(limit=_EVERYTHING)
         return self._locked(work)
 
+    def failed_job_ids(self, partition_key: str) -> list[str]:
+        """Return the ids of one tenant's failed jobs, including those still in the outbox."""
+        self.archive(limit=_EVERYTHING)
+        return self._history.failed_job_ids(partition_key)
+
     def letters(self, ids: Sequence[str] | None, limit: int) -> list[NewJob]:
         """Return dead letters as :meth:`History.letters` does, those on their way too."""
         self.archive(limit=_EVERYTHING)

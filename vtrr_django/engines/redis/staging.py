@@ -71,8 +71,8 @@ class Staging:
             decided = True
         if not decided:
             raise StoreUnavailable(
-                f"an enqueue of {sum(map(len, batches)):,} jobs to queue "
-                f"{self._commands.queue!r} took over an hour and was given up; nothing was stored"
+                f"Enqueuing {sum(map(len, batches)):,} jobs on queue {self._commands.queue!r} "
+                "timed out after an hour. Nothing was stored. Try smaller batches."
             )
         return [self._admit(name, number) for number in range(len(batches))]
 
@@ -139,8 +139,9 @@ class Staging:
             kept |= self._outbox.kept(ended)
             forgotten |= ended.keys() - kept
         raise StoreUnavailable(
-            f"jobs of the same msg_id or id came and went in queue {self._commands.queue!r} during "
-            f"{ROUNDS} attempts to store a batch of a large enqueue; others will store the rest"
+            f"Could not finish a bulk enqueue on queue {self._commands.queue!r} after {ROUNDS} "
+            "attempts because jobs with the same id or msg_id kept changing. The remaining jobs "
+            "will be enqueued automatically."
         )
 
     def complete(self) -> None:

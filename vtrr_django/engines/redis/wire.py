@@ -272,9 +272,9 @@ def decode_leased(
             name, args, kwargs = body["task_name"], body["args"], body["kwargs"]
         except UNREADABLE as error:
             reason = (
-                'expected the payload in Redis to be JSON {"task_name": …, "args": …, "kwargs": …}'
-                f", got something else ({type(error).__name__}); it cannot be run. See the payload "
-                "of the dead letter"
+                "The job cannot run because its payload in Redis is corrupt "
+                f"({type(error).__name__}). It must be a JSON object with the keys task_name, "
+                "args and kwargs."
             )
             fail = OutcomeKind.FAIL
             spoilt.append(Outcome(kind=fail, job_id=job_id, token=token, reason=reason))

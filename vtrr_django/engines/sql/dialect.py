@@ -121,6 +121,6 @@ def dialect_of(connection: BaseDatabaseWrapper) -> Dialect:
     if connection.vendor == "mysql":
         return MYSQL
     raise ConfigurationError(
-        f"expected DATABASES[{connection.alias!r}] to be SQLite, PostgreSQL, MariaDB or MySQL, "
-        f"got {connection.vendor!r}; give the queue another DATABASE"
+        f"DATABASES[{connection.alias!r}] uses {connection.vendor!r}, which is not supported. Set "
+        "the queue's DATABASE to a SQLite, PostgreSQL, MariaDB or MySQL database."
     )

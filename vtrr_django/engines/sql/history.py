@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob
+from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.known import MOST_KEYS, Known, find_known
 from vtrr_django.engines.sql.models import CompletedJob, FailedJob
 from vtrr_django.engines.sql.packets import packets, text_length
@@ -106,9 +107,9 @@ def timed_out(job: Ended, at: int) -> End:
     """
     death = Death(
         reason=(
-            f"lease ran out {job.timeouts} times, the most MAX_TIMEOUTS allows; "
-            f"last held by worker {job.claimed_by or 'unknown'}. The job probably kills its "
-            "worker, or outlives its hard time limit."
+            f"The lease expired {pluralize(job.timeouts, 'time')}, reaching MAX_TIMEOUTS. Check "
+            "whether the job crashes its worker or exceeds its hard time limit. Last worker: "
+            f"{job.claimed_by or 'unknown'}."
         ),
         error_class=LEASE_TIMEOUT,
     )
@@ -284,6 +285,15 @@ class History:
             )
             found |= {row[0]: NewJob(*row) for row in rows}
         return [found[job_id] for job_id in ids if job_id in found]
+
+    def failed_job_ids(self, partition_key: str) -> list[str]:
+        """Return the ids of one tenant's failed jobs, oldest first."""
+        rows = self.store.read(
+            f"SELECT id FROM {FAILED} WHERE queue = %s AND partition_key = %s "
+            "ORDER BY failed_at, seq",
+            [self.name, partition_key],
+        )
+        return [job_id for (job_id,) in rows]
 
     def counts(self) -> dict[str, int]:
         """Return how many jobs are kept: ``{"completed": n, "failed": m}``."""

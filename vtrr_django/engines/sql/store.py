@@ -18,6 +18,7 @@ from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.patience import busy_until, found_locked, found_open, patience_with
@@ -115,7 +116,8 @@ class Store:
             return connections[self.alias]
         except ConnectionDoesNotExist as error:
             raise ConfigurationError(
-                f"expected DATABASE to be one of {', '.join(connections)}, got {self.alias!r}"
+                f"DATABASE must be an alias in DATABASES ({', '.join(connections)}), not "
+                f"{self.alias!r}."
             ) from error
 
     @cached_property
@@ -225,22 +227,22 @@ class Store:
         if seconds is not None and self.dialect.serial:
             found_locked(self.alias, seconds)
         raise StoreUnavailable(
-            f"database {self.alias!r} is still contended after {MAX_ATTEMPTS - tries_left} "
-            f"attempts: {problem}"
+            f"Database {self.alias!r} is still busy after "
+            f"{pluralize(MAX_ATTEMPTS - tries_left, 'attempt')}: {problem}"
         ) from problem
 
     def _raise_unless_contended(self, error: Exception) -> None:
         """Raise what it is if trying the same again is no use."""
         if is_missing_table(error):
             raise StoreUnavailable(
-                f"database {self.alias!r} lacks tables of vtrr_django; run "
-                f"manage.py migrate --database {self.alias} ({error})"
+                f'Database {self.alias!r} is missing vtrr_django tables. Run "manage.py migrate '
+                f'--database {self.alias}". Error: {error}'
             ) from error
         if isinstance(error, ProgrammingError):
             raise error
         if not is_contention(error):
             self._drop_broken_connection()
-            raise StoreUnavailable(f"database {self.alias!r} did not answer: {error}") from error
+            raise StoreUnavailable(f"Database {self.alias!r} is unavailable: {error}") from error
 
     def _persist_inside(self, attempt: Callable[[], T]) -> T:
         """Call ``attempt`` inside the caller's transaction, which only the caller can restart."""
@@ -250,9 +252,8 @@ class Store:
             except Conflict as error:
                 problem = error
         raise StoreUnavailable(
-            f"{problem}, and this transaction does not see them: others stored them after it "
-            "began, and its isolation level shows it the past. Enqueue in a transaction of its "
-            "own, or use READ COMMITTED"
+            f"{problem} The current transaction cannot see that change because of its isolation "
+            "level. Use a separate transaction or READ COMMITTED."
         ) from problem
 
     def _drop_broken_connection(self) -> None:

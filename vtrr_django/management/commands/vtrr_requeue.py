@@ -1,7 +1,8 @@
-"""``vtrr_requeue``: bring dead letters back to life."""
+"""The ``vtrr_requeue`` command."""
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
@@ -12,43 +13,75 @@ from vtrr_django.management.commands._base import (
     add_queue_argument,
     chosen_queue,
     count,
+    shown,
 )
-from vtrr_django.queue import Queue
+from vtrr_django.queue import MOST_PER_REQUEUE, Queue
 
 BATCH = 1000
 
 
 class Command(QueueCommand):
-    """Requeue dead letters, by id or all of them."""
+    """Requeue failed jobs by id, by tenant or for a whole queue."""
 
     what, did = "job", "requeued"
-    help = "Bring dead letters back with a fresh budget of attempts."
+    help = "Requeues failed jobs and resets their retry counts."
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the arguments."""
-        parser.add_argument("ids", nargs="*", metavar="ID", help="A dead letter's job id.")
+        parser.add_argument("ids", nargs="*", metavar="ID", help="The id of a failed job.")
         add_queue_argument(parser)
-        parser.add_argument("--all", action="store_true", help="All of them, the oldest first.")
         parser.add_argument(
-            "--limit", type=int, metavar="N", help="With --all: no more than the N oldest."
+            "--partition",
+            metavar="KEY",
+            help='Requeue the failed jobs of this tenant. Use "" for jobs without a tenant.',
+        )
+        parser.add_argument(
+            "--all", action="store_true", help="Requeue all failed jobs, oldest first."
+        )
+        parser.add_argument(
+            "--limit",
+            type=int,
+            metavar="N",
+            help="Requeue at most N jobs, oldest first. Requires --all or --partition.",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Requeue, and say how many."""
-        ids, limit = options["ids"], options["limit"]
-        if bool(ids) == options["all"]:
-            raise CommandError("expected ids of dead letters or --all, got both or neither")
-        if limit is not None and (ids or limit < 1):
-            raise CommandError(f"--limit: expected 1 or more, together with --all, got {limit}")
+        """Requeue the jobs and print their number."""
+        ids, limit, key = options["ids"], options["limit"], options["partition"]
+        if ids and (options["all"] or key is not None or limit is not None):
+            raise CommandError("Job ids cannot be combined with --all, --partition or --limit.")
+        if not ids and not options["all"] and key is None:
+            raise CommandError("Specify job ids, --partition or --all.")
+        if limit is not None and limit < 1:
+            raise CommandError(f"--limit must be at least 1, not {limit}.")
         queue = chosen_queue(options["queue"])
-        done = queue.requeue(ids) if ids else _requeue_all(queue, limit)
-        self.say(f"Requeued {count(len(done), 'job')} of queue {queue.name}.", options)
+        if key is None:
+            done = queue.requeue(ids) if ids else _requeue_all(queue, limit)
+            scope = f"in queue {queue.name}"
+        else:
+            done = _requeue_tenant(queue, key, limit)
+            scope = f"for tenant {shown(key)} in queue {queue.name}"
+        if done or key is None:
+            self.say(f"Requeued {count(len(done), 'job')} {scope}.", options)
+        else:
+            self.say(f"There are no failed jobs to requeue {scope}.", options)
         missed = sorted(set(ids) - set(done))
         if missed:
             raise CommandError(
-                f"expected ids of dead letters of queue {queue.name}, got others too: "
-                f"{', '.join(missed)}"
+                f"Not found among the failed jobs in queue {queue.name}: {', '.join(missed)}"
             )
+
+
+def _requeue_tenant(queue: Queue, key: str, limit: int | None) -> list[str]:
+    # Use as few calls as possible, because a later call also sees jobs that have failed again.
+    done: list[str] = []
+    with so_far(lambda: len(done)):
+        while size := min(MOST_PER_REQUEUE, (limit or sys.maxsize) - len(done)):
+            batch = queue.requeue(partition_key=key, limit=size)
+            done += batch
+            if len(batch) < size:
+                break
+    return done
 
 
 def _requeue_all(queue: Queue, limit: int | None) -> list[str]:
