@@ -87,7 +87,7 @@ class Discard(Exception):
         reason: The failure reason to store with the job.
     """
 
-    def __init__(self, reason: str = "Discarded by the task.") -> None:
+    def __init__(self, reason: str = "discarded by the job") -> None:
         self.reason = reason
         super().__init__(reason)
 

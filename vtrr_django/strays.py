@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable
 from typing import Final
 
+from django.utils.translation import gettext, ngettext
+
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import Stray
 from vtrr_django.engines.base import Engine
@@ -77,24 +79,32 @@ def told(strays: Iterable[Stray]) -> list[str]:
     sentences = [_told(one) for one in strays[:MOST_NAMED]]
     more = len(strays) - MOST_NAMED
     if more > 0:
-        sentences.append(
-            f"{more:,} more {'queue has' if more == 1 else 'queues have'} orphaned jobs."
+        text = ngettext(
+            "%(count)d more queue has orphaned jobs.",
+            "%(count)d more queues have orphaned jobs.",
+            more,
         )
+        sentences.append(text % {"count": more})
     return sentences
 
 
 def _told(stray: Stray) -> str:
-    counts = ((stray.ready, "ready"), (stray.scheduled, "scheduled"), (stray.leased, "leased"))
-    jobs = ", ".join(f"{count:,} {state}" for count, state in counts if count)
-    left = f"Queue {stray.queue} has orphaned jobs in {stray.place}: {jobs}."
-    if stray.queue in get_settings().queues:
-        return (
-            f"{left} No worker will run them because the queue now stores its jobs elsewhere. "
-            f"Restore the previous settings of VTRR['QUEUES'][{stray.queue!r}] until they have "
-            "run."
-        )
-    return (
-        f"{left} No worker will run them because the queue is not configured. Add {stray.queue!r} "
-        "back to VTRR['QUEUES'], then let workers run them or delete them with \"manage.py "
-        f'vtrr_purge --queue {stray.queue}".'
+    counts = (
+        (stray.ready, gettext("%(count)s ready")),
+        (stray.scheduled, gettext("%(count)s scheduled")),
+        (stray.leased, gettext("%(count)s leased")),
     )
+    jobs = ", ".join(text % {"count": f"{count:,}"} for count, text in counts if count)
+    if stray.queue in get_settings().queues:
+        message = gettext(
+            "Queue %(queue)s has orphaned jobs in %(place)s: %(jobs)s. No worker will run them "
+            "because the queue now stores its jobs elsewhere. Restore the previous settings of "
+            "VTRR['QUEUES']['%(queue)s'] until they have run."
+        )
+    else:
+        message = gettext(
+            "Queue %(queue)s has orphaned jobs in %(place)s: %(jobs)s. No worker will run them "
+            "because the queue is not configured. Add '%(queue)s' back to VTRR['QUEUES'], then "
+            'let workers run them or delete them with "manage.py vtrr_purge --queue %(queue)s".'
+        )
+    return message % {"queue": stray.queue, "place": stray.place, "jobs": jobs}

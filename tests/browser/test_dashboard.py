@@ -176,7 +176,7 @@ def test_pause_and_resume(board, browser, queue):
     board.enter(queue.name)
     assert {row[0]: row[2] for row in board.rows("partitions")} == {"acme": "2", "globex": "1"}
 
-    for state in ("paused", "running"):
+    for state in ("paused", "active"):
         assert queue.name in board.act("#pause")
         browser.wait_for(f"#state.{state}")
         assert queue.depth().paused == (state == "paused")

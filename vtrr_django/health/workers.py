@@ -7,6 +7,8 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Final
 
+from django.utils.translation import gettext
+
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.figures.reading import ALIVE, SeenWorker, Totals
@@ -111,19 +113,19 @@ def _stalled(
         return None
     longest = max(waited_in_vain(look.waited(one), totals) for one in ready)
     since = min(_idle_seconds(worker, totals) for worker in idle)
-    cure = (
-        "Restart them if this continues."
-        if celery is None
-        else (
+    # The admin's queue page shows this finding, so it is translated.
+    problem = gettext(
+        "Some workers have not started a job for %(idle)s, although jobs have been ready for "
+        "%(wait)s: %(workers)s."
+    ) % {"idle": duration(since), "wait": duration(longest), "workers": _named(idle)}
+    if celery is None:
+        fix = gettext("Restart them if this continues.")
+    else:
+        fix = gettext(
             "Triggers may have been lost. Check that the broker is available and that workers "
-            f"consume the Celery queue {celery}."
-        )
-    )
-    return _finding(
-        "critical",
-        f"Some workers have not started a job for {duration(since)}, although jobs have been "
-        f"ready for {duration(longest)}: {_named(idle)}. {cure}",
-    )
+            "consume the Celery queue %(queue)s."
+        ) % {"queue": celery}
+    return _finding("critical", f"{problem} {fix}")
 
 
 def _idle(look: Look, totals: Totals) -> list[SeenWorker]:

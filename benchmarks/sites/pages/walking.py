@@ -111,7 +111,7 @@ def _walk_list(visitor: Visitor, model: Any, moment: str, tenants: list[str]) ->
         if pages and not query.keys() & {"p", "o"}:
             visitor.get(f"{kind}, {name}, last page", here, **{**query, "p": str(max(pages))})
         onward = None
-        for label in ("Older ones", "Look further back"):
+        for label in ("Show older jobs", "Search older jobs"):
             onward = onward or _link(text, label, here)
         if onward is not None:
             visitor.get(f"{kind}, {name}, further back", onward)

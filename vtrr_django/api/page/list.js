@@ -1,6 +1,6 @@
 // -- the page of all queues -------------------------------------------------------
 
-const stateOf = (queue) => (queue.trouble ? "trouble" : queue.paused ? "paused" : "running");
+const stateOf = (queue) => (queue.trouble ? "trouble" : queue.paused ? "paused" : "active");
 
 const oldestWait = (row) => (row.ready ? duration(row.oldest_wait_seconds) : NOTHING);
 

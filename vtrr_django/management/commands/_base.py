@@ -15,6 +15,7 @@ from django.db import connections
 
 from vtrr_django.conf import get_config
 from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.intake import declared_shares
 from vtrr_django.models import Job
@@ -110,7 +111,7 @@ class EachQueue:
 def told_of(error: Exception, what: str, did: str) -> str:
     """Return what is said of an error, and how much was done before it."""
     done = error.done if isinstance(error, VTRRError) else 0
-    amount = count(done, what) if what else "successfully"
+    amount = pluralize(done, what) if what else "successfully"
     before = f"{did.capitalize()} {amount}, but then an error occurred. "
     return (before if done else "") + str(error).strip()
 
@@ -213,11 +214,6 @@ def shown(partition_key: str) -> str:
     return partition_key or '""'
 
 
-def count(number: int, what: str, plural: str = "") -> str:
-    """Return ``1 job``, ``1,200 jobs``."""
-    return f"{number:,} {what if number == 1 else plural or what + 's'}"
-
-
 def waiting(queue: Queue, key: str | None) -> tuple[int, int]:
     """Return how many jobs of a queue, or of one partition, are ready and scheduled."""
     if key is None:
@@ -260,6 +256,6 @@ def pruned(queue: Queue) -> str:
     """Prune a queue's history; return what that removed."""
     removed = queue.prune()
     return (
-        f"Removed {count(removed['completed'], 'completed job')} and "
-        f"{count(removed['failed'], 'failed job')} from queue {queue.name}."
+        f"Removed {pluralize(removed['completed'], 'completed job')} and "
+        f"{pluralize(removed['failed'], 'failed job')} from queue {queue.name}."
     )

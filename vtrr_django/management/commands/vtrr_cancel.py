@@ -6,11 +6,11 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
     chosen_queue,
-    count,
 )
 
 
@@ -32,7 +32,7 @@ class Command(QueueCommand):
         """Cancel, and say how many."""
         queue = chosen_queue(options["queue"])
         done = queue.cancel(options["ids"])
-        self.say(f"Cancelled {count(len(done), 'job')} in queue {queue.name}.", options)
+        self.say(f"Cancelled {pluralize(len(done), 'job')} in queue {queue.name}.", options)
         missed = sorted(set(options["ids"]) - set(done))
         if missed:
             raise CommandError(

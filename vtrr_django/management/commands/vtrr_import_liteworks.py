@@ -14,12 +14,11 @@ from vtrr_django.contrib.liteworks.report import Fate, Report
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.contrib.liteworks.takeover import Choices, TakeOver
 from vtrr_django.contrib.liteworks.telling import CHANGED, about_file, about_rows
-from vtrr_django.domain.values import check_partition_key
+from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
     chosen_queue,
-    count,
 )
 from vtrr_django.management.commands._table import table
 from vtrr_django.queue import Queue
@@ -231,7 +230,9 @@ def _problems(report: Report) -> str:
     refused, more = report.total(Fate.REFUSED), ""
     if refused > len(report.problems):
         more = f"\n  ... and {refused - len(report.problems):,} more"
-    return f"{count(refused, 'row')} cannot be imported:\n  " + "\n  ".join(report.problems) + more
+    return (
+        f"{pluralize(refused, 'row')} cannot be imported:\n  " + "\n  ".join(report.problems) + more
+    )
 
 
 def _refusal(report: Report) -> str:

@@ -6,12 +6,12 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
     add_queue_argument,
     chosen_queue,
-    count,
     of_partition,
     waiting,
 )
@@ -35,7 +35,7 @@ class Command(QueueCommand):
             "--no-input",
             action="store_false",
             dest="interactive",
-            help="Do not prompt for confirmation. Default: prompt.",
+            help="Do not prompt for confirmation.",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -47,12 +47,12 @@ class Command(QueueCommand):
                 self.say(f"There are no waiting jobs for {of_partition(key, queue)}.", options)
                 return
             self._ask(
-                f"This will permanently delete {count(ready + scheduled, 'job')} ({ready:,} "
+                f"This will permanently delete {pluralize(ready + scheduled, 'job')} ({ready:,} "
                 f"ready, {scheduled:,} scheduled) from {of_partition(key, queue)}, plus any that "
                 "are enqueued in the meantime."
             )
         removed = queue.purge(key)
-        self.say(f"Deleted {count(removed, 'job')} from {of_partition(key, queue)}.", options)
+        self.say(f"Deleted {pluralize(removed, 'job')} from {of_partition(key, queue)}.", options)
 
     def _ask(self, what: str) -> None:
         self.stdout.write(what)

@@ -6,6 +6,7 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import so_far
 from vtrr_django.management.commands._base import (
     PRUNED,
@@ -13,7 +14,6 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
     chosen_queues,
-    count,
     pruned,
 )
 from vtrr_django.queue import Queue
@@ -35,7 +35,7 @@ class Command(QueueCommand):
         parser.add_argument(
             "--prune",
             action="store_true",
-            help="Also prune the history, as vtrr_prune does. Default: off.",
+            help="Also prune the history, as vtrr_prune does.",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -47,7 +47,7 @@ class Command(QueueCommand):
         each = EachQueue(chosen_queues(options["queue"]))
         each.do(
             lambda queue: self.say(
-                f"Reclaimed {count(_reclaim(queue), 'expired lease')} in queue {queue.name}.",
+                f"Reclaimed {pluralize(_reclaim(queue), 'expired lease')} in queue {queue.name}.",
                 options,
             ),
             *("lease", "reclaimed"),

@@ -7,12 +7,12 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import so_far
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
     chosen_queue,
-    count,
     shown,
 )
 from vtrr_django.queue import MOST_PER_REQUEUE, Queue
@@ -62,7 +62,7 @@ class Command(QueueCommand):
             done = _requeue_tenant(queue, key, limit)
             scope = f"for tenant {shown(key)} in queue {queue.name}"
         if done or key is None:
-            self.say(f"Requeued {count(len(done), 'job')} {scope}.", options)
+            self.say(f"Requeued {pluralize(len(done), 'job')} {scope}.", options)
         else:
             self.say(f"There are no failed jobs to requeue {scope}.", options)
         missed = sorted(set(ids) - set(done))

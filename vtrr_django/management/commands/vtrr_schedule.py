@@ -25,14 +25,14 @@ class Command(QueueCommand):
         parser.add_argument(
             "--dry-run",
             action="store_true",
-            help="Show the changes without saving them. Default: save them.",
+            help="Show the changes without saving them.",
         )
         parser.add_argument(
             "--remove",
             action="store_true",
             help=(
                 "Remove all periodic tasks that vtrr-django created, such as before uninstalling "
-                "it. The next migrate recreates them. Default: off."
+                "it. The next migrate recreates them."
             ),
         )
 

@@ -57,7 +57,7 @@ class Command(QueueCommand):
         parser.add_argument(
             "--partitions",
             action="store_true",
-            help="Also list up to 1,000 tenants per queue, most ready jobs first. Default: off.",
+            help="Also list up to 1,000 tenants per queue, most ready jobs first.",
         )
         how = parser.add_mutually_exclusive_group()
         how.add_argument(

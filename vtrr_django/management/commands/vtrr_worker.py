@@ -15,12 +15,12 @@ from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config
 from vtrr_django.connections import DjangoHooks, pool_size
+from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
     chosen_queues,
-    count,
     refuse_without_tables,
 )
 from vtrr_django.management.commands._logging import log_to_stderr
@@ -72,7 +72,7 @@ class Command(QueueCommand):
             action="store_true",
             help=(
                 "Restart when the code changes, and return running jobs to the queue. For "
-                "development. Cannot be combined with --burst or --max-jobs. Default: off."
+                "development. Cannot be combined with --burst or --max-jobs."
             ),
         )
         parser.add_argument(
@@ -228,8 +228,8 @@ def _sentence(summary: WorkerSummary) -> str:
         for field in fields(summary)
         if field.name not in {"jobs", "released", "aborted"} and getattr(summary, field.name)
     ]
-    told = f"Ran {count(summary.jobs, 'job')}"
+    told = f"Ran {pluralize(summary.jobs, 'job')}"
     told += f": {', '.join(ends)}." if ends else "."
     if summary.released:
-        told += f" Returned {count(summary.released, 'job')} to the queue."
+        told += f" Returned {pluralize(summary.released, 'job')} to the queue."
     return told
