@@ -1,4 +1,4 @@
-"""The README's proxy with TLS: its block in a real nginx, before a real server."""
+"""Run the nginx configuration from docs/http.md in front of a real server."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ import pytest
 from tests import services
 from tests.api.server import JOB, JSON, running_server
 from tests.api.signing import SECRET, encoded, headers, staff
+from tests.docs.pages import read
 from tests.ports import claim_port
 from tests.races.threads import Background
 from tests.races.waiting import PATIENCE, until
-from tests.test_readme import section
 from vtrr_django.client import RemoteQueue
 from vtrr_django.models import Job, Nonce
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
-[BLOCK] = re.findall(r"```nginx\n(.*?)```", section("HTTP"), re.DOTALL)
+[BLOCK] = re.findall(r"```nginx\n(.*?)```", read("http"), re.DOTALL)
 [NAME] = re.findall(r"server_name (\S+);", BLOCK)
 VTRR = {
     "SECRET": SECRET,
@@ -125,7 +125,7 @@ def certificate(tmp_path_factory):
 
 
 def configuration(port: int, server: int, certificate: tuple[Path, Path]) -> str:
-    """Return the block of the README, with what is different here."""
+    """Return the documented configuration with this test's ports and certificate."""
     found = BLOCK
     for pattern, here in (
         (r"(?<=listen )443(?= ssl;)", f"127.0.0.1:{port}"),
@@ -299,7 +299,7 @@ def below(*lines: str, ends: str = "") -> Callable[[str], str]:
 
 
 def test_below_a_path_as_written(proxied):
-    text = " ".join(section("HTTP").split())
+    text = " ".join(read("http").split())
     name = "/jobs/"
     [line] = re.findall(r"`(proxy_set_header SCRIPT_NAME .+?;)`", text)
     proxy = proxied(below(line))

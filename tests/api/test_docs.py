@@ -1,0 +1,58 @@
+"""Run the examples of the HTTP API and client pages against a real server."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from typing import Any
+
+from tests import services
+from tests.docs.pages import blocks, read
+from vtrr_django.api.operations import OPERATIONS
+from vtrr_django.domain.signature import canonical, sign
+
+HTTP = read("http")
+[SECRET] = re.findall(r"For the secret\s`(.+?)`", HTTP)
+
+
+def test_the_curl_and_client_examples(serve):
+    for program in ("bash", "curl", "openssl"):
+        services.need_program(program)
+    server = serve(vtrr={"SECRET": SECRET, "QUEUES": {"default": {}}})
+
+    def run(interpreter, script):
+        assert script.count("http://127.0.0.1:8000") == 1
+        return subprocess.check_output(
+            [interpreter, "-c", script.replace("http://127.0.0.1:8000", server.address)],
+            env={"PATH": os.environ["PATH"], "SECRET": SECRET},
+            text=True,
+            timeout=120,
+        )
+
+    script = "".join(blocks("http", "bash"))
+    responses = re.findall(r"^# (.*)$", script, re.MULTILINE)
+    assert run("bash", script).replace("\n", "") == "".join(responses)
+    [client] = blocks("client", "python")
+    assert run(sys.executable, client) == "Emailing ann@example.com\n"
+
+
+def test_the_worked_example_of_a_signature_is_right():
+    [message] = re.findall(r"```text\n(POST\n.*?)\n```", HTTP, re.DOTALL)
+    [signature] = re.findall(r"`([0-9a-f]{64})`", HTTP)
+    method, path, query, timestamp, nonce, body = message.split("\n")
+    built = canonical(method, path, query, timestamp=timestamp, nonce=nonce, body=body.encode())
+    assert built == message.encode()
+    assert sign(SECRET, built) == signature
+
+
+def test_the_table_names_every_request():
+    said: set[tuple[Any, str]] = set()
+    for cell in re.findall(r"^\| (`(?:GET|POST|DELETE|PATCH) .*?) \|", HTTP, re.MULTILINE):
+        method, _, first = re.findall(r"`(.*?)`", cell)[0].partition(" ")
+        said |= {
+            (method, path.partition("?")[0]) for path in (first, *re.findall(r"`(/.*?)`", cell))
+        }
+    known = {(one.method, one.path) for one in OPERATIONS}
+    assert said == known | {("GET", "/"), ("GET", "/openapi.json")}

@@ -1,0 +1,151 @@
+"""Follow the quick start in a new project, then run each page's examples in a copy of it."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.docs.pages import PAGES, ROOT, blocks, section
+from tests.races.waiting import until
+
+WORK = "queue.worker(burst=True).run()\n"
+
+# Page -> code to run after its examples, and what that must print.
+EXPECTED = {
+    "tasks": (
+        WORK + "print('scheduled', queue.stats()['scheduled'])",
+        "Processing c.pdf for acme\nEmailing ann@example.com\nscheduled 1",
+    ),
+    "tenants": (
+        (
+            "process_upload.enqueue('x', partition_key='acme')\n"
+            "print('share', queue.partitions()[0].share)"
+        ),
+        "share 3",
+    ),
+    "periodic-jobs": (
+        "import celery\n"
+        "entry = settings.CELERY_BEAT_SCHEDULE['nightly']\n"
+        "celery.current_app.tasks[entry['task']].apply(kwargs=entry['kwargs']).get()\n" + WORK,
+        "Processing nightly.csv for globex",
+    ),
+    "monitoring": (
+        "print(client.get('/health/').json(), 'vtrr_store_up' in client.get('/metrics/').text)",
+        "{'status': 'ok'} True",
+    ),
+    "admin": (
+        "client.force_login(User.objects.create_superuser('root'))\n"
+        "process_upload.enqueue('x', partition_key=str(User.objects.create_user('Initech').pk))\n"
+        + WORK
+        + "print(client.get('/admin/vtrr_django/completedjob/').text)",
+        "Initech",
+    ),
+    "settings": ("print(get_queue('reports').config.completed_retention)", "50000"),
+    "commands": ("print('limit', queue.partitions()[0].limit)", "limit 4"),
+}
+
+IMPORTS = """
+from django.conf import settings
+from django.contrib.auth.models import User
+from django.test import Client
+from uploads.tasks import get_queue, process_upload, queue
+client = Client(headers={"host": "localhost"})
+"""
+
+
+def environment():
+    return {
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+        "PYTHONPATH": str(ROOT),
+    }
+
+
+def shell(folder, script):
+    result = subprocess.run(
+        ["sh", "-ec", script],
+        cwd=folder,
+        env=environment(),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert result.returncode == 0, result.stdout
+    return result.stdout
+
+
+def add_files(project, page):
+    """Append each block that starts with a file name to that file. Return the other blocks."""
+    snippets = ""
+    for code in blocks(page, "python"):
+        if name := re.match(r"# (\S+\.py)\n", code):
+            with (project / name[1]).open("a") as file:
+                file.write(code)
+        else:
+            snippets += code
+    return snippets
+
+
+@pytest.fixture(scope="module")
+def quick_start(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("docs")
+    text = section("README", "Quick start")
+    create, run = (code for code in blocks("README", "console") if code in text)
+    shell(folder, create)
+    assert add_files(folder / "mysite", "README") == ""
+    return folder / "mysite", shell(folder / "mysite", run)
+
+
+@pytest.fixture
+def project(quick_start, tmp_path):
+    return shutil.copytree(quick_start[0], tmp_path / "mysite")
+
+
+def test_quick_start(quick_start):
+    _, output = quick_start
+    [expected] = blocks("README", "text")
+    assert re.findall(r"Processing .*", output) == expected.splitlines()
+    assert "vtrr.W" not in output
+
+
+@pytest.mark.parametrize("page", EXPECTED)
+def test_python_examples(project, page):
+    code, expected = EXPECTED[page]
+    (project / "examples.py").write_text(add_files(project, page) + IMPORTS + code)
+    assert expected in shell(project, "python manage.py shell -c 'import examples'")
+
+
+def test_redis_and_celery(project, own_redis):
+    server = own_redis()
+    add_files(project, "redis-and-celery")
+    add_files(project, "testing")
+    settings = project / "mysite/settings.py"
+    settings.write_text(settings.read_text().replace(":6379/", f":{server.port}/"))
+
+    assert "Ran 1 test" in shell(project, "python manage.py test")
+    assert server.client().info("keyspace") == {}, "The documented test must not use Redis."
+
+    *enqueue, command = blocks("redis-and-celery", "console")[-1].splitlines()
+    shell(project, "\n".join(enqueue))
+    log = project / "celery.log"
+    with (
+        log.open("w") as output,
+        subprocess.Popen(
+            command.split(), cwd=project, env=environment(), stdout=output, stderr=output
+        ) as worker,
+    ):
+        try:
+            until(lambda: "Processing d.pdf for acme" in log.read_text(), log.read_text)
+        finally:
+            worker.terminate()
+
+
+def test_no_page_has_untested_python():
+    # tests/api/test_docs.py runs the client's example. The one in contributing.md is a test.
+    others = {"README", "redis-and-celery", "testing", "client", "contributing"}
+    assert {page for page in PAGES if blocks(page, "python")} == {*EXPECTED, *others}
