@@ -380,11 +380,18 @@ def _import(path: str, where: str) -> Any:
 def _refuse_unknown(value: Mapping[Any, Any], known: Iterable[str], path: str) -> None:
     names = list(known)
     for key in value:
-        if key not in names:
-            raise ConfigurationError(
-                f"{path}[{key!r}]: Unknown setting.{_nearest(str(key), names)} "
+        if key in names:
+            continue
+        if key in _TOP_KEYS:
+            problem = f"This is a global setting. Move it to VTRR[{key!r}]."
+        elif key in _QUEUE_KEYS or key in _ENGINE_OPTIONS:
+            problem = f"This is a queue setting. Move it to VTRR['QUEUES'][name][{key!r}]."
+        else:
+            problem = (
+                f"Unknown setting.{_nearest(str(key), names)} "
                 f"Valid settings are {', '.join(sorted(names))}."
             )
+        raise ConfigurationError(f"{path}[{key!r}]: {problem}")
 
 
 def _nearest(name: str, known: Iterable[str]) -> str:

@@ -113,6 +113,7 @@ class TaskOptions:
             raise TypeError(
                 f"Tasks do not support {', '.join(unknown)}. The supported options are "
                 f"{', '.join(allowed)}."
+                + (" Remove bind=True: tasks always receive self." if "bind" in unknown else "")
             )
         if "autoretry_for" in given:
             one = given["autoretry_for"]

@@ -137,7 +137,8 @@ class Task(Runnable):
         except TypeError as error:
             raise ValidationError(
                 path or "args",
-                f"The arguments do not match {self.name}{self._signature}: {error}.",
+                f"The arguments do not match {self.name}{self._signature}: {error}. "
+                "The function's first parameter is self, which is passed automatically.",
             ) from None
         # Whether arguments fit is a matter of their number and names; a bulk has few of those.
         if len(self._fitting) < _MOST_FITTING:

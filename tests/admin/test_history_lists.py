@@ -87,9 +87,9 @@ def test_search(alias, root):
 
 @on_databases()
 def test_search_by_error_class(alias, root):
-    [value] = add_failed(alias, "one", error_class="builtins.ValueError", partition_key="3")
+    [value] = add_failed(alias, "one", error_class="builtins.ValueError", partition_key="lib")
     [http] = add_failed(alias, "two", error_class="urllib3.exceptions.HTTPError")
-    [task] = add_failed(alias, "one", task_name="shop.http_get", error_class="shop.Überlauf")
+    [task] = add_failed(alias, "one", task_name="s3.http_get", error_class="shop.Überlauf")
 
     expected = {
         "q=+valueERROR+": [value],
@@ -100,7 +100,8 @@ def test_search_by_error_class(alias, root):
         "q=Error&queue=two": [http],
         "q=Überlauf": [task],
         "q=%25": [],
-        "q=3": [value],  # A tenant key takes precedence.
+        "q=lib": [value],  # A tenant key takes precedence.
+        "q=3": [],  # A number is a key, even if that tenant has no failed jobs left.
     }
     assert_lists(root, FAILED, expected)
     run(root, "discard", "?q=valueerror")

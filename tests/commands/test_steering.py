@@ -270,6 +270,7 @@ def test_pause_and_resume_a_partition(only_mails):
     put(only_mails, 1, "other")
     said = call("vtrr_pause", "--partition=acme")
     assert numbers(said) == [1, 0]
+    assert "paused" in call("vtrr_resume"), "Resuming the queue leaves the tenant paused."
     assert [job.partition_key for job in only_mails.mails.lease(2)] == ["other"]
     call("vtrr_resume", "--partition=acme")
     assert [job.partition_key for job in only_mails.mails.lease(2)] == ["acme"]

@@ -26,7 +26,7 @@ def queue_buttons(
     about = gettext("Queue %(queue)s") % {"queue": name}
     buttons = []
     if stats is not None and visit.may(STEER):
-        for label, what in (_toggle(stats.paused), (gettext("Reclaim now"), "reclaim")):
+        for label, what in (_toggle(stats.paused), (gettext("Reclaim expired leases"), "reclaim")):
             url = links.to("do", name, what)
             buttons.append(Button(label=label, url=url, fields=fields, about=about))
     if stats is not None and failed and visit.may(REQUEUE):

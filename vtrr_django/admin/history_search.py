@@ -105,7 +105,7 @@ class Selection:
     def knowing(self, tasks: Iterable[str]) -> Selection:
         """Return this selection with the tasks that its search finds among ``tasks``."""
         wanted = self.term.strip().lower()
-        if not wanted:
+        if not wanted or wanted.isdecimal():  # Tenant "3" must not match the task s3_upload.
             return self
         return replace(self, tasks=tuple(sorted(name for name in tasks if wanted in name.lower())))
 
@@ -113,14 +113,15 @@ class Selection:
         """Search error classes too, unless the term is a job ID, msg_id or tenant key.
 
         Those are found through an index anywhere in the table, while error classes need a scan.
-        Also, a search for tenant "3" must not select the urllib3 errors of other tenants.
+        A number is always a key: tenant "3" must not select other tenants' urllib3 errors.
         """
-        if model is not FailedJob or not 0 < len(self.term.strip()) <= _LONGEST:
+        term = self.term.strip()
+        if model is not FailedJob or term.isdecimal() or not 0 < len(term) <= _LONGEST:
             return self
         table = rows_in(model, database_of(self.queue))
         rows = table.filter(_some_queue(queues if self.queue is None else [self.queue]))
         exact = [
-            Exists(rows.filter(**{f"{column}__in": {self.term, self.term.strip()}}))
+            Exists(rows.filter(**{f"{column}__in": {self.term, term}}))
             for column in ("id", "msg_id", "partition_key")
         ]
         return replace(self, search_errors=not any(table.values_list(*exact).first() or ()))
@@ -210,6 +211,11 @@ class Selection:
     def in_words(self) -> str:
         """Return the selection as people say it; "" for everything."""
         key = self.partition
+        search = (
+            gettext("error class or task contains")
+            if self.search_errors
+            else gettext("search term")
+        )
         filters = [
             (gettext("queue"), self.queue),
             (gettext("task"), self.task),
@@ -218,7 +224,7 @@ class Selection:
             (gettext("parent job"), self.parent),
             (gettext("failed since"), self.since and f"{self.since:%Y-%m-%d %H:%M}"),
             (gettext("failed before"), self.until and f"{self.until:%Y-%m-%d %H:%M}"),
-            (gettext("search term"), self.term or None),
+            (search, self.term or None),
         ]
         return ", ".join(
             f"{label}: {value or repr('')}" for label, value in filters if value is not None

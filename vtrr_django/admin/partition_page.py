@@ -111,7 +111,7 @@ def _live(visit: Visit, row: Row, trouble: str) -> list[Fact]:
         Fact(label=gettext("Share"), value=number(stats.share)),
         Fact(label=gettext("Concurrency limit"), value=limit),
         Fact(label=gettext("Oldest ready job"), value=duration(row.oldest_wait)),
-        Fact(label=gettext("Virtual time lag"), value=number(round(stats.lag, 2))),
+        Fact(label=gettext("Virtual time lead"), value=number(round(stats.lag, 2))),
     ]
 
 
@@ -128,13 +128,13 @@ def _past(visit: Visit, row: Row, trouble: str) -> list[Fact]:
             about=hour,
         ),
         Fact(
-            label=gettext("Failed"),
+            label=gettext("Failures"),
             value=number(None if trouble else past.failed),
             url=links.ended(FailedJob, **query),
             about=hour,
         ),
         Fact(
-            label=gettext("Completed"),
+            label=gettext("Completions"),
             value=number(None if trouble else past.completed),
             url=links.ended(CompletedJob, **query),
             about=hour,

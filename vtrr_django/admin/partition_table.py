@@ -42,8 +42,8 @@ _COLUMNS: Final = (
     ),
     (
         "lag",
-        gettext_lazy("Lag"),
-        gettext_lazy("Virtual time lag. A tenant with a higher lag gets its next turn later."),
+        gettext_lazy("Lead"),
+        gettext_lazy("Extra service received, in virtual time. Lower values run first."),
     ),
     (
         "seconds",
@@ -170,7 +170,7 @@ class PartitionTable:
             cells=[
                 number(stats.ready),
                 number(stats.scheduled),
-                pair(number(stats.leased), number(stats.limit)),
+                f"{number(stats.leased)} / {'∞' if stats.limit is None else number(stats.limit)}",
                 number(stats.share),
                 duration(row.oldest_wait),
                 pair(duration(row.wait(0.5)), duration(row.p95)),

@@ -142,7 +142,7 @@ def _unattended(queue: Queue, stats: QueueStats, kept: Kept, due: Due) -> list[s
         told.append(
             gettext(
                 "If a worker has died, another worker or Celery beat reclaims its jobs once their"
-                " leases expire. You can also click “Reclaim now”."
+                " leases expire. You can also click “Reclaim expired leases”."
             )
         )
     return told

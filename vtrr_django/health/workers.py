@@ -40,15 +40,14 @@ def judge_workers(look: Look, depth: QueueStats, totals: Totals) -> Finding:
 
 
 def _judged(look: Look, depth: QueueStats, totals: Totals) -> Finding:
-    count = len(look.workers)
-    seen = f"{count:,} {'worker is' if count == 1 else 'workers are'} active.{_last_lease(totals)}"
+    seen = f"Workers seen in the last minute: {len(look.workers):,}.{_last_lease(totals)}"
     if depth.paused:
         return _finding("ok", f"The queue is paused. {seen}")
     if _is_recent(totals.unknown_at, totals):
         return _clueless(look, totals)
     if not depth.ready:
         return _finding("ok", f"{seen} No jobs are ready.")
-    if not count:
+    if not look.workers:
         return _unattended(look, depth, totals)
     idle = _idle(look, totals) if depth.oldest_wait_seconds > STALL_SECONDS else []
     if not idle:

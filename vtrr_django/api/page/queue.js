@@ -69,7 +69,7 @@ const queuePage = {
     figure("Ready", (row) => number(row.ready)),
     figure("Scheduled", (row) => number(row.scheduled)),
     figure("Running / limit", (row) =>
-      number(row.leased) + (row.limit === null ? "" : ` / ${number(row.limit)}`)),
+      `${number(row.leased)} / ${row.limit === null ? "∞" : number(row.limit)}`),
     figure("Share", (row) => number(row.share)),
     figure("Oldest wait", (row) =>
       row.oldest_ready_at ? duration(age(row.oldest_ready_at)) : NOTHING),

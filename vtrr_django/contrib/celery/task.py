@@ -260,7 +260,7 @@ class TriggerTask:
             return Retry(wait, retry.exc)
         run.kept = True
         retry.sig = sent.sig
-        station_of(self.vtrr_queue).runner.log_retry(job, reason, wait)
+        station_of(self.vtrr_queue).runner.log_retry(job, retry.exc, wait)
         return cast("BaseException", retry)
 
     def send_retry_again(self, retried: Mapping[str, Any], pause: float) -> None:

@@ -36,6 +36,6 @@ class Command(QueueCommand):
         missed = sorted(set(options["ids"]) - set(done))
         if missed:
             raise CommandError(
-                f"Only jobs that are waiting in queue {queue.name} can be cancelled. Running, "
-                f"finished or unknown: {', '.join(missed)}"
+                f"These ids were not cancelled: {', '.join(map(repr, missed))}. "
+                f"They are not waiting jobs in queue {queue.name}."
             )

@@ -100,8 +100,8 @@ class Command(QueueCommand):
             default=[],
             metavar="TYPE=NAME",
             help=(
-                "Import payloads of type TYPE as the task or message class NAME. Can be repeated. "
-                "Default: the one with the same name, ignoring the module."
+                "Import payloads of type TYPE as the task or message class NAME. Can be "
+                "repeated. By default, each type maps to the task or class of the same name."
             ),
         )
         what.add_argument(

@@ -24,9 +24,9 @@ class Command(QueueCommand):
 
     help = (
         "Reclaims jobs whose leases have expired, makes due jobs ready, sends missing Celery "
-        "triggers, and writes history and statistics. Workers do this automatically, so use it "
-        "from cron for times when no worker is running. If one queue is unavailable, the others "
-        "are still processed and the exit status is 1."
+        "triggers, and writes history and statistics. Run it from cron if workers aren't always "
+        "running, or if you use Celery without beat. If one queue is unavailable, the others are "
+        "still processed and the exit status is 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:

@@ -68,7 +68,8 @@ class Command(QueueCommand):
         missed = sorted(set(ids) - set(done))
         if missed:
             raise CommandError(
-                f"Not found among the failed jobs in queue {queue.name}: {', '.join(missed)}"
+                f"These ids are not failed jobs in queue {queue.name}: "
+                f"{', '.join(map(repr, missed))}. To select a tenant, use --partition."
             )
 
 

@@ -44,3 +44,9 @@ class Command(QueueCommand):
                     "--partition.",
                     options,
                 )
+            if key is None and any(one.paused and one.ready for one in queue.partitions()):
+                self.say(
+                    "Some tenants are still paused. List them with vtrr_stats --partitions, and "
+                    "resume each with --partition.",
+                    options,
+                )

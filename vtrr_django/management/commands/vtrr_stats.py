@@ -193,7 +193,7 @@ def _queue_row(known: _Known) -> list[object]:
         *(stats.get(key, "-") for key in ("ready", "scheduled", "claimed", "failed", "completed")),
         stats.get("partitions_waiting", "-"),
         _wait(stats["oldest_wait_seconds"] if stats.get("ready") else None),
-        state,
+        state or "active",
     ]
 
 
@@ -213,7 +213,7 @@ def _partition_row(one: PartitionStats) -> list[object]:
         one.share,
         "-" if one.limit is None else f"{one.limit:,}",
         _wait(None if oldest is None else (datetime.now(UTC) - oldest).total_seconds()),
-        "paused" if one.paused else "",
+        "paused" if one.paused else "active",
     ]
 
 

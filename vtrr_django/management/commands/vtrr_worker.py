@@ -81,8 +81,8 @@ class Command(QueueCommand):
             default=0.5,
             metavar="SECONDS",
             help=(
-                "Seconds between polls of an empty queue. A value below 2 grows to 2 while the "
-                "queue stays empty. Default: 0.5."
+                "Seconds between polls. While the queue stays empty, shorter intervals increase "
+                "to 2 seconds. Default: 0.5."
             ),
         )
         parser.add_argument(
@@ -228,7 +228,7 @@ def _sentence(summary: WorkerSummary) -> str:
         for field in fields(summary)
         if field.name not in {"jobs", "released", "aborted"} and getattr(summary, field.name)
     ]
-    told = f"Ran {pluralize(summary.jobs, 'job')}"
+    told = f"Finished {pluralize(summary.jobs, 'job run')}"
     told += f": {', '.join(ends)}." if ends else "."
     if summary.released:
         told += f" Returned {pluralize(summary.released, 'job')} to the queue."
