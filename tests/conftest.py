@@ -144,6 +144,8 @@ def _redis_closes_its_sockets():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(redis.Connection, "_connect", connect_and_keep)
         yield
+    for socket in sockets:  # Otherwise the same can happen in pytest's final collection.
+        socket.close()
 
 
 @pytest.fixture
