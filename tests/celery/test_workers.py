@@ -128,6 +128,11 @@ class AnyPool:
             ("drain", [["retry", 0.1], END], RETRIED, OK),
         )
 
+    def test_a_retry_does_not_log_an_exception_that_the_task_caught(self, site):
+        job_id = site.enqueue("plain", "private", ["catch and retry"], END)
+        [(_, _, text)] = site.heard("attempt log", job_id, count=1)
+        assert "private" not in text
+
     def test_retries_and_failures_are_logged_with_the_task_and_tenant(self, site):
         task = site.tasks["plain"]
         job_id = task.enqueue("logged", ["retry or raise"], partition_key="acme")

@@ -113,7 +113,8 @@ def _words(selection: Selection, total: int, rows: Any, left: Mapping[str, int])
         return f"{jobs(total)} ({filters})"
     rows = rows.exclude(queue__in=left)
     named = [key_of(*row) for row in rows.order_by("seq").values_list("queue", "id")[:NAMED]]
-    return f"{jobs(total)}: {markup.listing(named, total)}"
+    text = gettext("%(jobs)s, listed by queue and ID: %(ids)s")
+    return text % {"jobs": jobs(total), "ids": markup.listing(named, total)}
 
 
 def _subject(asked: Run) -> Mapping[str, str] | None:

@@ -245,7 +245,7 @@ class FailedJobAdmin(HistoryAdmin):
         return format_html(
             '<div>{}<bdi dir="auto" class="vtrr-reason">{}</bdi></div>',
             markup.name(row.error_class),
-            shown,
+            shown.removeprefix(f"{row.error_class.rpartition('.')[2]}: "),
         )
 
     @admin.display(description=gettext_lazy("Failed at"))

@@ -232,6 +232,13 @@ def _wait_and_retry(self: Any, label: str, flag: str) -> None:
     self.retry(countdown=0)
 
 
+def _catch_and_retry(self: Any, label: str) -> None:
+    try:
+        int(label)
+    except ValueError:
+        self.retry(countdown=0)
+
+
 def _retry_or_raise(self: Any, label: str, max_retries: int = 1) -> None:
     raise self.retry(exc=Wanted(label), countdown=0, max_retries=max_retries)
 
@@ -322,6 +329,7 @@ _STEPS = {
     "retry and raise": _retry_and_raise,
     "retry and exit": _retry_and_exit,
     "wait and retry": _wait_and_retry,
+    "catch and retry": _catch_and_retry,
     "retry or raise": _retry_or_raise,
     "send retry slowly": _send_retry_slowly,
     "retry delivered twice": _retry_delivered_twice,
