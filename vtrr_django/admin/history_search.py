@@ -197,11 +197,9 @@ class Selection:
             return _error_class_contains(self.term) | Q(task_name__in=self.tasks)
         terms = [one for one in {self.term, self.term.strip()} if len(one) <= _LONGEST]
         indexed = rows_in(model, alias).filter(some)
-        seqs: set[int] = set()
-        for column in ("id", "msg_id"):
-            named = indexed.filter(**{f"{column}__in": terms})
-            seqs.update(named.values_list("seq", flat=True)[:MOST_FOUND])
-        found = Q(seq__in=seqs)
+        seqs = indexed.values_list("seq", flat=True)
+        named = seqs.filter(id__in=terms).union(seqs.filter(msg_id__in=terms), all=True)
+        found = Q(seq__in=set(named[:MOST_FOUND]))
         if indexed.filter(partition_key__in=terms).exists():
             found |= some & Q(partition_key__in=terms)
         if self.tasks:
