@@ -8,10 +8,12 @@ Environment:
 from __future__ import annotations
 
 import fcntl
+import gc
 import itertools
 import json
 import os
 import shutil
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -73,6 +75,9 @@ else:
 
 if "mariadb" in DATABASES:
     services.install_mysql_driver()
+    # PyMySQL loads the CA certificates for every connection, which takes longer than most tests.
+    if sys.modules["MySQLdb"].__name__ == "pymysql" and not DATABASES["mariadb"]["PASSWORD"]:
+        DATABASES["mariadb"]["OPTIONS"]["ssl_disabled"] = True
 
 CACHES: dict[str, dict[str, Any]] = {
     "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
@@ -119,3 +124,6 @@ STATIC_URL = "static/"
 USE_TZ = True
 # The real hashers are slow on purpose.
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
+
+# Fewer garbage collections speed up pytest and every process that the tests start.
+gc.set_threshold(20_000)

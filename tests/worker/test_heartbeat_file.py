@@ -300,6 +300,7 @@ def test_a_process_refuses_a_path_that_cannot_be_written(tmp_path):
 
 
 @pytest.mark.django_db(transaction=True)
+@pytest.mark.slow
 def test_a_process_that_is_replaced_goes_on_with_it(tmp_path, path):
     began = tmp_path / "began"
     with manage(tmp_path, "vtrr_worker", f"--heartbeat-file={path}") as worker:
