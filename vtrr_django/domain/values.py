@@ -1,8 +1,7 @@
-"""What may be said about a job besides its arguments, each value within its limits.
+"""Validation and conversion of job options such as keys, ids and durations.
 
-One rule for every store: these checks run before anything is written. Each returns the
-value as a plain ``str``, ``int``, ``float`` or ``datetime``, or raises ``ValidationError``
-with the path to the culprit, what was expected and what came.
+Each ``check_`` function returns a plain ``str``, ``int``, ``float`` or ``datetime``, or raises
+``ValidationError``. Always use the returned value, because the input may have another type.
 """
 
 from __future__ import annotations
@@ -11,6 +10,9 @@ import enum
 import json
 import re
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import Any, TypeAlias
+from uuid import UUID
 
 from vtrr_django.domain.job import (
     MAX_ID_LENGTH,
@@ -26,13 +28,24 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.exceptions import ValidationError
 
+Key: TypeAlias = str | int | UUID
+"""A tenant key or an id. Integers and UUIDs are used as their text."""
+
+Duration: TypeAlias = float | Decimal | timedelta
+"""A number of seconds, or a timedelta."""
+
+Timestamp: TypeAlias = datetime | float
+"""An aware datetime, or Unix time in seconds."""
+
 MAX_DELAY = 315_576_000
 """Seconds in ten years: the longest delay, snooze or backoff."""
 
 MIN_SHARE, MAX_SHARE = 0.000_001, 1_000_000
 MIN_DUE_YEAR, MAX_DUE_YEAR = 1970, 2199
+END_OF_DUE_YEARS = int(datetime(MAX_DUE_YEAR + 1, 1, 1, tzinfo=UTC).timestamp())
 MAX_INT32 = 2_147_483_647
 
+_MAX_KEY_BITS = 1024  # too long for any key, but short enough that str() never raises
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff]")  # category Cc, and surrogates
 _JOB_ID = re.compile(rf"[!-~]{{1,{MAX_ID_LENGTH}}}")
 _QUEUE_NAME = re.compile(rf"[A-Za-z0-9_-]{{1,{MAX_QUEUE_NAME_LENGTH}}}")
@@ -91,17 +104,41 @@ def child_path(path: str, key: str | int) -> str:
     return f"{path}[{json.dumps(key)}]"
 
 
+def as_text(value: object) -> Any:
+    """Convert an integer or a UUID to its text. Return other values, and booleans, unchanged."""
+    if isinstance(value, int) and not isinstance(value, bool):
+        # str() would return the name of some enum members.
+        return int.__repr__(value) if value.bit_length() <= _MAX_KEY_BITS else value
+    return str(value) if isinstance(value, UUID) else value
+
+
+def as_seconds(value: object) -> Any:
+    """Convert a timedelta or a Decimal to a float of seconds. Return other values unchanged."""
+    return value.total_seconds() if isinstance(value, timedelta) else _as_number(value)
+
+
+def _as_number(value: object) -> object:
+    if isinstance(value, Decimal):
+        return float("nan" if value.is_nan() else value)  # float() rejects a signaling NaN
+    return value
+
+
 def check_number(value: object, path: str, least: float, most: float) -> float:
-    """Return ``value`` as a float; refuse all but an int or float within the bounds."""
-    good = isinstance(value, (int, float)) and not isinstance(value, bool)
-    if not good or not least <= value <= most:  # type: ignore[operator]
-        cure = " Convert it with .total_seconds()." if isinstance(value, timedelta) else ""
+    """Return an int, float or Decimal within the bounds as a float."""
+    value = _as_number(value)
+    if not isinstance(value, (int, float)) or isinstance(value, bool) or not least <= value <= most:
         lowest = f"{least:,f}".rstrip("0").rstrip(".")  # 0.000001 rather than 1e-06
         raise ValidationError(
-            path,
-            f"Must be a number from {lowest} to {most:,}, not {describe(value)}.{cure}",
+            path, f"Must be a number from {lowest} to {most:,}, not {describe(value)}."
         )
-    return float(value)  # type: ignore[arg-type]
+    return float(value)
+
+
+def check_seconds(value: object, path: str, least: float, most: float) -> float:
+    """Return a number or a timedelta within the bounds as a float of seconds."""
+    if type(value) is float and least <= value <= most:
+        return value
+    return check_number(as_seconds(value), path, least, most)
 
 
 def check_whole(value: object, path: str, least: int, most: int) -> int:
@@ -119,12 +156,7 @@ def _check_name(value: object, path: str, longest: int) -> str:
         got = describe(value)
         if isinstance(value, str) and value:
             got = f"{len(value):,} characters"
-        elif type(value) is int:
-            got = "an integer"
-        cure = " Convert it with str()." if type(value) is int else ""
-        raise ValidationError(
-            path, f"Must be a string of 1 to {longest} characters, not {got}.{cure}"
-        )
+        raise ValidationError(path, f"Must be a string of 1 to {longest} characters, not {got}.")
     bad = None if value.isprintable() else _UNPRINTABLE.search(value)
     if bad:
         raise ValidationError(
@@ -135,17 +167,21 @@ def _check_name(value: object, path: str, longest: int) -> str:
     return str.__str__(value)
 
 
+def _check_key(value: object, path: str, longest: int) -> str:
+    return _check_name(value if type(value) is str else as_text(value), path, longest)
+
+
 def check_partition_key(value: object, path: str, *, required: bool) -> str:
     """Return a partition key: 1 to 255 characters, no control characters.
 
     Args:
-        value: what the caller gave.
-        path: where, for the message.
-        required: whether ``""``, the partition of what names none, is refused.
+        value: A string, an integer or a UUID.
+        path: The name of the value in error messages.
+        required: Whether to reject ``""``, the key of jobs without a tenant.
     """
-    if not required and type(value) is str and not value:
-        return value
-    return _check_name(value, path, MAX_PARTITION_KEY_LENGTH)
+    if not required and isinstance(value, str) and value == "":
+        return ""
+    return _check_key(value, path, MAX_PARTITION_KEY_LENGTH)
 
 
 def check_task_name(value: object, path: str) -> str:
@@ -155,16 +191,18 @@ def check_task_name(value: object, path: str) -> str:
 
 def check_worker_id(value: object, path: str) -> str:
     """Return a worker id: 1 to 255 characters, no control characters."""
-    return _check_name(value, path, MAX_WORKER_ID_LENGTH)
+    return _check_key(value, path, MAX_WORKER_ID_LENGTH)
 
 
 def check_msg_id(value: object, path: str) -> str | None:
     """Return an idempotency key: 1 to 255 characters, no control characters; or None."""
-    return None if value is None else _check_name(value, path, MAX_MSG_ID_LENGTH)
+    return None if value is None else _check_key(value, path, MAX_MSG_ID_LENGTH)
 
 
 def check_job_id(value: object, path: str) -> str:
     """Return a job id: 1 to 64 printable ASCII characters, no space."""
+    if type(value) is not str:
+        value = as_text(value)
     if not isinstance(value, str) or not _JOB_ID.fullmatch(value):
         raise ValidationError(
             path,
@@ -172,6 +210,11 @@ def check_job_id(value: object, path: str) -> str:
             f"not {describe(value)}.",
         )
     return str.__str__(value)
+
+
+def check_lookup_id(value: object, path: str) -> str:
+    """Return the id of a job to look up, ignoring the whitespace around a pasted id."""
+    return check_job_id(value.strip() if isinstance(value, str) else value, path)
 
 
 def check_parent_id(value: object, path: str) -> str | None:
@@ -211,14 +254,26 @@ def check_share(value: object, path: str) -> float:
 
 
 def check_delay(value: object, path: str) -> float:
-    """Return a delay in seconds: a number from 0 to ten years."""
-    return check_number(value, path, 0, MAX_DELAY)
+    """Return a delay in seconds: a number or a timedelta from 0 to ten years."""
+    return check_seconds(value, path, 0, MAX_DELAY)
 
 
 def check_due_at(value: object, path: str) -> datetime:
-    """Return a moment in UTC: an aware datetime, past or future, of the years 1970 to 2199."""
+    """Return an aware datetime or a Unix time in the years 1970 to 2199 as a UTC datetime."""
+    value = _as_number(value)
+    if isinstance(value, (int, float)) and not isinstance(value, bool):
+        if not 0 <= value < END_OF_DUE_YEARS:
+            raise ValidationError(
+                path,
+                f"Must be a Unix time in seconds, in the years {MIN_DUE_YEAR} to {MAX_DUE_YEAR}, "
+                f"not {describe(value)}.",
+            )
+        return datetime.fromtimestamp(value, UTC)
     if not isinstance(value, datetime):
-        raise ValidationError(path, f"Must be an aware datetime, not {describe(value)}.")
+        hint = " Use delay for a duration." if isinstance(value, timedelta) else ""
+        raise ValidationError(
+            path, f"Must be an aware datetime or a Unix time, not {describe(value)}.{hint}"
+        )
     if value.utcoffset() is None:
         raise ValidationError(
             path,
