@@ -114,7 +114,7 @@ def test_the_setting(value):
     assert parse({}).metrics_tenants == 0
 
 
-@pytest.mark.parametrize("value", [-1, 101, True, None, "10", 1.5])
+@pytest.mark.parametrize("value", [-1, 101, True, None, "ten", 1.5])
 def test_a_setting_that_is_refused(value):
     with pytest.raises(ConfigurationError, match="METRICS_TENANTS"):
         parse({"METRICS_TENANTS": value})
@@ -125,7 +125,7 @@ def test_how_many_a_collector_tells_apart(value):
     assert list(VTRRCollector([], tenants=value).describe())
 
 
-@pytest.mark.parametrize("value", [-1, 101, 5000, 1.5, True, "10"])
+@pytest.mark.parametrize("value", [-1, 101, 5000, 1.5, True, "ten"])
 def test_how_many_no_collector_tells_apart(value):
     with pytest.raises(ValueError, match="100") as caught:
         VTRRCollector(tenants=value)

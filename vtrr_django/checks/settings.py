@@ -10,6 +10,7 @@ from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
 from vtrr_django.checks.declared import declared_queues, queue_path
+from vtrr_django.conf import errors
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
 
@@ -18,17 +19,13 @@ _CELERY_KEYS = ("DRAIN_SECONDS", "RECLAIM_QUEUE")
 
 
 def check_settings(**kwargs: Any) -> list[CheckMessage]:
-    """E001: ``settings.VTRR`` is wrong."""
+    """E001: one message for each error in ``settings.VTRR``."""
     try:
         conf.get_settings()
     except ConfigurationError as error:
         return [
-            Error(
-                str(error),
-                hint="Correct the setting and run the check again. Only the first error is shown.",
-                obj="settings.VTRR",
-                id="vtrr.E001",
-            )
+            Error(message, hint="Correct the setting.", obj="settings.VTRR", id="vtrr.E001")
+            for message in errors.split(error)
         ]
     return []
 

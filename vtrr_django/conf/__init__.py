@@ -1,0 +1,237 @@
+"""Parse ``settings.VTRR`` into frozen values, which are cached until the setting changes."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from django.conf import settings
+from django.core.signals import setting_changed
+
+from vtrr_django.conf import parsers
+from vtrr_django.conf.errors import Errors, did_you_mean
+from vtrr_django.conf.parsers import Parser
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.values import MAX_INT32, check_queue_name
+from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
+
+DEFAULT_QUEUE: Final = "default"
+
+ENGINES: Final = parsers.ENGINES
+
+TenantNames = Mapping[Any, object] | Callable[[list[str]], Mapping[Any, object]]
+
+MOST_METRICS_TENANTS = 100
+"""Each is three lines of ``/metrics`` for each queue, read every few seconds."""
+
+_MOST_LONG_POLLS = 1000
+"""Each occupies a thread of the server's process, and while it looks a connection."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Settings:
+    """The whole of ``settings.VTRR``.
+
+    Attributes:
+        queues: the configuration of each queue, by its name.
+        secret: shared secret of the HTTP API; None: staff only, or who ``allow_loopback`` lets in.
+        allow_loopback: whether the API, without a secret, lets in whoever is on this machine.
+        redact: callable that hides parts of a payload from people, or None.
+        metrics_tenants: how many tenants of each queue have metrics of their own.
+        long_polls: how many claims of a process may wait at once; None: as its server says.
+        tenant_names: display names by tenant key, or a callable that returns them for a list
+            of keys.
+    """
+
+    queues: Mapping[str, QueueConfig]
+    secret: str | tuple[str, ...] | None
+    allow_loopback: bool
+    redact: Callable[..., Any] | None
+    metrics_tenants: int
+    long_polls: int | None
+    tenant_names: TenantNames | None = None
+
+
+def get_settings() -> Settings:
+    """Return the parsed settings.
+
+    Raises:
+        ConfigurationError: ``settings.VTRR`` is wrong.
+    """
+    return _parsed()
+
+
+def get_config(name: str) -> QueueConfig:
+    """Return the configuration of one queue.
+
+    Raises:
+        UnknownQueueError: no queue has that name.
+        ConfigurationError: ``settings.VTRR`` is wrong.
+    """
+    queues = get_settings().queues
+    try:
+        return queues[name]
+    except KeyError:
+        raise UnknownQueueError(
+            f"Queue {name!r} is not configured.{did_you_mean(name, queues)} Add it to "
+            f"VTRR['QUEUES'] or use a configured queue: {', '.join(sorted(queues))}."
+        ) from None
+
+
+@functools.cache
+def _parsed() -> Settings:
+    return parse(getattr(settings, "VTRR", {}))
+
+
+def _forget(*, setting: str, **kwargs: Any) -> None:
+    if setting == "VTRR":
+        _parsed.cache_clear()
+
+
+setting_changed.connect(_forget, dispatch_uid="vtrr_django.conf")
+
+
+COMMON: Mapping[str, Parser] = {
+    "ENQUEUE_ON_COMMIT": parsers.boolean,
+    "MAX_PAYLOAD_BYTES": parsers.integer(100),
+}
+"""Keys that count for all queues and may be overruled by one."""
+
+_QUEUE_KEYS: Mapping[str, Parser] = {
+    **COMMON,
+    "ENGINE": parsers.engine,
+    "DATABASE": parsers.text(),
+    "CELERY_QUEUE": parsers.text(optional=True),
+    "MAX_CONCURRENCY": parsers.integer(1),
+    "LEASE_SECONDS": parsers.seconds(1),
+    "HEARTBEAT": parsers.boolean,
+    "MAX_TIMEOUTS": parsers.integer(1, optional=True),
+    "RECLAIM_INTERVAL": parsers.seconds(0.1),
+    "RECLAIM_QUEUE": parsers.text(optional=True),
+    "PARTITION_LIMIT": parsers.integer(1, MAX_INT32, optional=True),
+    "RESERVE": parsers.integer(0),
+    "SHARES": parsers.shares,
+    "COST": parsers.choice("weight", "runtime"),
+    "COMPLETED_RETENTION": parsers.integer(0, optional=True),
+    "FAILED_RETENTION": parsers.integer(0, optional=True),
+    "RETRY": parsers.retry,
+    "RERUN_FINISHED_IDS": parsers.boolean,
+    "PREFETCH": parsers.integer(1),
+    "HEALTH_MAX_READY": parsers.integer(0, optional=True),
+    "HEALTH_MAX_WAIT": parsers.seconds(1, optional=True),
+}
+
+_ENGINE_OPTIONS: Mapping[str, Parser] = {
+    "CACHE": parsers.text(optional=True),
+    "URL": parsers.text(optional=True),
+    "HASH_TAG": parsers.boolean,
+    "DRAIN_SECONDS": parsers.seconds(0),
+}
+"""Keys that only some engines or runners read; kept in ``QueueConfig.options``."""
+
+_TOP_KEYS: Mapping[str, Parser] = {
+    **COMMON,
+    "SECRET": parsers.secret,
+    "ALLOW_LOOPBACK": parsers.boolean,
+    "REDACT": parsers.function,
+    "TENANT_NAMES": parsers.mapping_or_callable,
+    "METRICS_TENANTS": parsers.integer(0, MOST_METRICS_TENANTS),
+    "LONG_POLLS": parsers.integer(0, _MOST_LONG_POLLS, optional=True),
+}
+
+
+def parse(value: Any) -> Settings:
+    """Parse ``settings.VTRR``.
+
+    Raises:
+        ConfigurationError: It is invalid. The message has one line for each error.
+    """
+    if not isinstance(value, Mapping):
+        raise ConfigurationError(f"VTRR: Must be a dictionary, not {value!r}.")
+    errors = Errors()
+    top = _parse_keys(value, {**_TOP_KEYS, "QUEUES": lambda *_: _queues(value)}, "VTRR", errors)
+    common = {key: top[key] for key in COMMON if key in top}
+    queues = {
+        name: _parse_queue(name, queue, common, errors)
+        for name, queue in top.get("QUEUES", {DEFAULT_QUEUE: {}}).items()
+    }
+    errors.raise_if_any()
+    return Settings(
+        queues=queues,
+        secret=top.get("SECRET"),
+        allow_loopback=top.get("ALLOW_LOOPBACK", False),
+        redact=top.get("REDACT"),
+        metrics_tenants=top.get("METRICS_TENANTS", 0),
+        long_polls=top.get("LONG_POLLS"),
+        tenant_names=top.get("TENANT_NAMES"),
+    )
+
+
+def queue_names(value: Any) -> list[Any]:
+    """Return the names of the queues in ``settings.VTRR``, without parsing their settings.
+
+    Raises:
+        ConfigurationError: ``VTRR`` or its ``QUEUES`` is not a valid dictionary.
+    """
+    if not isinstance(value, Mapping):
+        raise ConfigurationError(f"VTRR: Must be a dictionary, not {value!r}.")
+    return list(_queues(value))
+
+
+def _queues(value: Mapping[Any, Any]) -> Mapping[Any, Any]:
+    queues = value.get("QUEUES", {DEFAULT_QUEUE: {}})
+    if not isinstance(queues, Mapping) or not queues:
+        raise ConfigurationError(
+            f"VTRR['QUEUES']: Must be a dictionary with at least one queue, not {queues!r}."
+        )
+    return queues
+
+
+def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Errors) -> QueueConfig:
+    """Return a queue's configuration, with defaults in place of the values added to ``errors``."""
+    path = f"VTRR['QUEUES'][{name!r}]"
+    with errors.collect():
+        check_queue_name(name, path)
+    if not isinstance(value, Mapping):
+        errors.add(f"{path}: Must be a dictionary, not {value!r}.")
+        return QueueConfig()
+    parsed = {**common, **_parse_keys(value, {**_QUEUE_KEYS, **_ENGINE_OPTIONS}, path, errors)}
+    fields = {key.lower(): one for key, one in parsed.items() if key in _QUEUE_KEYS}
+    options = {key: one for key, one in parsed.items() if key in _ENGINE_OPTIONS}
+    if fields.get("celery_queue") is not None:
+        # On Celery-run queues Celery's own retry options rule unless RETRY is given.
+        fields.setdefault("retry", None)
+    config = QueueConfig(**fields, options=options)
+    comparable = "MAX_CONCURRENCY" in parsed or "MAX_CONCURRENCY" not in value
+    if comparable and config.reserve >= config.max_concurrency:
+        errors.add(
+            f"{path}['RESERVE']: Must be less than MAX_CONCURRENCY ({config.max_concurrency}), "
+            f"not {config.reserve}."
+        )
+    return config
+
+
+def _parse_keys(
+    value: Mapping[Any, Any], known: Mapping[str, Parser], path: str, errors: Errors
+) -> dict[str, Any]:
+    """Return the valid items of ``value``, parsed. Add the others to ``errors``."""
+    parsed = {}
+    for key, given in value.items():
+        where = f"{path}[{key!r}]"
+        if key in known:
+            with errors.collect():
+                parsed[key] = known[key](given, where)
+        else:
+            errors.add(f"{where}: {_unknown_key(key, known)}")
+    return parsed
+
+
+def _unknown_key(key: Any, known: Iterable[str]) -> str:
+    if key in _TOP_KEYS:
+        return f"This is a global setting. Move it to VTRR[{key!r}]."
+    if key in _QUEUE_KEYS or key in _ENGINE_OPTIONS:
+        return f"This is a queue setting. Move it to VTRR['QUEUES'][name][{key!r}]."
+    names = sorted(known)
+    return f"Unknown setting.{did_you_mean(str(key), names)} Valid settings are {', '.join(names)}."
