@@ -8,7 +8,7 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from tests.aging import age_history
-from tests.commands.faults import WHY, fail_at
+from tests.commands.faults import WHY, fail_after, fail_at
 from tests.commands.manage import call
 from tests.commands.output import error_of, line_with, numbers
 from tests.commands.test_steering import bury, expire, put
@@ -122,7 +122,7 @@ def test_what_is_done_once_is_told(only_mails, monkeypatch):
 def test_a_look_that_fails_afterwards_undoes_no_news(only_mails, monkeypatch, command, of):
     put(only_mails)
     for look in ("stats", "partitions"):
-        fail_at(monkeypatch, Queue, look, 1)
+        fail_after(monkeypatch, Queue, look, 0)
 
     told = call(command, *of)
 
@@ -135,7 +135,7 @@ def test_a_share_is_set_though_it_cannot_be_seen(only_mails, monkeypatch):
 
     def set_and_look(*arguments: Any) -> str:
         with monkeypatch.context() as patch:
-            fail_at(patch, Queue, "partitions", 1)
+            fail_after(patch, Queue, "partitions", 0)
             with pytest.raises(CommandError) as caught:
                 call("vtrr_share", "--partition=acme", *arguments)
         return str(caught.value)

@@ -209,3 +209,12 @@ def test_many_large_rows_are_taken_over(store, queue, file):
     failed = store.history(queue.name)["failed"]
     assert [row["id"] for row in failed] == ids["failed_jobs"]
     assert min(len(row["payload"]) for row in failed) > 900_000
+
+
+def test_a_mistyped_tenant_gets_a_warning(queue, file, capsys):
+    file.jobs({})
+    apply(file, "--partition=acme")
+
+    call(file, "--partition=Acme")
+
+    assert "Did you mean 'acme'?" in capsys.readouterr().err

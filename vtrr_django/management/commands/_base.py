@@ -6,7 +6,9 @@ import contextlib
 import io
 import os
 import sys
+from argparse import ArgumentTypeError
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
@@ -14,13 +16,15 @@ from django.db import Error as DatabaseFailure
 from django.db import connections
 
 from vtrr_django.conf import get_config
+from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import StoreUnavailable, VTRRError
+from vtrr_django.domain.values import check_partition_key, pluralize
+from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.intake import declared_shares
 from vtrr_django.models import Job
 from vtrr_django.queue import Queue
 from vtrr_django.registry import all_queues, get_queue
+from vtrr_django.tenant_lookup import check_tenant
 
 
 class QueueCommand(BaseCommand):
@@ -32,6 +36,13 @@ class QueueCommand(BaseCommand):
     """
 
     what, did = "", "done"
+
+    def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
+        """Return a parser whose ``int`` and ``float`` options accept any locale's format."""
+        parser = super().create_parser(prog_name, subcommand, **kwargs)
+        parser.register("type", int, partial(_number, int))
+        parser.register("type", float, partial(_number, float))
+        return parser
 
     def execute(self, *args: Any, **options: Any) -> str | None:
         """Run the command.
@@ -62,6 +73,37 @@ class QueueCommand(BaseCommand):
         """Print what was done, unless ``--verbosity 0``."""
         if options["verbosity"] >= 1:
             self.stdout.write(text)
+
+    def warn(self, text: str, options: dict[str, Any]) -> None:
+        """Print a warning to stderr, unless ``--verbosity 0``."""
+        if options["verbosity"] >= 1:
+            self.stderr.write(text, self.style.WARNING)
+
+    def warn_if_unknown(self, queue: Queue, key: str | None, options: dict[str, Any]) -> None:
+        """Warn if a tenant key seems to be mistyped. Call this before changing the tenant."""
+        if key is None:
+            return
+        key = check_partition_key(key, "--partition", required=False)
+        try:
+            unknown = check_tenant(queue, key)
+        except (StoreUnavailable, ConfigurationError) as error:
+            # A Redis queue can still be paused while its history database is unavailable.
+            self.warn(f"Warning: Could not look up tenant {quoted(key)}: {error}", options)
+            return
+        if unknown:
+            hint = f" Did you mean {quoted(unknown.suggestion)}?" if unknown.suggestion else ""
+            self.warn(
+                f"Warning: Tenant {quoted(key)} is unknown. It has no jobs in queue "
+                f"{queue.name}.{hint}",
+                options,
+            )
+
+
+def _number(kind: type[Number], text: str) -> Number:
+    try:
+        return parse_number(text, kind)
+    except AmbiguousNumberError as error:
+        raise ArgumentTypeError(str(error)) from error
 
 
 class EachQueue:
@@ -123,7 +165,7 @@ def add_queues_argument(parser: CommandParser, what: str = "all configured queue
         action="extend",
         nargs="+",
         metavar="NAME",
-        help=f"One or more queue names. Can be repeated. Default: {what}.",
+        help=f"Queue names, separated by commas or spaces. Can be repeated. Default: {what}.",
     )
 
 
@@ -155,8 +197,15 @@ def chosen_queues(names: str | Sequence[str] | None) -> list[Queue]:
     """
     if names is None:
         return all_queues()
+    return [declared_queue(name) for name in _split_names(names)]
+
+
+def _split_names(names: str | Sequence[str]) -> list[str]:
+    """Split at commas and whitespace, which a queue's name cannot contain."""
     given = [names] if isinstance(names, str) else names
-    return [declared_queue(name) for name in dict.fromkeys(given)]
+    split = " ".join(given).replace(",", " ").split()
+    # A blank value is kept, so that it is reported as an unknown queue.
+    return list(dict.fromkeys(split or given))
 
 
 def chosen_queue(name: str | None) -> Queue:
@@ -164,10 +213,16 @@ def chosen_queue(name: str | None) -> Queue:
 
     Raises:
         UnknownQueueError: settings declare no queue of that name.
-        CommandError: no name was given and several are declared.
+        CommandError: Several names were given, or none although several queues are configured.
     """
     if name is not None:
-        return declared_queue(name)
+        names = _split_names(name)
+        if len(names) > 1:
+            raise CommandError(
+                f"--queue: Must be one queue, not {len(names)} ({', '.join(names)}). Run this "
+                "command once for each queue."
+            )
+        return declared_queue(names[0])
     queues = all_queues()
     if len(queues) > 1:
         raise CommandError(
@@ -206,12 +261,17 @@ def refuse_without_tables(queues: Iterable[Queue]) -> None:
 
 def of_partition(key: str | None, queue: Queue) -> str:
     """Return ``tenant KEY in queue NAME``, or ``queue NAME``."""
-    return f"queue {queue.name}" if key is None else f"tenant {shown(key)} in queue {queue.name}"
+    return f"queue {queue.name}" if key is None else f"tenant {quoted(key)} in queue {queue.name}"
 
 
-def shown(partition_key: str) -> str:
-    """Return a partition key as one would type it."""
-    return partition_key or '""'
+def quoted(key: str) -> str:
+    """Return a tenant key in quotes, with invisible characters escaped."""
+    return '""' if key == "" else repr(str(key))
+
+
+def shown(key: str) -> str:
+    """Return a tenant key for a table. It is quoted only if it is empty or has outer spaces."""
+    return key if key and key == key.strip() else quoted(key)
 
 
 def waiting(queue: Queue, key: str | None) -> tuple[int, int]:
@@ -243,7 +303,7 @@ def in_force(queue: Queue, key: str) -> str:
     limit = "no concurrency limit" if one.limit is None else f"concurrency limit {one.limit:,}"
     paused = ", paused" if one.paused else ""
     return (
-        f"Tenant {shown(key)} in queue {queue.name}: share {one.share:g}, {limit}{paused}. Jobs: "
+        f"Tenant {quoted(key)} in queue {queue.name}: share {one.share:g}, {limit}{paused}. Jobs: "
         f"{one.ready:,} ready, {one.scheduled:,} scheduled, {one.leased:,} running."
     )
 

@@ -25,7 +25,9 @@ class Command(QueueCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the arguments."""
-        parser.add_argument("ids", nargs="+", metavar="ID", help="The ids of the jobs to cancel.")
+        parser.add_argument(
+            "ids", nargs="+", type=str.strip, metavar="ID", help="The ids of the jobs to cancel."
+        )
         add_queue_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:

@@ -170,26 +170,23 @@ class Command(QueueCommand):
         queue, choices = chosen_queue(options["queue"]), _choices(options)
         autodiscover_modules("tasks")
         with open_file(options["file"]) as source:
+            self.warn_if_unknown(queue, options["partition"], options)
             take_over = TakeOver(queue, source, choices)
             for remark in about_file(source):
-                self._warn(remark, options)
+                self.warn(remark, options)
             report = take_over.look()
             self.say(_table(report), options)
             for remark in about_rows(queue, report, take_over.reader):
-                self._warn(remark, options)
+                self.warn(remark, options)
             if report.problems and not options["skip_unreadable"]:
                 raise CommandError(_refusal(report))
             if options["apply"]:
                 report = take_over.apply()
             self.say(_told(queue, report, applied=options["apply"]), options)
             if source.has_changed():
-                self._warn(CHANGED, options)
+                self.warn(CHANGED, options)
         if report.problems:
-            self._warn(_problems(report), options)
-
-    def _warn(self, text: str, options: dict[str, Any]) -> None:
-        if options["verbosity"] >= 1:
-            self.stderr.write(self.style.WARNING(text))
+            self.warn(_problems(report), options)
 
 
 def _choices(options: dict[str, Any]) -> Choices:

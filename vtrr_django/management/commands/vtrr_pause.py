@@ -33,6 +33,7 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         """Pause, and say what that holds up."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
+        self.warn_if_unknown(queue, key, options)
         queue.pause(key)
         self.say(
             f"Paused {of_partition(key, queue)}. Running jobs will finish. No new jobs will "

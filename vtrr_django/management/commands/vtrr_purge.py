@@ -41,6 +41,7 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         """Ask, purge, and say how many are gone."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
+        self.warn_if_unknown(queue, key, options)
         if options["interactive"]:
             ready, scheduled = waiting(queue, key)
             if not ready + scheduled:

@@ -13,7 +13,7 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
     chosen_queue,
-    shown,
+    quoted,
 )
 from vtrr_django.queue import MOST_PER_REQUEUE, Queue
 
@@ -28,7 +28,9 @@ class Command(QueueCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the arguments."""
-        parser.add_argument("ids", nargs="*", metavar="ID", help="The id of a failed job.")
+        parser.add_argument(
+            "ids", nargs="*", type=str.strip, metavar="ID", help="The id of a failed job."
+        )
         add_queue_argument(parser)
         parser.add_argument(
             "--partition",
@@ -60,10 +62,11 @@ class Command(QueueCommand):
             scope = f"in queue {queue.name}"
         else:
             done = _requeue_tenant(queue, key, limit)
-            scope = f"for tenant {shown(key)} in queue {queue.name}"
+            scope = f"for tenant {quoted(key)} in queue {queue.name}"
         if done or key is None:
             self.say(f"Requeued {pluralize(len(done), 'job')} {scope}.", options)
         else:
+            self.warn_if_unknown(queue, key, options)
             self.say(f"There are no failed jobs to requeue {scope}.", options)
         missed = sorted(set(ids) - set(done))
         if missed:

@@ -35,6 +35,7 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         """Resume, and say what may run now; or what still keeps it from running."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
+        self.warn_if_unknown(queue, key, options)
         queue.resume(key)
         self.say(f"Resumed {of_partition(key, queue)}. {what_waits(queue, key)}", options)
         with suppress(StoreUnavailable):  # it is resumed, whatever becomes of this look

@@ -63,6 +63,7 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         """Set what was given; print what is in force now."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
+        self.warn_if_unknown(queue, key, options)
         given = {
             name: None if options[f"unset_{name}"] else options[name]
             for name in ("share", "limit")
