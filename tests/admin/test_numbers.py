@@ -51,7 +51,9 @@ def test_numbers_are_not_localized(queue, root, settings, limits, small_batches,
                 assert "¤" not in str(element.attrs | {"data-actions-icnt": ""})
         else:
             assert "¤" not in page.html, page.url
-    inputs = [one["value"] for page in pages for one in page.select("input", type="number")]
+    inputs = [
+        one["value"] for page in pages for one in page.select(".vtrr-setting input", type="text")
+    ]
     assert inputs == ["1234.5", "12345"]
 
 

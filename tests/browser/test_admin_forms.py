@@ -64,6 +64,23 @@ def test_search_and_settings_forms(boss, queue):
     assert boss.texts(".vtrr-name a") == ["acme"]
 
 
+def test_commas_in_numbers_reach_the_server(boss, queue):
+    """Chromium drops a comma that is typed into <input type="number">."""
+    queue.set_partition("acme", limit=4)
+    boss.open(addresses.queue(queue.name))
+    boss.follow("#partitions tbody th a")
+
+    for field, typed, level in (
+        ("share", "1,5", "success"),
+        ("share", "1,500", "error"),
+        ("limit", "1,5", "error"),
+    ):
+        boss.fill(f"#vtrr-{field}", typed)
+        boss.follow(f"#vtrr-{field} + button")
+        assert [(one.share, one.limit) for one in queue.partitions("acme")] == [(1.5, 4)]
+        assert boss.all(f".messagelist .{level}")
+
+
 @pytest.fixture
 def started(boss, queue):
     """Start a bulk action of three batches without JavaScript, and return its page's path."""

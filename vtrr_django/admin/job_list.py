@@ -11,11 +11,13 @@ from django.utils.translation import gettext, gettext_lazy
 from vtrr_django.admin.links import partition_query, with_query
 from vtrr_django.admin.markup import name, number, relative, since, state_label
 from vtrr_django.admin.permissions import PURGE
+from vtrr_django.admin.tenant_hints import unknown_tenant_notes
 from vtrr_django.admin.visit import Visit
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.overview import TROUBLE
+from vtrr_django.tenant_lookup import strip_key
 
 PER_PAGE: Final = 50
 
@@ -39,8 +41,18 @@ def jobs(model_admin: Any, request: HttpRequest, name: str, state: str) -> HttpR
     if state not in STATES:
         raise Http404(gettext("Unknown job state: %(state)s") % {"state": state})
     visit = Visit(model_admin, request, name)
-    key = "" if "none" in request.GET else request.GET.get("partition") or None
-    page, now, trouble = _look_at_page(visit, state, key)
+    key = typed = "" if "none" in request.GET else request.GET.get("partition") or None
+    queue, after = visit.queue, request.GET.get("after") or None
+    try:
+        if typed:
+            key = strip_key(queue, typed) or None
+        page = queue.jobs(state, partition_key=key, after=after, limit=PER_PAGE)
+        now, trouble = queue.depth().now, ""
+    except (*TROUBLE, ValidationError) as error:
+        page, now, trouble = JobPage(jobs=[]), None, str(error)
+    notes = [] if key == typed else [gettext("The spaces around the tenant key were ignored.")]
+    if key and not page.jobs and not trouble:
+        notes += unknown_tenant_notes(queue, key)
     visit.names.load([key, *(job.partition_key for job in page.jobs)])
     links = visit.links
     onward = ""
@@ -61,24 +73,13 @@ def jobs(model_admin: Any, request: HttpRequest, name: str, state: str) -> HttpR
             "first_url": links.jobs(name, state, key) if "after" in request.GET else "",
             "next_url": onward,
             "trouble": trouble,
+            "notes": notes,
             "heads": [*_HEADS[state], gettext("Retries used"), gettext("Expired leases")],
             "jobs": [_line(visit, job, now) for job in page.jobs],
             "may_cancel": state != "leased" and visit.may(PURGE) and bool(page.jobs),
             "cancel_url": links.to("do", name, "cancel"),
         },
     )
-
-
-def _look_at_page(
-    visit: Visit, state: str, key: str | None
-) -> tuple[JobPage, datetime | None, str]:
-    queue = visit.queue
-    after = visit.request.GET.get("after") or None
-    try:
-        page = queue.jobs(state, partition_key=key, after=after, limit=PER_PAGE)
-        return page, queue.depth().now, ""
-    except (*TROUBLE, ValidationError) as error:
-        return JobPage(jobs=[]), None, str(error)
 
 
 def _line(visit: Visit, job: JobInfo, now: datetime | None) -> dict[str, Any]:

@@ -11,6 +11,7 @@ from vtrr_django.admin.buttons import partition_buttons
 from vtrr_django.admin.markup import LONGEST_NAME, NOTHING, duration, number, state_label
 from vtrr_django.admin.permissions import STEER
 from vtrr_django.admin.queue_pages import Fact
+from vtrr_django.admin.tenant_hints import unknown_tenant_notes
 from vtrr_django.admin.tenants import Row, rows_of
 from vtrr_django.admin.visit import Visit
 from vtrr_django.domain.job import PartitionStats
@@ -33,6 +34,8 @@ def partition(model_admin: Any, request: HttpRequest, name: str) -> HttpResponse
         raise Http404(str(error)) from error
     row, trouble, history_trouble, notes = _look(visit, key)
     stats = row.stats
+    if not (trouble or history_trouble or stats.ready or stats.scheduled or stats.leased):
+        notes += unknown_tenant_notes(visit.queue, key)
     visit.names.load([key])
     return visit.render(
         "partition.html",

@@ -14,8 +14,10 @@ from django.utils.translation import gettext_lazy, ngettext
 from vtrr_django.admin.buttons import pause_button
 from vtrr_django.admin.links import Button, with_query
 from vtrr_django.admin.markup import NOTHING, duration, number, percent, state_label
+from vtrr_django.admin.tenant_hints import did_you_mean
 from vtrr_django.admin.tenants import DEFAULT_SORT, SORTS, Row, matching, ordered
 from vtrr_django.admin.visit import Visit
+from vtrr_django.tenant_lookup import closest_key
 
 PER_PAGE: Final = 50
 
@@ -98,6 +100,11 @@ class PartitionTable:
         if self.searched:
             rows = matching(rows, self.searched, self._visit.names)
         return Paginator(rows, PER_PAGE).get_page(self._visit.request.GET.get("p"))
+
+    @property
+    def suggestion(self) -> str:
+        """A sentence that suggests the key closest to the search term, or ""."""
+        return did_you_mean(closest_key(self.searched, self.tenant_keys))
 
     @property
     def total(self) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,6 +15,8 @@ from django.http import (
     HttpResponse,
     HttpResponseRedirect,
 )
+from django.utils.formats import get_format
+from django.utils.text import get_text_list
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import bulk
@@ -23,6 +24,7 @@ from vtrr_django.admin.links import back
 from vtrr_django.admin.markup import counted, listing, number, spoken
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER
 from vtrr_django.admin.visit import Visit
+from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, VTRRError, so_far
 from vtrr_django.overview import TROUBLE, at_a_glance
@@ -34,7 +36,6 @@ REQUEUE_SECONDS: Final = 5.0
 REQUEUE_BATCH: Final = 1000
 
 _LONGEST_NUMBER = 18
-_PLAIN = re.compile(r"[-+0-9.eEinfaN]{1,400}")
 
 _TROUBLE: Final = (*TROUBLE, ValidationError)
 
@@ -178,7 +179,7 @@ def _set_limit(queue: Queue, visit: Visit) -> Done:
 
 
 def _configure(
-    queue: Queue, visit: Visit, name: str, kind: Callable[[str], Any], *, changed: str, reset: str
+    queue: Queue, visit: Visit, name: str, kind: type[Any], *, changed: str, reset: str
 ) -> Done:
     key, given = _needed_key(visit), _given(visit, name)
     value = None if given is None else _parsed(given, kind, name)
@@ -364,19 +365,20 @@ def _given(visit: Visit, field: str) -> str | None:
     return None if "default" in visit.request.POST or not entered else entered
 
 
-def _parsed(entered: str, kind: Callable[[str], Any], path: str) -> Any:
-    """Return a number as the queue takes it; what is none, it refuses in its own words."""
+def _parsed(entered: str, kind: type[Number], path: str) -> Number:
+    """Parse a number from a form. The queue checks its range."""
     try:
-        if not _PLAIN.fullmatch(entered):  # Python takes 1_000 too, and the digits of all scripts
-            raise ValueError
-        return kind(entered)
+        return parse_number(entered, kind, thousand_separator=get_format("THOUSAND_SEPARATOR"))
     except ValueError as error:
-        text = (
-            gettext("Must be an integer, not {value}.")
-            if kind is int
-            else gettext("Must be a number, not {value}.")
-        )
-        raise ValidationError(path, text.format(value=spoken(entered))) from error
+        spellings: list[Any] = error.spellings if isinstance(error, AmbiguousNumberError) else []
+        if spellings:
+            text = gettext("{value} is ambiguous. Write {spellings}.")
+        elif kind is int:
+            text = gettext("Must be an integer, not {value}.")
+        else:
+            text = gettext("Must be a number, not {value}.")
+        problem = text.format(value=spoken(entered), spellings=get_text_list(spellings))
+        raise ValidationError(path, problem) from error
 
 
 def _is_paused(queue: Queue, key: str | None) -> bool:

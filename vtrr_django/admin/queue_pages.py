@@ -213,7 +213,8 @@ def _look(queue: Queue, searched: str) -> Looked:
         found = queue.partitions(limit=MOST + 1)
         looked.partitions, looked.more = found[:MOST], len(found) > MOST
         if looked.more and searched:
-            looked.partitions += _beyond(queue, searched, looked.partitions)
+            for key in {searched, searched.strip()}:
+                looked.partitions += _beyond(queue, key, looked.partitions)
     except TROUBLE as error:
         looked.trouble = str(error)
     try:

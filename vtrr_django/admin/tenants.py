@@ -132,13 +132,14 @@ def _shares(queue: Queue, keys: Sequence[str]) -> dict[str, float]:
 
 def matching(rows: Iterable[Row], searched: str, names: TenantNames) -> list[Row]:
     """Return the rows that match by key prefix or by part of the name, an exact key first."""
-    part = searched.casefold()
+    term = searched.strip() or searched
+    part = term.casefold()
     found = [
         row
         for row in rows
-        if row.key.startswith(searched) or part in names.name(row.key).casefold()
+        if row.key.startswith((searched, term)) or part in names.name(row.key).casefold()
     ]
-    return sorted(found, key=lambda row: row.key != searched)
+    return sorted(found, key=lambda row: (row.key != searched, row.key != term))
 
 
 def ordered(rows: Iterable[Row], sort: str) -> list[Row]:
