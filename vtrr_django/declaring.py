@@ -10,7 +10,7 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.values import describe
+from vtrr_django.domain.values import Key, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.options import TaskOptions
 from vtrr_django.tasks import Handler, Runnable, Task, same_function
@@ -33,7 +33,7 @@ class Declaring(ABC):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         *,
         path: str = "",
         on_commit: bool | None = None,
@@ -44,7 +44,7 @@ class Declaring(ABC):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         *,
         path: str = "",
         on_commit: bool | None = None,
@@ -93,6 +93,7 @@ class Declaring(ABC):
         function: Callable[[Any], Any] | None = None,
         /,
         *,
+        fn: Callable[[Any], Any] | None = None,
         policy: RetryPolicy | None = None,
         **options: Any,
     ) -> Any:
@@ -100,6 +101,7 @@ class Declaring(ABC):
 
         Args:
             function: The function, when the decorator is used without parentheses.
+            fn: The function as a keyword argument, as in liteworks.
             policy: The retry policy. Defaults to the queue's ``RETRY`` setting.
             options: Task options, such as ``time_limit``.
 
@@ -109,6 +111,10 @@ class Declaring(ABC):
                 cannot be stored as JSON.
             ValueError: The dataclass already has a handler.
         """
+        if fn is not None:
+            if function is not None:
+                raise TypeError("Pass the handler either positionally or as fn, not both.")
+            function = fn
         checked = TaskOptions.of(options)
         if policy is not None and not isinstance(policy, RetryPolicy):
             raise ValidationError(

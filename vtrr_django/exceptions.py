@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import timedelta
+from functools import cached_property
 
 
 class VTRRError(Exception):
@@ -69,12 +71,24 @@ class Snooze(Exception):
     """Raise this in a task to run the job again later without using a retry.
 
     Args:
-        delay: The number of seconds to wait, from 0 to ten years.
+        delay: How long to wait, in seconds or as a timedelta, from 0 to ten years.
+        seconds: Another name for ``delay``, as in liteworks.
     """
 
-    def __init__(self, delay: float = 0.0) -> None:
-        self.delay = delay
-        super().__init__(delay)
+    def __init__(
+        self, delay: float | timedelta = 0.0, *, seconds: float | timedelta | None = None
+    ) -> None:
+        if seconds is not None:
+            if delay:
+                raise TypeError("Snooze() takes either delay or seconds, not both.")
+            delay = seconds
+        self.delay = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        super().__init__(self.delay)
+
+    @cached_property  # unlike a property, it lets a subclass set an attribute of this name
+    def seconds(self) -> float:
+        """The number of seconds to wait."""
+        return self.delay
 
     def __str__(self) -> str:
         return f"Snoozed for {self.delay} s"

@@ -101,7 +101,7 @@ def named_jobs(items: Sequence[Mapping[str, Any]], *, max_bytes: int, path: str)
     return jobs
 
 
-def copy_of(letter: NewJob, fresh_id: str, once: str | None = None) -> NewJob:
+def copy_of(letter: NewJob, fresh_id: str, once: checks.Key | None = None) -> NewJob:
     """Return a new job like a dead letter, whose child it is.
 
     Args:

@@ -12,17 +12,18 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 
 from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.values import MAX_INT32, check_delay, child_path, describe
+from vtrr_django.domain.values import MAX_INT32, as_seconds, check_delay, child_path, describe
 from vtrr_django.exceptions import ValidationError
 
 DEFAULT_MAX_RETRIES = 3
 DEFAULT_RETRY_DELAY = 180.0
 _RETRY_KWARGS = ("max_retries", "countdown")
+_DURATIONS = ("retry_backoff", "retry_backoff_max", "soft_time_limit", "time_limit")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TaskOptions:
-    """What may be said about a task.
+    """The options of a task. Durations that are given as timedeltas are stored in seconds.
 
     Attributes:
         base: Celery task class to build on (Celery-run queues only).
@@ -65,6 +66,8 @@ class TaskOptions:
     given: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
+        for name in _DURATIONS:
+            object.__setattr__(self, name, as_seconds(getattr(self, name)))
         self._check_limits()
         self._check_retries()
         for name in ("retry_jitter", "acks_late", "reject_on_worker_lost"):
@@ -169,5 +172,6 @@ def _checked_kwargs(given: object) -> dict[str, Any]:
     said = {name: value for name, value in given.items() if value is not None}
     _check_most(said.get("max_retries"), "retry_kwargs.max_retries")
     if "countdown" in said:
+        said["countdown"] = as_seconds(said["countdown"])
         check_delay(said["countdown"], "retry_kwargs.countdown")
     return said

@@ -10,7 +10,7 @@ import logging
 import threading
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime
+from decimal import Decimal
 from functools import partial
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
@@ -41,6 +41,7 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.messages import encode, message_name
 from vtrr_django.domain.parts import parts
 from vtrr_django.domain.states import State
+from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.ending import Ending, Leased, renewal
 from vtrr_django.engines.base import UNSET, Engine, Unset
 from vtrr_django.engines.sql.store import Store
@@ -214,14 +215,14 @@ class Queue(Declaring, Ending):
         self,
         message: object,
         *,
-        partition_key: str = "",
+        partition_key: Key = "",
         weight: int = 1,
         priority: int = 0,
-        delay: float | None = None,
-        scheduled_at: datetime | None = None,
-        msg_id: str | None = None,
-        parent_id: str | None = None,
-        id: str | None = None,
+        delay: Duration | None = None,
+        scheduled_at: Timestamp | None = None,
+        msg_id: Key | None = None,
+        parent_id: Key | None = None,
+        id: Key | None = None,
         on_commit: bool | None = None,
     ) -> str:
         """Enqueue a dataclass instance for its handler and return the job's id.
@@ -239,7 +240,7 @@ class Queue(Declaring, Ending):
             "parent_id": parent_id,
             "id": id,
         }
-        checks.check_partition_key(partition_key, "partition_key", required=False)
+        partition_key = checks.check_partition_key(partition_key, "partition_key", required=False)
         name = message_name(type(message))
         job = new_job(
             name,
@@ -254,13 +255,13 @@ class Queue(Declaring, Ending):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         *,
         path: str = "",
         on_commit: bool | None = None,
     ) -> list[str]:
         """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
-        checks.check_partition_key(partition_key, "partition_key", required=True)
+        partition_key = checks.check_partition_key(partition_key, "partition_key", required=True)
         most = self.config.max_payload_bytes
         jobs = []
         for index, (item, fresh_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
@@ -320,7 +321,7 @@ class Queue(Declaring, Ending):
     # -- running -------------------------------------------------------------------
 
     def lease(
-        self, n: int = 1, worker_id: str | None = None, *, lease_seconds: float | None = None
+        self, n: int = 1, worker_id: Key | None = None, *, lease_seconds: Duration | None = None
     ) -> list[LeasedJob]:
         """Lease up to ``n`` jobs in fair order. Return an empty list if none can run.
 
@@ -338,18 +339,18 @@ class Queue(Declaring, Ending):
         self.recorder.leased(jobs, worker_id, seconds)
         return jobs
 
-    def _lease_seconds(self, given: float | None) -> float:
+    def _lease_seconds(self, given: Duration | None) -> float:
         if given is None:
             return self.config.lease_seconds
-        return checks.check_number(given, "lease_seconds", 1, checks.MAX_DELAY)
+        return checks.check_seconds(given, "lease_seconds", 1, checks.MAX_DELAY)
 
-    def _own_id(self, worker_id: str | None) -> str:
+    def _own_id(self, worker_id: Key | None) -> str:
         if worker_id is None:
             return own_worker_id()
         return checks.check_worker_id(worker_id, "worker_id")
 
     def renew(
-        self, job: Leased, *, runtime: float | None = None, lease_seconds: float | None = None
+        self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
     ) -> bool:
         """Make a lease expire ``lease_seconds`` from now. Return False if it was lost.
 
@@ -358,10 +359,12 @@ class Queue(Declaring, Ending):
         return self.renew_many([renewal(job, runtime)], self._lease_seconds(lease_seconds))[0]
 
     def renew_many(
-        self, renewals: Sequence[Renewal], lease_seconds: float | None = None
+        self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
     ) -> list[bool]:
         """Renew several leases in one transaction. See :meth:`renew`."""
-        seconds = self.config.lease_seconds if lease_seconds is None else lease_seconds
+        seconds = (
+            self.config.lease_seconds if lease_seconds is None else checks.as_seconds(lease_seconds)
+        )
         done = self.engine.renew(renewals, lease_seconds=seconds)
         self.recorder.renewed(renewals, done, seconds)
         return done
@@ -400,7 +403,7 @@ class Queue(Declaring, Ending):
         n: int,
         *,
         worker_id: str,
-        lease_seconds: float | None = None,
+        lease_seconds: Duration | None = None,
     ) -> tuple[list[bool], list[LeasedJob]]:
         """Save outcomes and lease up to ``n`` more jobs in one transaction. Workers call this."""
         seconds = self._lease_seconds(lease_seconds)
@@ -420,8 +423,8 @@ class Queue(Declaring, Ending):
         self,
         *,
         concurrency: int = 1,
-        poll_interval: float = 0.5,
-        backoff_interval: float = 2.0,
+        poll_interval: Duration = 0.5,
+        backoff_interval: Duration = 2.0,
         max_empty: int = 4,
         **more: Any,
     ) -> Worker:
@@ -477,7 +480,7 @@ class Queue(Declaring, Ending):
         """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
         return self.engine.prune()
 
-    def measure(self, worker_id: str = "", *, beat: bool = False) -> None:
+    def measure(self, worker_id: Key = "", *, beat: bool = False) -> None:
         """Save this process's statistics, and sample the queue's size once a minute.
 
         The admin, metrics and health checks use this data. Workers call this every few seconds,
@@ -494,8 +497,9 @@ class Queue(Declaring, Ending):
         # Not at the top: a queue is imported before models may be.
         from vtrr_django.figures.keeping import LONGEST_LINES, Keeper, Told
 
-        if worker_id:
-            checks.check_worker_id(worker_id, "worker_id")
+        worker_id = (
+            checks.check_worker_id(worker_id, "worker_id") if checks.as_text(worker_id) else ""
+        )
         keeper = Keeper(self.name, Store(self.config.database))
         holding = self.recorder.holding()
         counted = self.recorder.take()
@@ -512,12 +516,12 @@ class Queue(Declaring, Ending):
 
     # -- steering ------------------------------------------------------------------
 
-    def pause(self, partition_key: str | None = None) -> None:
+    def pause(self, partition_key: Key | None = None) -> None:
         """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
         key = _checked_key(partition_key)
         self.engine.pause(key, shares=self._shares_of(key))
 
-    def resume(self, partition_key: str | None = None) -> None:
+    def resume(self, partition_key: Key | None = None) -> None:
         """Resume the queue, or one tenant, after :meth:`pause`."""
         key, _ = _checked_key(partition_key), self.dispatcher
         held = holds_back(self.engine, key)
@@ -526,9 +530,9 @@ class Queue(Declaring, Ending):
 
     def set_partition(
         self,
-        partition_key: str,
+        partition_key: Key,
         *,
-        share: float | Unset | None = UNSET,
+        share: float | Decimal | Unset | None = UNSET,
         limit: int | Unset | None = UNSET,
     ) -> None:
         """Set a tenant's share or concurrency limit. The change also applies to waiting jobs.
@@ -589,20 +593,20 @@ class Queue(Declaring, Ending):
             )
             return {}
 
-    def cancel(self, ids: str | Sequence[str]) -> list[str]:
+    def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
         """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
         return self.engine.cancel(_checked_ids(ids))
 
-    def purge(self, partition_key: str | None = None) -> int:
+    def purge(self, partition_key: Key | None = None) -> int:
         """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
         return self.engine.purge(_checked_key(partition_key))
 
     def requeue(
         self,
-        ids: str | Sequence[str] | None = None,
+        ids: Key | Iterable[Key] | None = None,
         *,
         limit: int = 1000,
-        partition_key: str | None = None,
+        partition_key: Key | None = None,
     ) -> list[str]:
         """Requeue failed jobs with their retry counts reset, and return their ids.
 
@@ -631,11 +635,11 @@ class Queue(Declaring, Ending):
             self._after_commit(partial(dispatcher.dispatch, len(requeued)))
         return requeued
 
-    def discard(self, ids: str | Sequence[str]) -> list[str]:
+    def discard(self, ids: Key | Iterable[Key]) -> list[str]:
         """Permanently delete failed jobs and return the deleted ids."""
         return self.engine.discard(_checked_ids(ids))
 
-    def copy(self, ids: str | Sequence[str], *, once: str | None = None) -> list[str]:
+    def copy(self, ids: Key | Iterable[Key], *, once: Key | None = None) -> list[str]:
         """Enqueue copies of failed jobs and return the new ids. The failed jobs are kept.
 
         A copy has the original's task, arguments, tenant, weight and priority. Its
@@ -664,7 +668,7 @@ class Queue(Declaring, Ending):
         self,
         state: str = "ready",
         *,
-        partition_key: str | None = None,
+        partition_key: Key | None = None,
         after: str | None = None,
         limit: int = 50,
     ) -> JobPage:
@@ -692,9 +696,9 @@ class Queue(Declaring, Ending):
         key = _checked_key(partition_key)
         return self.engine.jobs(_LIVE[state], partition_key=key, after=after, limit=limit)
 
-    def job(self, job_id: str) -> JobInfo | None:
+    def job(self, job_id: Key) -> JobInfo | None:
         """Return the ready, scheduled or running job with this id, or None."""
-        return self.engine.job(checks.check_job_id(job_id, "job_id"))
+        return self.engine.job(checks.check_lookup_id(job_id, "job_id"))
 
     def depth(self) -> QueueStats:
         """Count ready, scheduled and running jobs, and the tenants that are waiting.
@@ -734,7 +738,7 @@ class Queue(Declaring, Ending):
         return Reader(self.name, Store(self.config.database))
 
     def partitions(
-        self, partition_key: str | None = None, *, limit: int = 1000
+        self, partition_key: Key | None = None, *, limit: int = 1000
     ) -> list[PartitionStats]:
         """Return tenants with unfinished jobs or their own settings, most ready jobs first."""
         return self.engine.partitions(partition_key=_checked_key(partition_key), limit=limit)
@@ -777,13 +781,15 @@ def _engine_class(name: str) -> type[Engine]:
     return found
 
 
-def _checked_key(partition_key: str | None) -> str | None:
+def _checked_key(partition_key: Key | None) -> str | None:
     if partition_key is None:
         return None
     return checks.check_partition_key(partition_key, "partition_key", required=False)
 
 
-def _checked_ids(ids: str | Sequence[str]) -> list[str]:
-    given = [ids] if isinstance(ids, str) else list(ids)
-    checked = [checks.check_job_id(one, f"ids[{index}]") for index, one in enumerate(given)]
+def _checked_ids(ids: object) -> list[str]:
+    # Iterating over bytes would yield integers, and those are valid ids.
+    text = isinstance(ids, (str, bytes, bytearray, memoryview))
+    given = ids if isinstance(ids, Iterable) and not text else [ids]
+    checked = [checks.check_lookup_id(one, f"ids[{index}]") for index, one in enumerate(given)]
     return list(dict.fromkeys(checked))

@@ -13,7 +13,7 @@ from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import Due, JobInfo, QueueStats
 from vtrr_django.domain.places import Place, server_of
-from vtrr_django.domain.values import check_job_id, check_queue_name
+from vtrr_django.domain.values import Key, check_lookup_id, check_queue_name
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.queue import Queue
@@ -112,13 +112,13 @@ def _server_of(config: QueueConfig) -> Hashable | None:
     return None if server is None else (config.engine, server)
 
 
-def live_jobs(queues: Iterable[Queue], job_id: str) -> list[JobInfo]:
+def live_jobs(queues: Iterable[Queue], job_id: Key) -> list[JobInfo]:
     """Return the live jobs of that id; in stores that do not answer there are none.
 
     Raises:
         ValidationError: it is no id.
     """
-    check_job_id(job_id, "job_id")
+    job_id = check_lookup_id(job_id, "job_id")
     found: list[JobInfo | None] = []
     away: dict[Hashable, StoreUnavailable] = {}
     for engines in _by_place(queues)[0]:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import is_dataclass, replace
 from datetime import UTC, datetime
-from typing import Any, Protocol, get_type_hints
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, get_type_hints
+
+from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.messages import check_message, decode
+from vtrr_django.domain.parameters import Parameters, celery_hint
 from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.values import child_path, describe
+from vtrr_django.domain.values import Duration, Key, Timestamp, child_path, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.options import TaskOptions
 from vtrr_django.worker import coroutines
@@ -39,7 +42,7 @@ class Owner(Protocol):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         *,
         path: str = "",
         on_commit: bool | None = None,
@@ -50,7 +53,7 @@ class Owner(Protocol):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         *,
         path: str = "",
         on_commit: bool | None = None,
@@ -95,7 +98,20 @@ class Runnable:
         return policy.delay(job.delivery_count)
 
 
-_MOST_FITTING = 100
+_Method = TypeVar("_Method", bound=Callable[..., str])
+
+
+def _reports_mistakes(enqueue: _Method) -> _Method:
+    """Check the keywords of an ``enqueue()`` call before Python fills in their defaults."""
+
+    @functools.wraps(enqueue)
+    def wrapper(self: Task, *args: Any, **keywords: Any) -> str:
+        if "partition_key" not in keywords and (hint := self._parameters.celery_hint(keywords)):
+            raise TypeError(f"enqueue() requires partition_key, the job's tenant.{hint}")
+        self._parameters.warn_shadowed([{**keywords, "args": args}])
+        return enqueue(self, *args, **keywords)
+
+    return cast("_Method", wrapper)
 
 
 class Task(Runnable):
@@ -110,11 +126,25 @@ class Task(Runnable):
         self.function = function
         self._call = synchronous(function, self.name)
         self._signature = _signature_behind_self(function, self.name)
-        self._fitting: set[tuple[str, ...]] = set()
+        self._parameters = Parameters(
+            self.name,
+            self._signature,
+            ("partition_key", "on_commit", *ITEM_OPTIONS),
+        )
         functools.update_wrapper(self, function)
 
     def __repr__(self) -> str:
         return f"<Task {self.name} on queue {self.owner.name!r}>"
+
+    if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
+
+        def __getattr__(self, name):
+            if name.removesuffix("_on_commit") not in ("delay", "apply_async"):
+                return object.__getattribute__(self, name)
+            raise AttributeError(
+                f"Tasks have no {name}() method. Use {self.name.rpartition('.')[2]}.enqueue(..., "
+                "partition_key=...), with delay= or scheduled_at= to run the job later."
+            )
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         return self.function(
@@ -129,32 +159,20 @@ class Task(Runnable):
 
     def check_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
         """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
-        shape = (str(len(args)), *map(str, kwargs))
-        if shape in self._fitting:
-            return
-        try:
-            self._signature.bind(*args, **kwargs)
-        except TypeError as error:
-            raise ValidationError(
-                path or "args",
-                f"The arguments do not match {self.name}{self._signature}: {error}. "
-                "The function's first parameter is self, which is passed automatically.",
-            ) from None
-        # Whether arguments fit is a matter of their number and names; a bulk has few of those.
-        if len(self._fitting) < _MOST_FITTING:
-            self._fitting.add(shape)
+        self._parameters.check(args, kwargs, path)
 
+    @_reports_mistakes
     def enqueue(
         self,
         *args: Any,
-        partition_key: str,
+        partition_key: Key,
         weight: int = 1,
         priority: int = 0,
-        delay: float | None = None,
-        scheduled_at: datetime | None = None,
-        msg_id: str | None = None,
-        parent_id: str | None = None,
-        id: str | None = None,
+        delay: Duration | None = None,
+        scheduled_at: Timestamp | None = None,
+        msg_id: Key | None = None,
+        parent_id: Key | None = None,
+        id: Key | None = None,
         on_commit: bool | None = None,
         kwargs: Mapping[str, Any] | None = None,
         **task_kwargs: Any,
@@ -163,11 +181,12 @@ class Task(Runnable):
 
         Args:
             args: The task's positional arguments.
-            partition_key: The job's tenant, 1 to 255 characters.
+            partition_key: The job's tenant: a string of 1 to 255 characters, an integer or a UUID.
             weight: The job's cost in fair scheduling, 1 to 1,000,000.
             priority: -100 to 100. Within a tenant, higher priorities run first.
-            delay: Seconds to wait before the job is ready.
-            scheduled_at: An aware datetime at which the job is ready, instead of ``delay``.
+            delay: How long to wait before the job is ready, in seconds or as a timedelta.
+            scheduled_at: When the job is ready, as an aware datetime or Unix time. Cannot be
+                combined with ``delay``.
             msg_id: An idempotency key. Repeating it returns the first job's id.
             parent_id: The id of the job that created this one.
             id: A custom job id of 1 to 64 printable ASCII characters. Defaults to a UUIDv7.
@@ -197,15 +216,15 @@ class Task(Runnable):
 
     def queue(
         self,
+        partition_key: Key,
+        tasks: Iterable[Mapping[str, Any]],
         *,
-        partition_key: str,
-        tasks: Sequence[Mapping[str, Any]],
         on_commit: bool | None = None,
     ) -> list[str]:
         """Enqueue many jobs for one tenant and return their ids in order.
 
         Args:
-            partition_key: The tenant, 1 to 255 characters.
+            partition_key: The tenant: a string of 1 to 255 characters, an integer or a UUID.
             tasks: One dict per job, with any of the keys ``args``, ``kwargs``, ``weight``,
                 ``priority``, ``id``, ``msg_id``, ``parent_id``, ``delay`` and ``scheduled_at``.
             on_commit: See :meth:`enqueue`.
@@ -215,25 +234,31 @@ class Task(Runnable):
             DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable.
         """
-        _check_items(tasks)
+        tasks = _checked_items(tasks)
+        self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
         return self.owner.put(self, tasks, partition_key, path="tasks", on_commit=on_commit)
 
     async def aenqueue(
-        self, *args: Any, partition_key: str, on_commit: bool | None = None, **more: Any
+        self, *args: Any, partition_key: Key, on_commit: bool | None = None, **more: Any
     ) -> str:
         """Asynchronous version of :meth:`enqueue`."""
         item = _item(args, **more)
+        self._parameters.warn_shadowed([item], partition_key=partition_key, on_commit=on_commit)
         return (await self.owner.aput(self, [item], partition_key, on_commit=on_commit))[0]
 
     async def aqueue(
         self,
+        partition_key: Key,
+        tasks: Iterable[Mapping[str, Any]],
         *,
-        partition_key: str,
-        tasks: Sequence[Mapping[str, Any]],
         on_commit: bool | None = None,
     ) -> list[str]:
         """Asynchronous version of :meth:`queue`."""
-        _check_items(tasks)
+        if isinstance(tasks, Sequence):
+            tasks = _checked_items(tasks)
+        else:  # a generator or a QuerySet may query the database
+            tasks = await sync_to_async(_checked_items)(tasks)
+        self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
         return await self.owner.aput(self, tasks, partition_key, path="tasks", on_commit=on_commit)
 
 
@@ -279,18 +304,20 @@ def _item(
     return {"args": list(args), "kwargs": {**(kwargs or {}), **more}, **options}
 
 
-def _check_items(tasks: object) -> None:
-    if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Sequence):
+def _checked_items(tasks: object) -> list[Mapping[str, Any]]:
+    if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Iterable):
         raise ValidationError("tasks", f"Must be a list of dicts, not {describe(tasks)}.")
-    for index, item in enumerate(tasks):
+    items = list(tasks)
+    for index, item in enumerate(items):
         if not isinstance(item, Mapping):
             raise ValidationError(f"tasks[{index}]", f"Must be a dict, not {describe(item)}.")
         unknown = item.keys() - set(ITEM_KEYS)
         if unknown:
             raise ValidationError(
                 child_path(f"tasks[{index}]", min(map(str, unknown))),
-                f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}.",
+                f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}.{celery_hint(unknown)}",
             )
+    return items
 
 
 def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:

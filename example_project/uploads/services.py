@@ -34,7 +34,7 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile]) -> list[Uploa
         with transaction.atomic():
             Upload.objects.bulk_create(uploads)
             process_upload.queue(
-                partition_key=str(owner.pk),
+                partition_key=owner.pk,
                 tasks=[{"args": [u.pk], "weight": weight_of(u.size)} for u in uploads],
             )
     except BaseException:

@@ -40,7 +40,7 @@ BODIES = {
 """Invalid jobs. Malformed JSON is tested in test_body.py."""
 
 NAMES: dict[str, Any] = {
-    "number": 1,
+    "number": -1.5,
     "true": True,
     "list": ["a"],
     "object": {},

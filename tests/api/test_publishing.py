@@ -240,3 +240,18 @@ def test_a_server_that_does_not_know_the_task_of_celery_says_so(celery_queue):
     found = Api(celery_queue.name).post("jobs", {"task": "ship"})
     assert (found.status, found.body["path"]) == (400, "task")
     assert celery_queue.depth().ready == 0
+
+
+def test_integer_keys_and_ids_are_used_as_their_text(api, queue):
+    body = {"task": "t", "id": 1, "partition_key": 0, "msg_id": 3, "parent_id": 4}
+    assert api.post("jobs", body).told == (201, {"ids": ["1"]})
+    for given in (1, " 1 "):
+        [job] = queue.lease()
+        assert (job.partition_key, job.msg_id, job.parent_id) == ("0", "3", "4")
+        queue.fail(job, "broken")
+        assert api.post("requeue", {"ids": [given]}).told == (200, {"ids": ["1"]})
+
+
+def test_scheduled_at_can_be_a_unix_time(api, queue):
+    api.post("jobs", {"task": "t", "id": "a", "scheduled_at": 4_102_444_800.0})
+    assert queue.job("a").ready_at == datetime(2100, 1, 1, tzinfo=UTC)

@@ -147,12 +147,18 @@ def test_half_done_and_delivered_again(queue, monkeypatch):
     assert all(one.ready == 1 for one in queue.partitions(limit=5000))
 
 
+def test_integer_keys_are_used_as_their_text(queue, monkeypatch):
+    set_tenants(monkeypatch, lambda: [5, "5", 6])
+    ids = enqueue(said(queue, partitions=PATH), "m1") + enqueue(said(queue, partition_key=7), "m2")
+    assert [queue.job(one).partition_key for one in ids] == ["5", "6", "7"]
+
+
 def test_no_tenant(queue, monkeypatch):
     set_tenants(monkeypatch, list)
     assert enqueue(said(queue, partitions=PATH), "m1") == []
 
 
-@pytest.mark.parametrize("bad", [5, "", "a\nb", "x" * 256, None], ids=range(5))
+@pytest.mark.parametrize("bad", [True, "", "a\nb", "x" * 256, None], ids=range(5))
 def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad):
     set_tenants(monkeypatch, lambda: [*map(str, range(BATCH + 1)), bad, "good"])
     with pytest.raises(ValidationError) as caught:
@@ -213,7 +219,7 @@ def test_partitions_must_be_a_synchronous_function_in_an_installed_app(queue, mo
         ({"queue": 5}, "queue"),
         ({"partitions": PATH}, "partitions"),
         ({"partition_key": ""}, "partition_key"),
-        ({"partition_key": 5}, "partition_key"),
+        ({"partition_key": True}, "partition_key"),
         ({"args": "abc"}, "args"),
         ({"kwargs": [1]}, "kwargs"),
         ({"args": [1, 2]}, "args"),

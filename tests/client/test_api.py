@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
+from uuid import uuid4
 
 import httpx
 import pytest
@@ -205,3 +206,23 @@ def test_a_store_that_is_away_is_unavailable(connect, monkeypatch, caplog):
         ):
             with pytest.raises(StoreUnavailable):
                 call()
+
+
+def test_ordinary_values_are_converted(connect):
+    second, day, job_id = timedelta(seconds=1), timedelta(days=1), uuid4()
+    pair = connect(visibility_timeout=day, timeout=10 * second, patience=second)
+
+    @pair.remote.task
+    def task(self, size, id=None): ...
+
+    with pytest.warns(UserWarning, match="parameter 'id'"):
+        task.queue(0, iter([{"args": [(1, 2)], "id": job_id}]))
+    [job] = pair.remote.lease(worker_id=7, wait=second)
+    assert (job.id, job.partition_key, job.args) == (str(job_id), "0", [[1, 2]])
+    assert (job.lease_expires_at - job.enqueued_at).days == 1
+    assert pair.remote.renew(job, runtime=second, lease_seconds=day)
+    assert pair.remote.snooze(job, 2 * day)
+    assert (pair.local.job(job_id).ready_at - job.enqueued_at).days == 2
+    later = pair.remote.publish(Note("a"), scheduled_at=4_102_444_800)
+    assert pair.local.job(later).ready_at == datetime(2100, 1, 1, tzinfo=UTC)
+    assert pair.remote.worker(wait=second).run_burst().jobs == 0

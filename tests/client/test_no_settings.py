@@ -60,6 +60,10 @@ for arguments in ({"base_url": "https://jobs.test"}, {}):
         Liteworks(**arguments)
     except ConfigurationError as error:
         print(error)
+try:
+    from vtrr_django.client import RemoteQueue
+except ImportError as error:
+    print(error)
 """
 
 
@@ -89,7 +93,8 @@ def test_all_works_without_settings():
 
 
 def test_what_is_missing_is_said():
-    no_httpx, no_settings = python(NO_HTTPX).splitlines()
+    no_httpx, no_settings, import_error = python(NO_HTTPX).splitlines()
+    assert import_error == no_httpx
     assert "vtrr-django[client]" in no_httpx
     assert "DJANGO_SETTINGS_MODULE" in no_settings
     assert "base_url" in no_settings

@@ -271,7 +271,7 @@ def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api):
     [
         ({"name": "no name"}, "name"),
         ({"visibility_timeout": 0.5}, "visibility_timeout"),
-        ({"visibility_timeout": timedelta(seconds=30)}, "visibility_timeout"),
+        ({"visibility_timeout": timedelta(days=2)}, "visibility_timeout"),
         ({"visibility_timeout": 86_401}, "visibility_timeout"),
     ],
 )

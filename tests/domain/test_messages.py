@@ -449,7 +449,7 @@ WRONG_TO_ENCODE = [
     (Colour, "red"),
     (Card, Gold("1")),
     (Card | Transfer, Gold("1")),
-    (list[int], (1,)),
+    (list[int], {1}),
     (tuple[int, ...], [1]),
     (tuple[int, int], (1,)),
     (set[int], frozenset()),

@@ -213,18 +213,16 @@ REFUSED = [
     ({"a": {1: 2}}, ".a", "key"),
     ({None: 2}, "", "key"),
     ({("a", "b"): 2}, "", "key"),
-    ({Colour.RED: 2}, "", "key"),
+    ({Size.BIG: 2}, "", "key"),
     ("ab\0", "", "NUL"),
     ({"a\0": 1}, r'["a\u0000"]', "NUL"),
     ("é\ud800", "", "surrogate"),
     ({"\udfff": 1}, r'["\udfff"]', "surrogate"),
     (Safe("\0"), "", "NUL"),
-    ([(1, 2)], "[0]", "tuple"),
+    ([(1, {2})], "[0][1]", "set"),
     ({1, 2}, "", "set"),
     (frozenset(), "", "frozenset"),
     (b"x", "", "base64"),
-    (Colour.RED, "", ".value"),
-    (Size.BIG, "", ".value"),
     (Plain.ONE, "", ".value"),
     (dt.datetime(2024, 1, 1, tzinfo=dt.UTC), "", "string"),
     (dt.date(2024, 1, 1), "", "dataclass"),
@@ -354,13 +352,11 @@ def test_a_process_with_a_lower_limit_of_digits_refuses_earlier(digits):
 
 def is_good(value, depth=0):
     """Say what the rule says, as simply as can be: the oracle of the test below."""
-    if isinstance(value, enum.Enum):
-        return False
     if isinstance(value, str):
         return not any(c == "\0" or 0xD800 <= ord(c) <= 0xDFFF for c in value)
     if isinstance(value, float):
         return math.isfinite(value)
-    if isinstance(value, list):
+    if isinstance(value, (list, tuple)):
         return depth <= 30 and all(is_good(item, depth + 1) for item in value)
     if isinstance(value, dict):
         return depth <= 30 and all(
@@ -383,7 +379,7 @@ dirty = st.recursive(scalars | dirt, lambda below: containers(below, keys), max_
 @given(st.lists(dirty, max_size=3), st.dictionaries(texts, dirty, max_size=2))
 def test_exactly_what_the_rule_says_is_accepted(args, kwargs):
     if is_good(args) and is_good(kwargs):
-        assert load_payload(dump(args, kwargs)) == (args, kwargs)
+        assert list(load_payload(dump(args, kwargs))) == json.loads(json.dumps([args, kwargs]))
     else:
         path, _ = refusal(args, kwargs)
         assert path.startswith(("args", "kwargs"))

@@ -43,7 +43,19 @@ def test_a_name_is_returned(name, options, value):
 
 @pytest.mark.parametrize(("name", "options"), NAMES)
 def test_an_invalid_name_is_rejected(name, options):
-    for value in (LONG + "x", 42, b"a", True, "a\nb", *"\0\x1f\x7f", "é\x80", "é\x9f", "é\ud800"):
+    for value in (
+        LONG + "x",
+        4.0,
+        10**255,
+        10**5000,
+        b"a",
+        True,
+        "a\nb",
+        *"\0\x1f\x7f",
+        "é\x80",
+        "é\x9f",
+        "é\ud800",
+    ):
         assert_rejected(name, value, **options)
 
 
@@ -78,7 +90,7 @@ def test_job_ids(name):
     for good in ("a", "x" * 64, "0190a8f0-0000-7000-8000-000000000000", "!~:{}", Safe("a")):
         assert check(name, good) == good
         assert type(check(name, good)) is str
-    for bad in ("", "x" * 65, "a b", "é", "a\n", "\x7f", 5, b"a"):
+    for bad in ("", "x" * 65, "a b", "é", "a\n", "\x7f", True, 10**64, b"a"):
         assert_rejected(name, bad)
 
 
@@ -110,7 +122,7 @@ def test_whole_numbers(name, least, most):
     [("check_delay", 0, 315_576_000), ("check_share", 0.000_001, 1_000_000)],
 )
 def test_numbers(name, least, most):
-    for good in (least, most, 1, 2.5, Real(2)):
+    for good in (least, most, 1, 2.5, Real(2), Decimal("2.5")):
         assert check(name, good) == good
         assert type(check(name, good)) is float
     bad = [
@@ -120,13 +132,19 @@ def test_numbers(name, least, most):
         True,
         "1",
         None,
-        Decimal(1),
+        Decimal("sNaN"),
+        Decimal("1e999"),
         10**5000,
         -1,
-        dt.timedelta(1),
+        dt.timedelta(-1),
     ]
     for value in [*bad, most + 1, math.nextafter(least, -1)]:
         assert_rejected(name, value)
+
+
+def test_conversions_apply_only_where_they_make_sense():
+    assert_rejected("check_share", dt.timedelta(seconds=1))
+    assert_rejected("check_task_name", 42)
 
 
 def test_a_due_time_comes_back_in_utc():
@@ -148,7 +166,11 @@ EAST, WEST = dt.timezone(dt.timedelta(hours=14)), dt.timezone(-dt.timedelta(hour
     [
         "2024-01-01",
         dt.date(2024, 1, 1),
-        60,
+        True,
+        -1,
+        math.nan,
+        1_800_000_000_000,  # milliseconds
+        dt.timedelta(1),
         dt.datetime(2024, 1, 1),  # noqa: DTZ001
         dt.datetime(1969, 12, 31, tzinfo=dt.UTC),
         dt.datetime(1970, 1, 1, tzinfo=EAST),

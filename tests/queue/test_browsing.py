@@ -67,7 +67,7 @@ def test_pages_of_a_queue(queue):
     [
         ("state", ["done", State.READY, None]),
         ("limit", [0, 1001, "5"]),
-        ("partition_key", ["\x7f", 7]),
+        ("partition_key", ["\x7f", True]),
         ("after", ["nonsense", 7, b"bytes"]),
     ],
 )

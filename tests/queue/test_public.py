@@ -357,7 +357,7 @@ def test_one_bad_item_and_nothing_is_written(queue, bad, message):
     assert waiting(queue) == 0
 
 
-@pytest.mark.parametrize("key", ["", None, 5, "a\0b", "a\nb", "x" * 256, "\ud800", b"x"])
+@pytest.mark.parametrize("key", ["", None, True, "a\0b", "a\nb", "x" * 256, "\ud800", b"x"])
 def test_a_bad_partition_key_is_refused(queue, key):
     @queue.task
     def work(self: Any) -> None: ...
@@ -614,12 +614,12 @@ def test_async_twins(queue):
         ({"QUEUES": {"a": {"RETRY": {"max_retry": 1}}}}, "max_retries"),
         ({"QUEUES": {"a": {"SHARES": {"x": 0}}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": "no.such.path"}}}, "SHARES"),
-        ({"QUEUES": {"a": {"SHARES": {42: 3}}}}, r"a\W+SHARES\W+42"),
+        ({"QUEUES": {"a": {"SHARES": {True: 3}}}}, r"a\W+SHARES\W+True"),
         ({"QUEUES": {"a": {"SHARES": {None: 3}}}}, r"SHARES\W+None"),
         ({"QUEUES": {"a": {"SHARES": {"x" * 256: 3}}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": {"a\n": 3}}}}, "SHARES"),
         ({"SECRET": 5}, "SECRET"),
-        ({"MAX_PAYLOAD_BYTES": "1"}, "MAX_PAYLOAD_BYTES"),
+        ({"MAX_PAYLOAD_BYTES": "many"}, "MAX_PAYLOAD_BYTES"),
     ],
 )
 def test_wrong_settings_are_refused_with_their_path(vtrr, message):

@@ -37,7 +37,7 @@ def test_only_the_tenants_jobs_are_requeued_oldest_first(make_queue):
     with invalid("partition_key"):
         queue.requeue([first], partition_key="")
     with invalid("partition_key"):
-        queue.requeue(partition_key=7)
+        queue.requeue(partition_key=True)
     assert queue.requeue(partition_key="acme", limit=1) == [first]
     assert queue.requeue(partition_key="acme") == rest
     assert queue.requeue(partition_key="acme") == []

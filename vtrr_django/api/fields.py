@@ -131,7 +131,9 @@ class Fields:
         return self.seconds(name, least, most) if self.has(name) else None
 
     def moment(self, name: str) -> datetime | None:
-        """Return a moment in UTC, or None if there is none."""
+        """Return an ISO 8601 timestamp or a Unix time in UTC, or None if there is none."""
+        if type(self.values.get(name)) in (int, float):
+            return checks.check_due_at(self.values[name], self.path(name))
         text = self.text_or_none(name, longest=100)
         if text is None:
             return None
@@ -159,7 +161,7 @@ class Fields:
         """Return the job ids of a list of ``least`` to ``most``; it is required."""
         found = self.items(name, least, most, "job ids")
         return [
-            checks.check_job_id(one, f"{self.path(name)}[{index}]")
+            checks.check_lookup_id(one, f"{self.path(name)}[{index}]")
             for index, one in enumerate(found)
         ]
 

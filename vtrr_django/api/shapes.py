@@ -49,7 +49,14 @@ def nullable(schema: Schema) -> Schema:
         return schema
     if isinstance(schema.get("type"), str):
         return {**schema, "type": [schema["type"], "null"]}
+    if "type" in schema:
+        return {**schema, "type": [*schema["type"], "null"]}
     return about({"anyOf": [schema, {"type": "null"}]}, schema["description"])
+
+
+def or_integer(schema: Schema) -> Schema:
+    """Return the schema of a key or an id in a request, where an integer is used as its text."""
+    return {**schema, "type": ["string", "integer"]}
 
 
 def name(longest: int, *, least: int = 1) -> Schema:

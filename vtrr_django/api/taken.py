@@ -29,6 +29,7 @@ from vtrr_django.api.shapes import (
     asked,
     items,
     name,
+    or_integer,
     ref,
     seconds,
     whole,
@@ -36,12 +37,15 @@ from vtrr_django.api.shapes import (
 from vtrr_django.api.steering import MOST_REQUEUED
 from vtrr_django.domain import job as limits
 from vtrr_django.domain.transport import KINDS
-from vtrr_django.domain.values import MAX_DUE_YEAR, MIN_DUE_YEAR
+from vtrr_django.domain.values import END_OF_DUE_YEARS, MAX_DUE_YEAR, MIN_DUE_YEAR
 from vtrr_django.worker.describe import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
 
 _NO_NUL: Final = r"^[^\u0000]*$"
 
-_WORKER_ID = name(limits.MAX_WORKER_ID_LENGTH)
+_JOB_ID = or_integer(JOB_ID)
+_LOOKUP_ID = _JOB_ID | {"pattern": rf"^\s*[!-~]{{1,{limits.MAX_ID_LENGTH}}}\s*$"}
+_PARTITION_KEY = or_integer(PARTITION_KEY)
+_WORKER_ID = or_integer(name(limits.MAX_WORKER_ID_LENGTH))
 _TEXT = {"type": "string", "maxLength": LONGEST_TEXT}
 _VISIBILITY = seconds(
     SHORTEST_LEASE,
@@ -62,7 +66,7 @@ _JOB: Final = asked(
         ),
     },
     kwargs=about(ref("Arguments"), "Keyword arguments, or the message's fields. Default: {}."),
-    partition_key=PARTITION_KEY,
+    partition_key=_PARTITION_KEY,
     weight=whole(
         limits.MIN_WEIGHT,
         limits.MAX_WEIGHT,
@@ -82,26 +86,29 @@ _JOB: Final = asked(
     ),
     scheduled_at={
         **MOMENT,
+        "type": ["string", "number"],
         "pattern": _YEARS,
+        "minimum": 0,
+        "exclusiveMaximum": END_OF_DUE_YEARS,
         "description": (
-            f"When the job becomes ready, with a UTC offset. The year must be from {MIN_DUE_YEAR} "
-            f"to {MAX_DUE_YEAR}. Default: now."
+            "When the job becomes ready: a timestamp with a UTC offset, or Unix time in seconds. "
+            f"The year must be from {MIN_DUE_YEAR} to {MAX_DUE_YEAR}. Default: now."
         ),
     },
-    msg_id=MSG_ID
+    msg_id=or_integer(MSG_ID)
     | {
         "description": (
             "An idempotency key. If a job with this key is waiting, running or in the history, its "
             "id is returned and no job is added."
         )
     },
-    parent_id=about(JOB_ID, "The id of the job that created this one."),
-    id=about(JOB_ID, f"{JOB_ID['description']} Default: a new UUIDv7."),
+    parent_id=about(_JOB_ID, "The id of the job that created this one."),
+    id=about(_JOB_ID, f"{_JOB_ID['description']} Default: a new UUIDv7."),
 ) | {
     # Python's JSON knows no "either"; both may be null.
     "not": {
         "required": ["delay", "scheduled_at"],
-        "properties": {"delay": {"type": "number"}, "scheduled_at": {"type": "string"}},
+        "properties": {"delay": {"type": "number"}, "scheduled_at": {"type": ["string", "number"]}},
     }
 }
 
@@ -180,7 +187,7 @@ TAKEN: Final[dict[str, Schema]] = {
     "Outcome": asked(
         *("kind", "id", "token"),
         kind=about({"enum": list(KINDS)}, " ".join(f"{kind}: {_EFFECTS[kind]}" for kind in KINDS)),
-        id=JOB_ID,
+        id=_JOB_ID,
         **_END,
     ),
     "Finish": asked(
@@ -189,13 +196,13 @@ TAKEN: Final[dict[str, Schema]] = {
         claim=about(ref("Claim"), "Also lease more jobs. Default: no jobs are leased."),
     ),
     "Fail": asked(
-        *("id", "token"), id=JOB_ID, **{key: _END[key] for key in _END if key != "delay"}
+        *("id", "token"), id=_JOB_ID, **{key: _END[key] for key in _END if key != "delay"}
     ),
     "Change": {"oneOf": [_action(action) for action in ACTIONS]},
     "Renew": asked(
         "leases",
         leases=about(
-            items(asked("id", "token", id=JOB_ID, token=TOKEN, runtime=RUNTIME), 1, MOST_RENEWED),
+            items(asked("id", "token", id=_JOB_ID, token=TOKEN, runtime=RUNTIME), 1, MOST_RENEWED),
             "The leases to renew.",
         ),
         visibility_timeout=_VISIBILITY,
@@ -203,14 +210,14 @@ TAKEN: Final[dict[str, Schema]] = {
         | {"description": "The worker that holds the leases. It is recorded as active."},
     ),
     "Partition": asked(
-        partition_key=about(PARTITION_KEY, "The tenant's key. Default: the whole queue.")
+        partition_key=about(_PARTITION_KEY, "The tenant's key. Default: the whole queue.")
     ),
     "Requeue": {
         "oneOf": [
             asked(
                 "ids",
                 ids=about(
-                    items(JOB_ID, 1, MOST_REQUEUED),
+                    items(_LOOKUP_ID, 1, MOST_REQUEUED),
                     "The jobs to requeue. Ids that are not failed jobs are ignored.",
                 ),
                 limit=about({"type": "null"}, "Cannot be combined with ids."),

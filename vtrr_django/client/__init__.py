@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from vtrr_django.client.liteworks import Liteworks
+from vtrr_django.client.liteworks import Liteworks, remote_queue_class
 
 if TYPE_CHECKING:
     from vtrr_django.client.remote import RemoteQueue
@@ -21,6 +21,4 @@ if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every 
         # Liteworks on a queue of this process needs no httpx.
         if name != "RemoteQueue":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from vtrr_django.client.remote import RemoteQueue  # noqa: PLC0415
-
-        return RemoteQueue
+        return remote_queue_class()

@@ -24,7 +24,7 @@ from vtrr_django.client.wire import (
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.transport import outcome_to_json
-from vtrr_django.domain.values import check_number, check_whole, check_worker_id
+from vtrr_django.domain.values import Duration, Key, check_seconds, check_whole, check_worker_id
 from vtrr_django.ending import AsyncEnding, Ending, Leased, renewal
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.worker.process import own_worker_id
@@ -71,10 +71,10 @@ class RemoteLeases(Ending, AsyncEnding):
     def lease(
         self,
         n: int = 1,
-        worker_id: str | None = None,
+        worker_id: Key | None = None,
         *,
-        lease_seconds: float | None = None,
-        wait: float = 0.0,
+        lease_seconds: Duration | None = None,
+        wait: Duration = 0.0,
     ) -> list[LeasedJob]:
         """Lease up to ``n`` jobs in fair order; empty when nothing may run.
 
@@ -95,10 +95,10 @@ class RemoteLeases(Ending, AsyncEnding):
     async def alease(
         self,
         n: int = 1,
-        worker_id: str | None = None,
+        worker_id: Key | None = None,
         *,
-        lease_seconds: float | None = None,
-        wait: float = 0.0,
+        lease_seconds: Duration | None = None,
+        wait: Duration = 0.0,
     ) -> list[LeasedJob]:
         """Do :meth:`lease` in asyncio's event loop.
 
@@ -108,7 +108,7 @@ class RemoteLeases(Ending, AsyncEnding):
         return await ahold(self._leasing(n, worker_id, lease_seconds, wait), self._transport)
 
     def renew(
-        self, job: Leased, *, runtime: float | None = None, lease_seconds: float | None = None
+        self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
     ) -> bool:
         """Let the lease run for ``lease_seconds`` from now. False: it was not ours any more.
 
@@ -117,7 +117,7 @@ class RemoteLeases(Ending, AsyncEnding):
         return hold(self._renewing_one(job, runtime, lease_seconds), self._transport)
 
     async def arenew(
-        self, job: Leased, *, runtime: float | None = None, lease_seconds: float | None = None
+        self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
     ) -> bool:
         """Do :meth:`renew` in asyncio's event loop."""
         return await ahold(self._renewing_one(job, runtime, lease_seconds), self._transport)
@@ -169,7 +169,7 @@ class RemoteLeases(Ending, AsyncEnding):
         return done + last, jobs
 
     def renew_many(
-        self, renewals: Sequence[Renewal], lease_seconds: float | None = None
+        self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
     ) -> list[bool]:
         """Renew several leases; None: for the ``visibility_timeout``."""
         return hold(self._renewing(renewals, lease_seconds, ONCE), self._transport)
@@ -192,28 +192,28 @@ class RemoteLeases(Ending, AsyncEnding):
 
     # -- requests ------------------------------------------------------------------
 
-    def _claim(self, n: int, worker_id: str, lease_seconds: float | None) -> dict[str, Any]:
+    def _claim(self, n: int, worker_id: str, lease_seconds: Duration | None) -> dict[str, Any]:
         return {
             "worker_id": worker_id,
             "limit": n,
             "visibility_timeout": self._lease_seconds(lease_seconds),
         }
 
-    def _lease_seconds(self, given: float | None) -> float:
+    def _lease_seconds(self, given: Duration | None) -> float:
         if given is None:
             return self.config.lease_seconds
-        return check_number(given, "lease_seconds", 1, LONGEST_LEASE)
+        return check_seconds(given, "lease_seconds", 1, LONGEST_LEASE)
 
-    def _own_id(self, worker_id: str | None) -> str:
+    def _own_id(self, worker_id: Key | None) -> str:
         return own_worker_id() if worker_id is None else check_worker_id(worker_id, "worker_id")
 
     def _leasing(
-        self, n: int, worker_id: str | None, lease_seconds: float | None, wait: float
+        self, n: int, worker_id: Key | None, lease_seconds: Duration | None, wait: Duration
     ) -> Talk[list[LeasedJob]]:
         check_whole(n, "n", 1, MOST_CLAIMED)
-        check_number(wait, "wait", 0, LONGEST_WAIT)
+        wait = check_seconds(wait, "wait", 0, LONGEST_WAIT)
         claim = self._claim(n, self._own_id(worker_id), lease_seconds)
-        ends, left = time.monotonic() + wait, float(wait)
+        ends, left = time.monotonic() + wait, wait
         while True:
             body = yield self._ask(claim, left, None)
             jobs = jobs_of(body, self._where)
@@ -267,12 +267,12 @@ class RemoteLeases(Ending, AsyncEnding):
         return done_of(body, len(told), self._where), jobs_of(body, self._where)
 
     def _renewing_one(
-        self, job: Leased, runtime: float | None, lease_seconds: float | None
+        self, job: Leased, runtime: Duration | None, lease_seconds: Duration | None
     ) -> Talk[bool]:
         return (yield from self._renewing([renewal(job, runtime)], lease_seconds, None))[0]
 
     def _renewing(
-        self, renewals: Sequence[Renewal], lease_seconds: float | None, patience: float | None
+        self, renewals: Sequence[Renewal], lease_seconds: Duration | None, patience: float | None
     ) -> Talk[list[bool]]:
         more: dict[str, Any] = {"visibility_timeout": self._lease_seconds(lease_seconds)}
         if self._works_for:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from asgiref.sync import sync_to_async
 
 from vtrr_django.client.messages import message_items
+from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.worker.worker import Worker
 
@@ -54,7 +55,7 @@ class Liteworks:
         queue: str = "default",
         base_url: str | None = None,
         secret: str | None = None,
-        visibility_timeout: float = 30.0,
+        visibility_timeout: Duration = 30.0,
         completed_retention: int | None = 1000,
         **options: Any,
     ) -> None:
@@ -66,7 +67,13 @@ class Liteworks:
 
             self.queue = local_queue(queue, visibility_timeout, completed_retention)
         else:
-            self.queue = _remote_queue_class()(
+            try:
+                remote_queue = remote_queue_class()
+            except ModuleNotFoundError as error:
+                if error.name != "httpx":
+                    raise
+                raise ConfigurationError(str(error)) from error
+            self.queue = remote_queue(
                 queue,
                 base_url=base_url,
                 secret=secret,
@@ -150,14 +157,16 @@ def _check_option(name: str, base_url: str | None) -> None:
         )
 
 
-def _remote_queue_class() -> type[RemoteQueue]:
+def remote_queue_class() -> type[RemoteQueue]:
+    """Import ``RemoteQueue``. If httpx is missing, the ImportError says how to install it."""
     try:
         from vtrr_django.client.remote import RemoteQueue  # noqa: PLC0415
     except ModuleNotFoundError as error:
         if error.name != "httpx":
             raise
-        raise ConfigurationError(
+        raise ModuleNotFoundError(
             'A queue with a base_url requires httpx. Install it with "pip install httpx" (the '
-            "vtrr-django[client] extra)."
+            "vtrr-django[client] extra).",
+            name="httpx",
         ) from error
     return RemoteQueue

@@ -7,7 +7,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from vtrr_django import conf
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.values import check_queue_name
+from vtrr_django.domain.values import Duration, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queue import Queue
 from vtrr_django.registry import get_queue
@@ -25,7 +25,7 @@ class _Undeclared(Queue):
         return self._config
 
 
-def local_queue(name: str, lease_seconds: float, completed_retention: int | None) -> Queue:
+def local_queue(name: str, lease_seconds: Duration, completed_retention: int | None) -> Queue:
     """Return the queue that settings declare by that name, or else one with these arguments.
 
     It imports nothing that settings name, so it is safe at import time.

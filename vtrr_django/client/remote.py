@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
-from datetime import datetime
 from typing import Any, Self
 
 from vtrr_django.client.answers import ids_of, stats_of
@@ -20,9 +19,12 @@ from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import (
-    check_number,
+    Duration,
+    Key,
+    Timestamp,
     check_partition_key,
     check_queue_name,
+    check_seconds,
     describe,
 )
 from vtrr_django.exceptions import ConfigurationError, ValidationError
@@ -72,15 +74,15 @@ class RemoteQueue(RemoteLeases, Declaring):
         *,
         base_url: str,
         secret: str | None = None,
-        visibility_timeout: float = 30.0,
+        visibility_timeout: Duration = 30.0,
         retry: RetryPolicy | None = RetryPolicy(),  # noqa: B008 - it is frozen
-        timeout: float = 10.0,
-        patience: float = PATIENCE,
+        timeout: Duration = 10.0,
+        patience: Duration = PATIENCE,
         http_options: Mapping[str, Any] | None = None,
     ) -> None:
         try:
             Declaring.__init__(self, check_queue_name(name, "name"))
-            seconds = check_number(visibility_timeout, "visibility_timeout", 1, LONGEST_LEASE)
+            seconds = check_seconds(visibility_timeout, "visibility_timeout", 1, LONGEST_LEASE)
         except ValidationError as error:
             raise ConfigurationError(str(error)) from error
         if retry is not None and not isinstance(retry, RetryPolicy):
@@ -135,14 +137,14 @@ class RemoteQueue(RemoteLeases, Declaring):
         self,
         message: object,
         *,
-        partition_key: str = "",
+        partition_key: Key = "",
         weight: int = 1,
         priority: int = 0,
-        delay: float | None = None,
-        scheduled_at: datetime | None = None,
-        msg_id: str | None = None,
-        parent_id: str | None = None,
-        id: str | None = None,
+        delay: Duration | None = None,
+        scheduled_at: Timestamp | None = None,
+        msg_id: Key | None = None,
+        parent_id: Key | None = None,
+        id: Key | None = None,
     ) -> str:
         """Enqueue a message, an instance of a dataclass, and return its job's id.
 
@@ -181,7 +183,7 @@ class RemoteQueue(RemoteLeases, Declaring):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         *,
         path: str = "",
         on_commit: bool | None = None,
@@ -194,7 +196,7 @@ class RemoteQueue(RemoteLeases, Declaring):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         *,
         path: str = "",
         on_commit: bool | None = None,
@@ -223,7 +225,7 @@ class RemoteQueue(RemoteLeases, Declaring):
         self,
         task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: str,
+        partition_key: Key,
         path: str,
         on_commit: bool | None,
     ) -> Talk[list[str]]:
@@ -233,7 +235,7 @@ class RemoteQueue(RemoteLeases, Declaring):
                 "A remote queue does not support on_commit=True. Enqueue from a "
                 "transaction.on_commit() callback instead.",
             )
-        check_partition_key(partition_key, "partition_key", required=True)
+        partition_key = check_partition_key(partition_key, "partition_key", required=True)
         named = [{**item, "task": task.name, "partition_key": partition_key} for item in items]
         jobs = self._checked(named, path)
         for index, item in enumerate(items):
@@ -282,10 +284,10 @@ class RemoteQueue(RemoteLeases, Declaring):
         self,
         *,
         concurrency: int = 1,
-        poll_interval: float = 0.5,
-        backoff_interval: float = 2.0,
+        poll_interval: Duration = 0.5,
+        backoff_interval: Duration = 2.0,
         max_empty: int = 4,
-        wait: float = DEFAULT_WAIT,
+        wait: Duration = DEFAULT_WAIT,
         **more: Any,
     ) -> RemoteWorker:
         """Return a worker for this queue.
@@ -305,7 +307,7 @@ class RemoteQueue(RemoteLeases, Declaring):
             ConfigurationError: an argument is wrong.
         """
         try:
-            seconds = check_number(wait, "wait", 0, LONGEST_WAIT)
+            seconds = check_seconds(wait, "wait", 0, LONGEST_WAIT)
         except ValidationError as error:
             raise ConfigurationError(str(error)) from error
         return RemoteWorker(

@@ -20,7 +20,7 @@ from vtrr_django.client.options import all_options
 from vtrr_django.client.replies import Away, not_answered, read
 from vtrr_django.client.talk import Call
 from vtrr_django.domain import signature
-from vtrr_django.domain.values import check_number
+from vtrr_django.domain.values import Duration, check_seconds
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
 
 PATIENCE: Final = 30.0
@@ -51,16 +51,16 @@ class Transport:
         base_url: str,
         secret: str | None = None,
         *,
-        timeout: float = 10.0,
-        patience: float = PATIENCE,
+        timeout: Duration = 10.0,
+        patience: Duration = PATIENCE,
         http_options: Mapping[str, Any] | None = None,
     ) -> None:
         self.address = Address.of(base_url)
         _check_secret(secret)
         self._secret = secret
         try:
-            self._timeout = check_number(timeout, "timeout", 0.001, 3600)
-            self._patience = check_number(patience, "patience", 0, 86_400)
+            self._timeout = check_seconds(timeout, "timeout", 0.001, 3600)
+            self._patience = check_seconds(patience, "patience", 0, 86_400)
         except ValidationError as error:
             raise ConfigurationError(str(error)) from error
         self._connections = Connections(all_options(http_options))

@@ -7,7 +7,6 @@ those of containers. Which codec an annotation asks for is
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
@@ -15,6 +14,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
+from vtrr_django.domain.arguments import simplify
 from vtrr_django.domain.values import child_path, describe, describe_kind, with_article
 from vtrr_django.exceptions import ValidationError
 
@@ -70,9 +70,12 @@ def encode_value(codec: Codec, value: Any, path: Path) -> Any:
     Raises:
         ValidationError: it is not what its annotation says.
     """
-    if not codec.accepts(value):
+    if codec.accepts(value):
+        return codec.encode(value, path)
+    simple = simplify(value)
+    if not codec.accepts(simple):
         raise ValidationError(path_text(path), f"Must be {codec.expected}, not {describe(value)}.")
-    return codec.encode(value, path)
+    return codec.encode(simple, path)
 
 
 def decode_value(codec: Codec, value: Any, path: Path, unknown: OnUnknown) -> Any:
@@ -221,8 +224,10 @@ def dict_of(item: Codec) -> Codec:
     return Codec(
         "a dict with string keys",
         frozenset({"object"}),
-        lambda v: isinstance(v, dict) and all(instance(str, but=(enum.Enum,))(key) for key in v),
-        lambda v, path: {key: encode_value(item, value, (path, key)) for key, value in v.items()},
+        lambda v: isinstance(v, dict) and all(isinstance(simplify(key), str) for key in v),
+        lambda v, path: {
+            key: encode_value(item, value, (path, simplify(key))) for key, value in v.items()
+        },
         lambda v, path, unknown: {
             key: decode_value(item, value, (path, key), unknown) for key, value in v.items()
         },

@@ -27,6 +27,9 @@ bear that. Fields with ``init=False`` are set to what was sent afterwards; those
 ``compare=False`` too are not part of the value and do not travel, nor does a
 ``ClassVar``. An ``InitVar`` is gone once the instance exists and must have a default.
 
+Choices, lazy strings and tuples are also accepted where the annotation asks for their plain
+type, and arrive as that type.
+
 **Two versions of a class at once**, as in a rolling deploy, or with jobs that waited
 through one: a key that the class does not know is ignored, so that old workers go on
 working, and a key that is missing takes the field's default, so give new fields one.

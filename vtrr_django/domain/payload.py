@@ -1,4 +1,4 @@
-"""The arguments of a job: JSON that comes back equal, or a refusal that names the culprit."""
+"""Validation of a job's arguments, and their conversion to and from JSON."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ import math
 import re
 import sys
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import date, time, timedelta
 from typing import Any, NoReturn
 
+from vtrr_django.domain.arguments import simplify
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
 
@@ -52,7 +53,6 @@ _encode = _make_encode()
 _MESSAGE_CURE = "You can also use a handler, whose dataclass fields support this type."
 _CURES: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (enum.Enum, "Pass its .value instead."),
-    (tuple, "Pass a list instead."),
     ((set, frozenset), "Pass a list instead."),
     ((date, time), f"Convert it to a string with .isoformat(). {_MESSAGE_CURE}"),
     (timedelta, f"Convert it with .total_seconds(). {_MESSAGE_CURE}"),
@@ -67,12 +67,11 @@ _CURES: tuple[tuple[type | tuple[type, ...], str], ...] = (
 def dump_payload(
     args: list[Any] | tuple[Any, ...], kwargs: dict[str, Any], *, max_bytes: int, path: str = ""
 ) -> str:
-    """Return the JSON text ``{"args": [...], "kwargs": {...}}`` that comes back equal.
+    """Return the JSON text ``{"args": [...], "kwargs": {...}}``.
 
-    What :func:`load_payload` makes of the text is equal to what came in. Subclasses of
-    ``str``, ``int``, ``float``, ``list`` and ``dict`` are accepted when that holds for
-    them too (``SafeString``, ``OrderedDict``) and come back as the plain type; members
-    of an ``Enum`` are not. ``args`` itself may be a tuple, tuples inside may not.
+    Tuples are stored as lists, and choices and lazy strings as their values. Subclasses of the
+    JSON types, such as ``SafeString`` and ``OrderedDict``, are stored as the plain type if the
+    result equals the original.
 
     Args:
         args: positional arguments.
@@ -89,9 +88,7 @@ def dump_payload(
     if (type(args) is list or type(args) is tuple) and type(kwargs) is dict:
         text = _encode_plain(args, kwargs, max_bytes, path)
     if text is None:
-        # Something is wrong or at least unusual: look again, slowly, to name it.
-        _inspect(args, kwargs, max_bytes, path)
-        text = _encode({"args": args, "kwargs": kwargs})
+        text = _encode(_inspect(args, kwargs, max_bytes, path))
     size = len(text) if text.isascii() else len(text.encode())
     if size > max_bytes:
         _refuse_size(path, max_bytes, size)
@@ -143,7 +140,7 @@ def _encode_plain(args: Any, kwargs: dict[str, Any], max_bytes: int, path: str) 
                 kind = type(value)
                 if kind in _SCALARS:
                     continue
-                if kind is not list and kind is not dict:
+                if kind is not list and kind is not dict and kind is not tuple:
                     return None
                 below.append(value)
         if not below:
@@ -167,63 +164,60 @@ def _encode_checked(body: dict[str, Any]) -> str | None:
     return text
 
 
-def _inspect(args: object, kwargs: object, max_bytes: int, path: str) -> None:
-    """Raise ValidationError for the first culprit; return when there is none."""
+def _inspect(args: object, kwargs: object, max_bytes: int, path: str) -> dict[str, Any]:
+    """Return the payload as JSON types, or raise ValidationError for its first invalid value."""
     args_path, kwargs_path = child_path(path, "args"), child_path(path, "kwargs")
     if not isinstance(args, (list, tuple)):
         raise ValidationError(args_path, f"Must be a list or a tuple, not {describe(args)}.")
     if not isinstance(kwargs, dict):
         raise ValidationError(kwargs_path, f"Must be a dict, not {describe(kwargs)}.")
     inspector = _Inspector(max_bytes, path)
-    inspector.visit(list(args), args_path, 0)
-    inspector.visit(kwargs, kwargs_path, 0)
+    return {
+        "args": inspector.visit(list(args), args_path, 0),
+        "kwargs": inspector.visit(kwargs, kwargs_path, 0),
+    }
 
 
 class _Inspector:
-    """The walk that names the culprit; it recurses, but never below ``MAX_DEPTH``."""
+    """The slow path, which converts unusual values and reports the location of invalid ones."""
 
     def __init__(self, max_bytes: int, path: str) -> None:
         self.max_bytes = self.room = max_bytes
         self.path = path
 
-    def visit(self, value: Any, path: str, depth: int) -> None:
+    def visit(self, value: Any, path: str, depth: int) -> Any:
+        value = simplify(value)
         if not isinstance(value, (list, dict)):
             _check_scalar(value, path)
-            return
+            return value
         if depth > MAX_DEPTH:
             raise ValidationError(path, f"Must not be nested more than {MAX_DEPTH} levels deep.")
         self.room -= _LEAST_BYTES * len(value)
         if self.room < 0:
             _refuse_size(self.path, self.max_bytes)
-        for child, below in _children(value, path):
-            self.visit(child, below, depth + 1)
+        if isinstance(value, dict):
+            return self._visit_dict(value, path, depth)
+        items = list.copy(value)
+        _check_equal(value, items, path)
+        return [
+            item if _is_good(item) else self.visit(item, f"{path}[{index}]", depth + 1)
+            for index, item in enumerate(items)
+        ]
 
-
-def _children(container: Any, path: str) -> Iterator[tuple[Any, str]]:
-    """Yield the items of a list or dict that may be bad, each with its path.
-
-    Check that the container itself comes back equal.
-    """
-    is_dict = isinstance(container, dict)
-    # What the encoder sees of a subclass: a dict's items(), a list's own storage.
-    plain: Any = dict(container.items()) if is_dict else list.copy(container)
-    if plain != container:
-        raise ValidationError(
-            path,
-            f"Storing {describe(container)} as JSON would change it. Pass a plain "
-            f"{type(plain).__name__} instead.",
-        )
-    if not is_dict:
-        for index, value in enumerate(plain):
-            if not _is_good(value):  # a path takes longer to make
-                yield value, f"{path}[{index}]"
-        return
-    for key, value in plain.items():
-        if not isinstance(key, str) or isinstance(key, enum.Enum):
-            raise ValidationError(path, f"Dict keys must be strings, not {describe(key)}.")
-        key_path = child_path(path, key)
-        _check_text(key, key_path)
-        yield value, key_path
+    def _visit_dict(self, value: dict[Any, Any], path: str, depth: int) -> dict[str, Any]:
+        if type(value) is not dict:
+            _check_equal(value, dict(value.items()), path)
+        result = {}
+        for given, item in value.items():
+            key = simplify(given)
+            if not isinstance(key, str):
+                raise ValidationError(path, f"Dict keys must be strings, not {describe(given)}.")
+            key_path = child_path(path, key)
+            _check_text(key, key_path)
+            if key in result:
+                raise ValidationError(key_path, "Two dict keys have this text.")
+            result[key] = self.visit(item, key_path, depth + 1)
+        return result
 
 
 def _is_good(value: object) -> bool:

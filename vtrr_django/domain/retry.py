@@ -7,10 +7,12 @@ import math
 import random as _random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
-from typing import Any, Literal, Self, get_args
+from typing import TYPE_CHECKING, Any, Literal, Self, get_args
 
 from vtrr_django.domain.values import (
     MAX_INT32,
+    Duration,
+    as_seconds,
     check_delay,
     check_whole,
     child_path,
@@ -29,8 +31,8 @@ class RetryPolicy:
     Args:
         max_retries: The number of retries after the first attempt. None means no limit.
         backoff: ``"exponential"``, ``"linear"`` or ``"constant"``.
-        base_delay: Seconds before the first retry, from 0 to ten years.
-        max_delay: The maximum delay in seconds, from 0 to ten years. It also caps ``base_delay``.
+        base_delay: The delay before the first retry, in seconds or as a timedelta, up to ten years.
+        max_delay: The maximum delay, up to ten years. It also caps ``base_delay``.
         jitter: Whether to pick a random delay between 0 and the calculated one, so that jobs
             that fail together don't retry together.
 
@@ -44,6 +46,17 @@ class RetryPolicy:
     max_delay: float = 300.0
     jitter: bool = True
 
+    if TYPE_CHECKING:  # the arguments can be timedeltas, but the attributes are always seconds
+
+        def __init__(
+            self,
+            max_retries: int | None = 3,
+            backoff: Backoff = "exponential",
+            base_delay: Duration = 5.0,
+            max_delay: Duration = 300.0,
+            jitter: bool = True,
+        ) -> None: ...
+
     def __post_init__(self) -> None:
         if self.max_retries is not None:
             check_whole(self.max_retries, "max_retries", 0, MAX_INT32)
@@ -52,8 +65,9 @@ class RetryPolicy:
             raise ValidationError(
                 "backoff", f"Must be one of {expected}, not {describe(self.backoff)}."
             )
-        check_delay(self.base_delay, "base_delay")
-        check_delay(self.max_delay, "max_delay")
+        for name in ("base_delay", "max_delay"):
+            object.__setattr__(self, name, as_seconds(getattr(self, name)))
+            check_delay(getattr(self, name), name)
         if not isinstance(self.jitter, bool):
             raise ValidationError("jitter", f"Must be True or False, not {describe(self.jitter)}.")
 

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, ValidationError, VTRRError
 from vtrr_django.worker.source import Runnable
 
@@ -135,7 +136,7 @@ class TaskContext:
         exc: BaseException | None = None,
         throw: bool = True,
         eta: datetime | None = None,
-        countdown: float | None = None,
+        countdown: Duration | None = None,
         max_retries: int | None = None,
     ) -> Retry:
         """Run the job again later with the same arguments.
@@ -149,7 +150,7 @@ class TaskContext:
             exc: The cause of the retry. It is raised if no retries are left.
             throw: If False, return the ``Retry`` instead of raising it.
             eta: When to retry. A naive datetime is treated as UTC.
-            countdown: Seconds to wait. Defaults to ``default_retry_delay``.
+            countdown: Seconds to wait, or a timedelta. Defaults to ``default_retry_delay``.
             max_retries: Overrides the task's ``max_retries``.
 
         Raises:
@@ -160,7 +161,7 @@ class TaskContext:
         job = self.job
         refuse_change("args", None if args is None else list(args), job.args)
         refuse_change("kwargs", None if kwargs is None else dict(kwargs), job.kwargs)
-        delay = self.default_retry_delay if countdown is None else countdown
+        delay = self.default_retry_delay if countdown is None else as_seconds(countdown)
         if self._called_directly:
             raise exc or Retry(max(0.0, delay))
         limit = self.max_retries if max_retries is None else max_retries

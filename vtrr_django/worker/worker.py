@@ -7,7 +7,14 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields
 
-from vtrr_django.domain.values import check_worker_id, describe, pluralize
+from vtrr_django.domain.values import (
+    Duration,
+    Key,
+    as_seconds,
+    check_worker_id,
+    describe,
+    pluralize,
+)
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.worker.crew import Crew, CrewPlan, Order
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
@@ -81,16 +88,16 @@ class Worker:
         self,
         sources: Sequence[JobSource],
         *,
-        worker_id: str | None = None,
+        worker_id: Key | None = None,
         concurrency: int = 1,
-        poll_interval: float = 0.5,
-        backoff_interval: float = 2.0,
+        poll_interval: Duration = 0.5,
+        backoff_interval: Duration = 2.0,
         max_empty: int = 4,
         burst: bool = False,
         max_jobs: int | None = None,
         hooks: WorkerHooks | None = None,
         replace: Callable[[], object] | None = None,
-        replace_grace: float = 60.0,
+        replace_grace: Duration = 60.0,
         heartbeat_file: str | os.PathLike[str] | None = None,
     ) -> None:
         self.sources = tuple(sources)
@@ -253,6 +260,7 @@ def _whole(name: str, value: object, least: int) -> int:
 
 
 def _seconds(name: str, value: object) -> float:
+    value = as_seconds(value)
     good = isinstance(value, (int, float)) and not isinstance(value, bool)
     if not good or not math.isfinite(value) or value <= 0:  # type: ignore[arg-type,operator]
         raise ConfigurationError(

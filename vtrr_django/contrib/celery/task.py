@@ -24,6 +24,7 @@ from vtrr_django.contrib.celery.running import run_trigger
 from vtrr_django.contrib.celery.station import station_of
 from vtrr_django.contrib.celery.wire import OLD_RETRIED, RETRIED, dump_job
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Discard, Retry, Snooze, StoreUnavailable, ValidationError
 from vtrr_django.tasks import Runnable
 from vtrr_django.worker.context import refuse_change
@@ -157,7 +158,7 @@ class TriggerTask:
             raise TypeError(
                 f"The Celery task {self.name} is only a trigger and takes no arguments. To "
                 f"enqueue a job, use {self.name.rpartition('.')[2]}.enqueue(..., "
-                "partition_key=...)."
+                "partition_key=...), with delay= or scheduled_at= to run it later."
             )
         options["queue"] = self.vtrr_queue.config.celery_queue
         return super().apply_async(args, kwargs, **options)  # type: ignore[misc]
@@ -169,7 +170,7 @@ class TriggerTask:
         exc: BaseException | None = None,
         throw: bool = True,
         eta: datetime | None = None,
-        countdown: float | None = None,
+        countdown: Duration | None = None,
         max_retries: int | None = None,
         **options: Any,
     ) -> Any:
@@ -188,6 +189,7 @@ class TriggerTask:
             MaxRetriesExceededError: no retry is left and ``exc`` was not given.
             ValidationError: other arguments than the job's.
         """
+        countdown = as_seconds(countdown)
         run = RUNNING.get()
         if run is None:
             return super().retry(  # type: ignore[misc]

@@ -1,0 +1,110 @@
+"""Checks of a job's arguments against the parameters of its task."""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+from vtrr_django.domain.arguments import simplify
+from vtrr_django.exceptions import ValidationError
+
+_MAX_CACHED_SHAPES = 100
+_CELERY_OPTIONS = {"countdown": "delay", "eta": "scheduled_at"}
+
+
+def celery_hint(names: Collection[str]) -> str:
+    """Return a sentence, with a leading space, for each Celery option among ``names``."""
+    return "".join(
+        f" To run a job later, use {ours}= instead of Celery's {theirs}=."
+        for theirs, ours in _CELERY_OPTIONS.items()
+        if theirs in names
+    )
+
+
+class Parameters:
+    """The parameters of a task, without ``self``.
+
+    Args:
+        name: The task's name.
+        signature: Its signature, without ``self``.
+        options: The names that ``enqueue()`` uses itself and doesn't pass to the task.
+    """
+
+    def __init__(self, name: str, signature: inspect.Signature, options: Collection[str]) -> None:
+        self._name = name
+        self._signature = signature
+        self._valid_shapes: set[tuple[str, ...]] = set()
+        self._shadowed = [
+            (index, one)
+            for index, one in enumerate(signature.parameters.values())
+            if one.name in options and one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY)
+        ]
+
+    def check(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
+        """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
+        # Only the number and names of the arguments matter, and those rarely vary.
+        shape = (str(len(args)), *map(str, kwargs))
+        if shape in self._valid_shapes:
+            return
+        try:
+            self._signature.bind(*args, **{simplify(key): None for key in kwargs})
+        except TypeError as error:
+            hint = self.celery_hint(kwargs) + "".join(
+                f" {_shadow_hint(one.name)}"
+                for one in self._without_value(args, kwargs)
+                if one.default is one.empty
+            )
+            hint = hint or " The function's first parameter is self, which is passed automatically."
+            raise ValidationError(
+                path or "args",
+                f"The arguments do not match {self._name}{self._signature}: {error}.{hint}",
+            ) from None
+        if len(self._valid_shapes) < _MAX_CACHED_SHAPES:
+            self._valid_shapes.add(shape)
+
+    def celery_hint(self, names: Iterable[str]) -> str:
+        """Return :func:`celery_hint` for the names that are not parameters of the task."""
+        return celery_hint([name for name in names if name not in self._signature.parameters])
+
+    def warn_shadowed(self, items: Iterable[Mapping[str, Any]], **shared: object) -> None:
+        """Warn about options that may have been meant for a parameter of the same name.
+
+        Call this directly from the public method, so that the warning points at its caller.
+
+        Args:
+            items: The jobs, each with its ``args``, ``kwargs`` and options.
+            shared: Options of all the jobs. None means that the option was not passed.
+        """
+        if not self._shadowed:
+            return
+        names = {
+            one.name
+            for item in items
+            for one in self._without_value(item.get("args", ()), item.get("kwargs") or {})
+            # check() reports a required parameter as an error.
+            if one.default is not one.empty and item.get(one.name, shared.get(one.name)) is not None
+        }
+        for name in sorted(names):
+            warnings.warn(
+                f"{self._name} will run with the default value of its parameter {name!r}. "
+                f"{_shadow_hint(name)}",
+                stacklevel=3,
+            )
+
+    def _without_value(self, args: object, kwargs: object) -> list[inspect.Parameter]:
+        if not isinstance(args, Sequence) or not isinstance(kwargs, Mapping):
+            return []  # rejected when the payload is validated
+        return [
+            one
+            for index, one in self._shadowed
+            if one.name not in kwargs and (one.kind is one.KEYWORD_ONLY or index >= len(args))
+        ]
+
+
+def _shadow_hint(name: str) -> str:
+    return (
+        f"{name}= is a job option and is not passed to the task. To set the task's parameter, use "
+        f'kwargs={{"{name}": ...}}.'
+    )
