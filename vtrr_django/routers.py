@@ -26,6 +26,9 @@ from vtrr_django.conf import get_settings
 
 APP_LABEL = "vtrr_django"
 
+FILE_ALIAS_PREFIX = "vtrr:"
+"""The start of the database alias of a file that ``Liteworks(data_dir)`` opens."""
+
 
 class VTRRRouter:
     """Keeps this app's tables in the databases of the queues; has no opinion on other apps."""
@@ -46,7 +49,9 @@ class VTRRRouter:
 
     def allow_migrate(self, db: str, app_label: str, **hints: Any) -> bool | None:
         """Create this app's tables where some queue needs them, and nowhere else."""
-        return db in queue_databases() if app_label == APP_LABEL else None
+        if app_label != APP_LABEL:
+            return None
+        return db.startswith(FILE_ALIAS_PREFIX) or db in queue_databases()
 
     def _only_database(self, model: type[Model]) -> str | None:
         # With several, Django goes on to the database a row came from, then to "default".

@@ -39,7 +39,7 @@ def running_server(folder, *arguments, vtrr=VTRR, **instrumentation):
 
 def announced_url(process):
     """Wait until a server prints its URL, and return it."""
-    until(lambda: "\n" in process.out or not process.running, "the server to start")
+    until(lambda: re.search("http.*\n", process.out) or not process.running, "the server to start")
     match = re.search(r"http://\S+:[0-9]+", process.out)
     assert match, process.err
     return match[0]

@@ -150,6 +150,11 @@ def test_the_secret_is_a_password():
     assert send(Client(), "GET", "/who", headers=lower).status_code == 200
 
 
+@pytest.mark.parametrize("user", [b"admin", b"", "é".encode()])
+def test_basic_authentication_ignores_the_username(user):
+    assert send(Client(), "POST", "/echo", b"{}", headers=basic(user)).json()["user"] == "vtrr"
+
+
 def test_a_secret_may_hold_a_colon_and_accents(echoes):
     echoes.VTRR = {"SECRET": "a:b:é"}
     password = "a:b:é".encode()
@@ -169,8 +174,7 @@ NOBODY: dict[str, dict[str, str]] = {
     "Basic, no ASCII": {"Authorization": "Basic é"},
     "Basic, no UTF-8": basic(b"\xff", b"\xff"),
     "Basic, wrong secret": basic(password=b"wrong"),
-    "Basic, wrong user": basic(user=b"admin"),
-    "Basic, both wrong": basic(user=b"admin", password=b"wrong"),
+    "Basic, secret as the username": basic(user=SECRET.encode(), password=b""),
     "Basic, no password": basic(password=b""),
     "Basic, long": basic(password=b"x" * 5000),
     "Bearer": {"Authorization": f"Bearer {SECRET}"},

@@ -31,7 +31,7 @@ class Server:
     def start(self) -> None:
         """Return when it answers."""
         arguments = ("vtrr_serve", "--port", str(self._port))
-        self._process = process = Process(self._folder, arguments, self._env)
+        self._process = process = Process(self._folder, ("manage.py", *arguments), self._env)
         self.url = announced_url(process)
 
     def stop(self) -> None:

@@ -27,14 +27,14 @@ class Ended(NamedTuple):
 
 
 class Process:
-    """``manage.py ARGUMENTS``, its output in files that can be read while it runs."""
+    """A Python process, its output in files that can be read while it runs."""
 
-    def __init__(self, folder: Path, arguments: tuple[str, ...], env: Mapping[str, str]) -> None:
+    def __init__(self, folder, arguments, env, cwd=ROOT):
         self._out, self._err = folder / "stdout", folder / "stderr"
         with self._out.open("w") as out, self._err.open("w") as err:
             self._process = subprocess.Popen(
-                [sys.executable, "-W", "error", "manage.py", *arguments],
-                cwd=ROOT,
+                [sys.executable, "-W", "error", *arguments],
+                cwd=cwd,
                 env={**os.environ, "DJANGO_SETTINGS_MODULE": "tests.commands.settings", **env},
                 stdin=subprocess.DEVNULL,
                 stdout=out,
@@ -89,7 +89,7 @@ def manage(
 ) -> Iterator[Process]:
     """Start ``manage.py``; whatever the test does, it ends with the block."""
     more = {} if vtrr is None else {"VTRR_TEST_SETTINGS": json.dumps(vtrr)}
-    process = Process(folder, arguments, {**more, **(env or {})})
+    process = Process(folder, ("manage.py", *arguments), {**more, **(env or {})})
     try:
         yield process
     finally:

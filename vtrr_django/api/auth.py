@@ -30,7 +30,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.domain import signature
 
 USER_NAME: Final = "vtrr"
-"""Of Basic authentication, whose password is the secret."""
+"""The name that is logged for callers who have the secret."""
 
 LOOPBACK: Final = "loopback"
 
@@ -202,23 +202,22 @@ def _is_first(request: HttpRequest) -> bool:
 
 
 def _knows_secret(request: HttpRequest, accepted: Sequence[str]) -> bool:
-    """Return whether Basic authentication gives our user name and a secret."""
-    user, password = _basic(_header(request, "authorization") or b"")
+    """Return whether the Basic authentication password is a secret. Any username is accepted."""
+    password = _basic_password(_header(request, "authorization") or b"")
     good = False
     for secret in accepted:
         good |= _same(password, secret.encode())
-    return _same(user, USER_NAME.encode()) & good
+    return good
 
 
-def _basic(header: bytes) -> tuple[bytes, bytes]:
+def _basic_password(header: bytes) -> bytes:
     scheme, _, credentials = header.partition(b" ")
     if scheme.lower() != b"basic":
-        return b"", b""
+        return b""
     try:
-        user, _, password = base64.b64decode(credentials.strip(), validate=True).partition(b":")
+        return base64.b64decode(credentials.strip(), validate=True).partition(b":")[2]
     except binascii.Error:
-        return b"", b""
-    return user, password
+        return b""
 
 
 def _same(given: bytes, expected: bytes) -> bool:

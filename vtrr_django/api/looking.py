@@ -6,6 +6,8 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from vtrr_django.api.endpoint import Call, endpoint
+from vtrr_django.conf import get_settings
+from vtrr_django.domain.transport import with_unix_times
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.figures.reading import Minute
 from vtrr_django.overview import Overview, overviews
@@ -24,9 +26,12 @@ MINUTE_FIELDS: Final = (
 HIDDEN: Final = "(hidden: requires the see_payloads permission)"
 
 
-@endpoint(read=True)
+@endpoint(read=True, query=("include",))
 def queues(call: Call) -> Any:
-    """Return every queue; one that does not answer says so."""
+    """Return all queues with their counts. Like liteworks, ``vtrr serve`` defaults to names."""
+    wants_counts = call.choice("include", ["counts"], default="")
+    if get_settings().standalone and not wants_counts:
+        return list(get_settings().queues)
     return {"queues": [_told(one) for one in overviews(all_queues())]}
 
 
@@ -55,7 +60,7 @@ def stats(call: Call) -> Any:
     told = call.queue.stats()
     if not call.may_see_payloads:
         told["recent_failures"] = [{**one, "reason": HIDDEN} for one in told["recent_failures"]]
-    return told
+    return with_unix_times(told) if get_settings().standalone else told
 
 
 @endpoint(read=True, query=("partition_key", "limit"))

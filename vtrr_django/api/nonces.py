@@ -6,6 +6,8 @@ import itertools
 import logging
 from typing import Final
 
+from django.db import DEFAULT_DB_ALIAS
+
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.domain.parts import parts
 from vtrr_django.domain.signature import WINDOW
@@ -62,6 +64,8 @@ def _store() -> Store:
     Not of each queue its own: the same request to two queues would be known in neither's. And
     not always the database "default": where queues have others, their tables may not be there.
     """
+    if get_settings().standalone:
+        return Store(DEFAULT_DB_ALIAS)  # Its queues are created on demand, so there may be none.
     queues = get_settings().queues
     config = queues.get(DEFAULT_QUEUE) or next(iter(queues.values()))
     return Store(config.database)

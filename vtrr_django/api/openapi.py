@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from typing import Any, Final
 
 from django.conf import settings
 
 from vtrr_django import __version__
 from vtrr_django.api.answers import JSON
-from vtrr_django.api.auth import USER_NAME
 from vtrr_django.api.body import LARGEST, ORDINARY
 from vtrr_django.api.endpoint import Call, endpoint
 from vtrr_django.api.given import GIVEN, RETRY_AFTER
 from vtrr_django.api.operations import OPERATIONS, PATH_SCHEMAS, Operation
-from vtrr_django.api.shapes import Schema, ref
+from vtrr_django.api.shapes import QUEUE_NAME, Schema, nullable, ref
 from vtrr_django.api.taken import TAKEN
+from vtrr_django.conf import get_settings
 from vtrr_django.domain import signature
 
 TEXT: Final = "text/plain"
@@ -60,8 +61,19 @@ def document(root: str = "") -> dict[str, Any]:
         },
         "servers": [{"url": root or "/"}],
         "paths": paths,
-        "components": {"schemas": TAKEN | GIVEN, "securitySchemes": _security_schemes()},
+        "components": {"schemas": _schemas(), "securitySchemes": _security_schemes()},
     }
+
+
+def _schemas() -> dict[str, Schema]:
+    schemas = deepcopy(TAKEN | GIVEN)
+    if get_settings().standalone:
+        schemas["Queues"] = {"oneOf": [{"type": "array", "items": QUEUE_NAME}, schemas["Queues"]]}
+        unix_time = {"type": "number", "description": "Unix time in seconds."}
+        schemas["Stats"]["properties"]["oldest_ready_at"] = nullable(unix_time)
+        schemas["Failure"]["properties"]["failed_at"] = unix_time
+        schemas["Run"]["properties"]["completed_at"] = unix_time
+    return schemas
 
 
 def _operation(one: Operation) -> dict[str, Any]:
@@ -164,7 +176,7 @@ def _security_schemes() -> dict[str, Any]:
         "secret": {
             "type": "http",
             "scheme": "basic",
-            "description": f"The username is {USER_NAME!r} and the password is VTRR['SECRET'].",
+            "description": "The password is the server's secret. The username is ignored.",
         },
         "signature": _header(
             signature.SIGNATURE,

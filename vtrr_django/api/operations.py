@@ -241,6 +241,12 @@ OPERATIONS: Final = (
         endpoint=looking.queues,
         summary="List all queues with their job counts.",
         gives="Queues",
+        query={
+            "include": about(
+                {"type": "string", "enum": ["counts"]},
+                "Without this, the standalone server returns only a list of names.",
+            )
+        },
     ),
     Operation(
         method="GET",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from typing import Any, Final, TypeVar
 
 from vtrr_django.domain.job import LeasedJob
@@ -62,7 +63,7 @@ def stats_of(body: Mapping[str, Any], where: str) -> dict[str, Any]:
         raise _strange(where, f"It must include these job counts: {', '.join(_COUNTS)}.")
     try:
         return _with_moments(body)
-    except (TypeError, ValueError) as error:
+    except (OverflowError, TypeError, ValueError) as error:
         raise _strange(where, "A timestamp is invalid or has no UTC offset.") from error
 
 
@@ -73,7 +74,10 @@ def _with_moments(body: Mapping[str, Any]) -> dict[str, Any]:
 def _value(name: str, value: Any) -> Any:
     if isinstance(value, list):
         return [_with_moments(one) if isinstance(one, dict) else one for one in value]
-    return time_from_text(value) if name.endswith("_at") else value
+    if not name.endswith("_at"):
+        return value
+    # The standalone server sends Unix time.
+    return datetime.fromtimestamp(value, UTC) if isinstance(value, float) else time_from_text(value)
 
 
 def _list_of(body: Mapping[str, Any], name: str, kind: type[T], where: str) -> list[T]:

@@ -103,8 +103,8 @@ def _refusal(status: int, said: str, path: object, where: str, *, signed: bool) 
         return ConfigurationError(_locked_out(where, signed=signed))
     if status == 404:
         return UnknownQueueError(
-            f"{where} returned HTTP 404. Check that the queue is in the server's VTRR['QUEUES'] "
-            f"and that base_url is the root of the API. Server message: {said}"
+            f"{where} returned HTTP 404. Check the queue's name, and that base_url is the root "
+            f"of the API. Server message: {said}"
         )
     return ConfigurationError(f"{where} rejected the request with HTTP {status}: {said}")
 

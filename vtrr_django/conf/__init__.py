@@ -43,6 +43,8 @@ class Settings:
         long_polls: how many claims of a process may wait at once; None: as its server says.
         tenant_names: display names by tenant key, or a callable that returns them for a list
             of keys.
+        standalone: Whether this is the ``vtrr`` command, which sets ``VTRR`` to an instance of
+            this class whose queues are created on demand.
     """
 
     queues: Mapping[str, QueueConfig]
@@ -52,6 +54,7 @@ class Settings:
     metrics_tenants: int
     long_polls: int | None
     tenant_names: TenantNames | None = None
+    standalone: bool = False
 
 
 def get_settings() -> Settings:
@@ -82,7 +85,8 @@ def get_config(name: str) -> QueueConfig:
 
 @functools.cache
 def _parsed() -> Settings:
-    return parse(getattr(settings, "VTRR", {}))
+    value = getattr(settings, "VTRR", {})
+    return value if isinstance(value, Settings) else parse(value)
 
 
 def _forget(*, setting: str, **kwargs: Any) -> None:

@@ -22,6 +22,17 @@ def time_to_text(moment: datetime | None) -> str | None:
     return moment.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
+def with_unix_times(stats: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of a queue's statistics with each datetime as seconds since the epoch."""
+    converted = dict(stats)
+    for name, value in stats.items():
+        if isinstance(value, datetime):
+            converted[name] = value.timestamp()
+        elif isinstance(value, list):
+            converted[name] = [with_unix_times(job) for job in value]
+    return converted
+
+
 def time_from_text(text: str | None) -> datetime | None:
     """Return the moment of a text with an offset; None for None.
 

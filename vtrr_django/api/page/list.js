@@ -63,10 +63,14 @@ const listPage = {
   ]),
 
   async look(ask) {
-    const { queues } = await ask("queues");
+    const { queues } = await ask("queues?include=counts");
     const well = queues.filter((one) => !one.trouble).map((one) => one.queue);
     const stale = well.filter(isStale).sort((a, b) => since(b) - since(a));
     await Promise.all(stale.slice(0, MOST_FIGURES).map((one) => freshMinutes(one, ask)));
-    return () => this.table.show(queues);
+    return () => {
+      this.table.show(queues);
+      $("no-queues").hidden = queues.length > 0;
+      $("list-help").hidden = queues.length === 0;
+    };
   },
 };

@@ -76,8 +76,11 @@ const duration = (seconds) => {
 const clock = (time, seconds) =>
   new Date(time).toLocaleTimeString("en-GB", { timeStyle: seconds ? "medium" : "short" });
 
+// The standalone server's statistics use Unix time.
+const parseTime = (time) => (typeof time === "number" ? time * 1000 : Date.parse(time));
+
 // By the server's clock: the reader's may be wrong.
-const age = (time) => Math.max(0, (Date.now() + api.ahead - Date.parse(time)) / 1000);
+const age = (time) => Math.max(0, (Date.now() + api.ahead - parseTime(time)) / 1000);
 
 const keyName = (key) => key || '""';
 

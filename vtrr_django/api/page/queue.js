@@ -106,7 +106,7 @@ const queuePage = {
     const { name, key } = this;
     const only = key ? `&partition_key=${encodeURIComponent(key)}` : "";
     const [all, stats, { partitions }] = await Promise.all([
-      ask("queues"),
+      ask("queues?include=counts"),
       ask(`${name}/stats`),
       ask(`${name}/partitions?limit=${MOST_PARTITIONS}${only}`),
       isStale(name) && freshMinutes(name, ask),

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import fields
 from typing import Any, NamedTuple
 
+from vtrr_django.conf import get_settings
 from vtrr_django.domain.messages import decode
 from vtrr_django.domain.values import check_task_name, describe
 from vtrr_django.exceptions import ValidationError
@@ -72,6 +73,9 @@ class Names:
         known = self._mapping.get(type_name)
         if known is None:
             known = self._find(type_name, "payload", f"--map {_quoted(type_name)}=NAME")
+        if known is None and get_settings().standalone:
+            # "vtrr import" loads no handlers. Workers look them up by the name of the class.
+            return Target(check_task_name(_last(type_name), "payload"))
         if known is None:
             have = ", ".join(self._runnables) or "none"
             raise ValidationError(

@@ -29,9 +29,9 @@ HELP = """\
 Imports waiting, failed and completed jobs from a liteworks SQLite file.
 Without --apply, this is a dry run. The file is never modified.
 
-First stop the liteworks server and its workers, and register your handlers
-on the new queue. It is safe to repeat an import, even after a crash:
-imported ids are recorded in the ImportedJob table and skipped.
+First stop the liteworks server and its workers. In a Django project, register
+your handlers on the new queue. It is safe to repeat an import, even after a
+crash: imported ids are recorded in the ImportedJob table and skipped.
 
 Waiting jobs keep their order, scheduled time, retry count, msg_id and parent,
 but not their claim or creation time. A waiting job is skipped if the queue

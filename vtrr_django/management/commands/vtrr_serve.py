@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from importlib.util import find_spec
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
@@ -22,6 +23,10 @@ class Command(QueueCommand):
         "/openapi.json. On SIGTERM or Ctrl-C, requests in progress have 30 seconds to finish. To "
         "serve other machines, set VTRR['SECRET'] and use a reverse proxy for TLS. Use --verbosity "
         "2 to log requests."
+    )
+    no_secret_warning = (
+        "WARNING: VTRR['SECRET'] is not set, so any process on this machine has full access "
+        "to the API. Set a secret before you put a proxy or tunnel in front of this server."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -69,18 +74,13 @@ class Command(QueueCommand):
         _refuse_out_of_range("--workers", options["workers"], 1, 256)
         _refuse_out_of_range("--threads", options["threads"], 1, 256)
         _refuse_without_secret(options["host"])
-        try:
-            from vtrr_django.api.serving import Serving, serve  # noqa: PLC0415 - optional
-        except ModuleNotFoundError as error:
-            if (error.name or "").partition(".")[0] != "gunicorn":
-                raise
-            raise CommandError(
-                'This command requires gunicorn. Install it with "pip install gunicorn" (the '
-                "vtrr-django[server] extra)."
-            ) from error
+        require_gunicorn()
+        from vtrr_django.api.serving import Serving, serve  # noqa: PLC0415 - optional
+
         refuse_without_tables(all_queues())
         if get_settings().secret is None:
-            self._open_to_this_machine()
+            allow_loopback()
+            self.stderr.write(self.no_secret_warning)
         serving = Serving(
             host=options["host"],
             port=options["port"],
@@ -99,16 +99,18 @@ class Command(QueueCommand):
                     "another address with --host and --port."
                 ) from error
 
-    def _open_to_this_machine(self) -> None:
-        allow_loopback()
-        self.stderr.write(
-            "WARNING: VTRR['SECRET'] is not set, so any process on this machine has full access "
-            "to the API. Set a secret before you put a proxy or tunnel in front of this server."
-        )
-
     def _announce(self, address: str) -> None:
         self.stdout.write(f"The server is listening on {address}")
         self.stdout.flush()
+
+
+def require_gunicorn() -> None:
+    """Raise CommandError if gunicorn is not installed."""
+    if find_spec("gunicorn") is None:
+        raise CommandError(
+            'The server requires gunicorn. Install it with "pip install gunicorn" (the '
+            "vtrr-django[server] extra)."
+        )
 
 
 def _refuse_out_of_range(option: str, value: int, least: int, most: int) -> None:
@@ -117,14 +119,15 @@ def _refuse_out_of_range(option: str, value: int, least: int, most: int) -> None
 
 
 def _refuse_without_secret(host: str) -> None:
-    if get_settings().secret is None and not _is_loopback(host):
+    if get_settings().secret is None and not is_loopback(host):
         raise CommandError(
             f"Listening on {host!r} requires VTRR['SECRET']. Set it to a long random string, or "
             "omit --host to listen on loopback only."
         )
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback(host: str) -> bool:
+    """Return whether only this machine can connect to an address."""
     if host == "localhost":
         return True
     try:

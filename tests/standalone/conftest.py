@@ -1,0 +1,9 @@
+import pytest
+
+from tests.standalone.programs import Programs
+
+
+@pytest.fixture
+def programs(tmp_path):
+    with Programs(tmp_path) as programs:
+        yield programs

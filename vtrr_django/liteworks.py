@@ -1,0 +1,91 @@
+"""The liteworks API, so that programs written for it only need to change their import."""
+
+from __future__ import annotations
+
+import os
+from datetime import timedelta
+from typing import Any
+
+from vtrr_django import client
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.transport import with_unix_times
+from vtrr_django.domain.values import MAX_DELAY, check_seconds
+from vtrr_django.exceptions import ConfigurationError, Discard, Snooze
+from vtrr_django.standalone.files import check_data_dir
+from vtrr_django.standalone.queues import FileQueue
+from vtrr_django.standalone.server import Server, check_retention
+from vtrr_django.worker.worker import Worker
+
+__all__ = ["Discard", "Liteworks", "RetryPolicy", "Snooze", "Worker", "serve"]
+
+
+class Liteworks(client.Liteworks):
+    """A queue in a local file or on a server. It doesn't need a Django project.
+
+    Args:
+        data_dir: The directory of the queue's file. If None, use the server at ``base_url``.
+        queue: The queue's name.
+        base_url: The server's URL. It is ignored if there is a ``data_dir``.
+        visibility_timeout: The lease length in seconds. Workers renew leases while jobs run.
+        secret: The secret of the server at ``base_url``, or of the one that :meth:`serve` starts.
+        completed_retention: The number of completed jobs to keep in a local file. None keeps all.
+    """
+
+    def __init__(  # noqa: PLR0917
+        self,
+        data_dir: str | os.PathLike[str] | None = None,
+        queue: str = "default",
+        base_url: str = "http://localhost:8000",
+        visibility_timeout: float | timedelta = 30.0,
+        secret: str | None = None,
+        completed_retention: int | None = 1000,
+    ) -> None:
+        self._data_dir = None if data_dir is None else check_data_dir(data_dir)
+        self._secret = secret
+        if self._data_dir is None:
+            super().__init__(queue, base_url, secret, visibility_timeout, completed_retention)
+        else:
+            config = QueueConfig(
+                lease_seconds=check_seconds(visibility_timeout, "visibility_timeout", 1, MAX_DELAY),
+                completed_retention=check_retention(completed_retention),
+            )
+            self.queue = FileQueue(self._data_dir, queue, config)
+
+    def stats(self) -> dict[str, Any]:
+        """Return the queue's counts and recent jobs, with timestamps in Unix time."""
+        return with_unix_times(super().stats())
+
+    async def astats(self) -> dict[str, Any]:
+        """Asynchronous version of :meth:`stats`."""
+        return with_unix_times(await super().astats())
+
+    def serve(self, port: int = 8000, host: str = "") -> None:
+        """Serve all queues in ``data_dir``. See :func:`serve`."""
+        if self._data_dir is None:
+            raise ConfigurationError("serve() requires local files. Pass data_dir to Liteworks().")
+        serve(self._data_dir, host, port, self._secret, self.queue.config.completed_retention)
+
+
+def serve(
+    data_dir: str | os.PathLike[str],
+    host: str = "",
+    port: int = 8000,
+    secret: str | None = None,
+    completed_retention: int | None = 1000,
+) -> None:
+    """Serve the HTTP API and the dashboard until Ctrl-C or the end of the program.
+
+    You can call this from any thread.
+
+    Args:
+        data_dir: The directory of the queue files, which are created on first use.
+        host: The address to listen on. The default is all IPv4 addresses.
+        port: The port to listen on. Use 0 to pick a free port and print it.
+        secret: The secret that clients need. Without one, the server listens on loopback only.
+        completed_retention: The number of completed jobs to keep per queue. None keeps all.
+
+    Raises:
+        VTRRError: An argument is invalid, or the server could not start.
+    """
+    Server(data_dir, host, port, secret, completed_retention).run_in_child()
