@@ -46,6 +46,16 @@ def store(queue: Queue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[
     return _store_now(queue, engine, jobs, shares)
 
 
+def store_once(queue: Queue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:
+    """Like :func:`store`, but never rerun a finished job. Use it if ids are idempotency keys."""
+    if not queue.config.rerun_finished_ids:
+        return store(queue, jobs, on_commit)
+    known = queue.engine.known(jobs)
+    new = [job for job, job_id in zip(jobs, known, strict=True) if job_id is None]
+    stored = iter(store(queue, new, on_commit) if new else ())
+    return [job_id or next(stored) for job_id in known]
+
+
 def bring_back(
     queue: Queue, ids: Sequence[str] | None, limit: int, partition_key: str | None = None
 ) -> list[str]:
@@ -121,7 +131,7 @@ def _store_later(
 ) -> list[str]:
     """Store after the commit of the default database's transaction; return the ids now."""
     waiting = Waiting(queue.name, jobs, lambda: _store_now(queue, engine, jobs, shares))
-    ids = waiting.ids(engine.known(jobs))
+    ids = waiting.ids(engine.duplicates(jobs))
     # Not robust: should the store refuse, the caller has to hear of it.
     transaction.on_commit(waiting)
     return ids

@@ -9,6 +9,7 @@ import sys
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from typing import Any, ClassVar
 
 import pytest
@@ -245,7 +246,7 @@ def test_eager_retries_and_failures(app, queue, caplog, propagates):
         if what == "fails":
             raise LookupError(what)
         if self.request.retries < 2 or what == "for ever":
-            self.retry(countdown=60)
+            self.retry(countdown=timedelta(minutes=1))
 
     job.enqueue("twice", partition_key="a")
     assert runs == [("twice", 0), ("twice", 1), ("twice", 2)]
@@ -501,6 +502,30 @@ def test_vtrr_queue_without_interval_has_no_beat_entry(app, client):
     app.finalize()
     assert f"vtrr_queue.reclaim.{name}" in app.tasks
     assert f"vtrr_queue.reclaim.{name}" not in app.conf.beat_schedule
+
+
+@pytest.mark.service("redis")
+@pytest.mark.parametrize(("options", "reruns"), [({}, 0), ({"rerun_finished_ids": True}, 1)])
+def test_vtrr_queue_reruns_finished_ids_on_request(app, client, options, reruns):
+    vtrr = VTRRQueue(client, app, name=f"v{uuid.uuid4().hex[:8]}", **options)
+
+    @vtrr.task
+    def job(self): ...
+
+    for expected in (1, reruns):
+        assert job.queue(partition_key="a", tasks=[{"id": "x"}]) == ["x"]
+        assert sum(vtrr.ack(one.id, one.token) for one in vtrr.queue.lease()) == expected
+
+
+@pytest.mark.service("redis")
+def test_vtrr_queue_accepts_timedeltas_and_a_function_with_options(app, client):
+    two = timedelta(minutes=2)
+    vtrr = VTRRQueue(client, app, name="durations", lease_seconds=two, reclaim_interval=two)
+    assert vtrr.queue.config.lease_seconds == vtrr.queue.config.reclaim_interval == 120
+
+    def job(self): ...
+
+    assert vtrr.task(fn=job, max_retries=9).max_retries == 9
 
 
 def test_vtrr_queue_wants_a_client():

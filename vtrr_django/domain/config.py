@@ -37,6 +37,7 @@ class QueueConfig:
         retry: what happens to a job that raises; None: it becomes a dead letter at once.
         enqueue_on_commit: whether an enqueue waits for the caller's transaction when the
             store is not part of it.
+        rerun_finished_ids: whether enqueuing the id of a completed or failed job runs it again.
         max_payload_bytes: longest payload accepted, in bytes of JSON.
         prefetch: most short jobs one worker slot leases in one transaction.
         health_max_ready: ready jobs above which the queue is not healthy; None: any number is.
@@ -62,6 +63,7 @@ class QueueConfig:
     failed_retention: int | None = None
     retry: RetryPolicy | None = field(default_factory=RetryPolicy)
     enqueue_on_commit: bool = True
+    rerun_finished_ids: bool = False
     max_payload_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
     prefetch: int = 10
     health_max_ready: int | None = None

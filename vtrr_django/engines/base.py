@@ -102,6 +102,9 @@ class Engine(ABC):
         (live or in history) is not stored; the first job's id stands in its place.
         So it is for a ``given_id`` that belongs to a job of the same task, partition
         and payload; one that belongs to a different job raises ``DuplicateJobError``.
+
+        With ``rerun_finished_ids``, the id of a finished job can be used again. The history keeps
+        the earlier run until the new one finishes and replaces it.
         """
 
     @abstractmethod
@@ -111,6 +114,10 @@ class Engine(ABC):
         Raises:
             DuplicateJobError: a ``given_id`` belongs to a different job.
         """
+
+    def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
+        """Like :meth:`known`, but return None for jobs that :meth:`enqueue` would run again."""
+        return self.known(jobs)
 
     # -- running -------------------------------------------------------------------
 

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import timedelta
 from typing import Any
-
-from django.utils.module_loading import import_string
 
 from vtrr_django import conf
 from vtrr_django.contrib.celery.dispatch import CeleryDispatcher
 from vtrr_django.contrib.celery.reclaim import schedule_of
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
-from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queue import Queue
 
@@ -21,22 +19,16 @@ DEFAULT_LEASE_SECONDS = 60.0
 
 
 class _OwnQueue(Queue):
-    """A queue that settings do not declare: it has its configuration and its store."""
+    """A queue that is configured by arguments instead of settings."""
 
-    def __init__(self, config: QueueConfig, engine: Engine, app: Any, *, periodic: bool) -> None:
-        super().__init__(engine.name)
+    def __init__(self, name: str, config: QueueConfig, app: Any, *, periodic: bool) -> None:
+        super().__init__(name)
         self._config = config
-        self._adopt(engine)
         self._dispatcher = CeleryDispatcher(self, app, periodic=periodic)
 
     @property
     def config(self) -> QueueConfig:
         return self._config
-
-    @property
-    def engine(self) -> Engine:
-        assert self._engine is not None  # noqa: S101 - the constructor has set it
-        return self._engine
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,13 +52,17 @@ class VTRRQueue:
         lease_seconds: how long a lease lasts; it is renewed while its job runs.
         reclaim_interval: seconds between two reclaims by beat; None: beat does none.
         reclaim_queue: Celery queue of the reclaim task; None: ``celery_queue``.
+        rerun_finished_ids: whether enqueuing the id of a finished job runs it again, as it does
+            in vtrr-queue.
 
     Attributes:
         queue: the :class:`~vtrr_django.queue.Queue` behind it.
 
     Raises:
-        ConfigurationError: a value is out of range, or redis is not installed.
+        ConfigurationError: a value is out of range.
     """
+
+    DEFAULT_MAX_CONCURRENCY = 4
 
     def __init__(
         self,
@@ -75,10 +71,11 @@ class VTRRQueue:
         *,
         name: str,
         celery_queue: str = "vtrr_queue",
-        max_concurrency: int = 4,
-        lease_seconds: float = DEFAULT_LEASE_SECONDS,
-        reclaim_interval: float | None = None,
+        max_concurrency: int = DEFAULT_MAX_CONCURRENCY,
+        lease_seconds: float | timedelta = DEFAULT_LEASE_SECONDS,
+        reclaim_interval: float | timedelta | None = None,
         reclaim_queue: str | None = None,
+        rerun_finished_ids: bool = False,
     ) -> None:
         try:
             check_queue_name(name, "name")
@@ -95,24 +92,27 @@ class VTRRQueue:
             "MAX_CONCURRENCY": max_concurrency,
             "LEASE_SECONDS": lease_seconds,
             "RECLAIM_QUEUE": reclaim_queue,
+            "RERUN_FINISHED_IDS": rerun_finished_ids,
         }
         if reclaim_interval is not None:
             said["RECLAIM_INTERVAL"] = reclaim_interval
         config = conf.parse({"QUEUES": {name: said}}).queues[name]
-        engine = import_string(conf.ENGINES["redis"])(name, config, client=redis_client)
-        self.queue = _OwnQueue(config, engine, celery_app, periodic=reclaim_interval is not None)
+        # The engine is created on first use, because it can't be imported before django.setup().
+        config = replace(config, options={"CLIENT": redis_client})
+        self.queue = _OwnQueue(name, config, celery_app, periodic=reclaim_interval is not None)
 
     def __repr__(self) -> str:
         return f"<VTRRQueue {self.queue.name!r}>"
 
-    def task(self, function: Any = None, /, **options: Any) -> Any:
+    def task(self, fn: Any = None, **options: Any) -> Any:
         """Make a task, as :meth:`Queue.task <vtrr_django.queue.Queue.task>` does.
 
         Raises:
             TypeError: an option is not supported; the message names those that are.
             ValueError: the queue has its one task already.
         """
-        return self.queue.task(**options) if function is None else self.queue.task(function)
+        decorate = self.queue.task(**options)
+        return decorate if fn is None else decorate(fn)
 
     def ack(self, task_id: str, token: str) -> bool:
         """End a lease: the job is completed. False: the lease was not ours any more."""

@@ -74,7 +74,7 @@ class OrmEngine(Engine):
         )
         self._forgetter = Forgetter(name, self.store, self._busy_period)
         self._history = History(name, config, self.store)
-        self._inserter = Inserter(name, self.store)
+        self._inserter = Inserter(name, self.store, rerun=config.rerun_finished_ids)
         self._claimer = Claimer(name, config, self._busy_period)
         self._finisher = Finisher(name, config, self.store, self._busy_period, self._history)
         self._returns = Returns(name, config, self.store, self._history)
@@ -126,6 +126,9 @@ class OrmEngine(Engine):
 
     def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
         return self._inserter.known(jobs)
+
+    def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
+        return self._inserter.known(jobs, rerun=self.config.rerun_finished_ids)
 
     # -- running -------------------------------------------------------------------
 
@@ -235,6 +238,21 @@ class OrmEngine(Engine):
         with so_far(lambda: len(reclaimed)):
             self._partitions.sweep()
         return reclaimed
+
+    def skip_delay(self) -> bool:
+        """Bring all scheduled jobs forward until the first is due. Return False if there are none.
+
+        Tests use this instead of waiting.
+        """
+        where, params = "WHERE queue = %s AND state = %s", [self.name, SCHEDULED]
+        [(due,)] = self.store.read(f"SELECT MIN(scheduled_at) FROM {JOB} {where}", params)
+        if due is None:
+            return False
+        wait = max(0, due - self.store.now())
+        self.store.write(
+            f"UPDATE {JOB} SET scheduled_at = scheduled_at - %s {where}", [wait, *params]
+        )
+        return True
 
     def _promote(self, limit: int) -> None:
         self._partitions.refresh(self._returns.promote(limit))

@@ -33,9 +33,10 @@ _MOST_LOCKS, _LOCK_SECONDS = 20, 10
 class Inserter:
     """The incoming side of one queue."""
 
-    def __init__(self, name: str, store: Store) -> None:
+    def __init__(self, name: str, store: Store, *, rerun: bool = False) -> None:
         self.name = name
         self.store = store
+        self._rerun = rerun
 
     def insert(self, jobs: Sequence[NewJob]) -> tuple[list[str], list[NewJob]]:
         """Store ``jobs``; return one id per job, and those really stored."""
@@ -247,15 +248,17 @@ class Inserter:
 
         A job moves from the first table to the others: looking in that order misses none.
         """
-        return find_known(cursor, self.name, jobs, tables)
+        return find_known(cursor, self.name, jobs, tables, rerun=self._rerun)
 
-    def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
+    def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
         """Return the id of the job that each of ``jobs`` is already, live or in history."""
         if not any(job.msg_id is not None or job.given_id for job in jobs):
             return [None] * len(jobs)
         known = self.store.persist(
             lambda: self.store.in_cursor(
-                lambda cursor: self._known(cursor, jobs, (JOB, COMPLETED, FAILED))
+                lambda cursor: find_known(
+                    cursor, self.name, jobs, (JOB, COMPLETED, FAILED), rerun=rerun
+                )
             )
         )
         return [known.match(job) for job in jobs]

@@ -67,12 +67,14 @@ class RedisEngine(Engine):
     def __init__(self, name: str, config: QueueConfig, client: redis.Redis | None = None) -> None:
         super().__init__(name, config)
         if client is None:
+            client = config.options.get("CLIENT")  # from VTRRQueue
+        if client is None:
             client = connect(config.options, name)
         self.commands = Commands(name, config, client)
         self.store = Store(config.database)
         self._history = History(name, config, self.store)
         self._outbox = Outbox(self.commands, self._history, self.store)
-        self._incoming = Incoming(self.commands, self._outbox)
+        self._incoming = Incoming(self.commands, self._outbox, rerun=config.rerun_finished_ids)
         self._figures = Figures(name, config, self.commands)
         self._browser = Browser(name, self.commands)
 
@@ -83,6 +85,9 @@ class RedisEngine(Engine):
 
     def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
         return self._incoming.known(jobs)
+
+    def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
+        return self._incoming.known(jobs, rerun=self.config.rerun_finished_ids)
 
     # -- running -------------------------------------------------------------------
 

@@ -17,10 +17,11 @@ from vtrr_django.exceptions import StoreUnavailable
 class Incoming:
     """The incoming side of one queue."""
 
-    def __init__(self, commands: Commands, outbox: Outbox) -> None:
+    def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool = False) -> None:
         self._commands = commands
         self._outbox = outbox
-        self._staging = Staging(commands, outbox)
+        self._rerun = rerun
+        self._staging = Staging(commands, outbox, rerun=rerun)
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         """Store ``jobs``, all or none; see :meth:`Engine.enqueue`."""
@@ -44,7 +45,7 @@ class Incoming:
             _follow(jobs, ids, keyed)
         return ids
 
-    def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
+    def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
         """Return the id of the job that each of ``jobs`` is already; see :meth:`Engine.known`.
 
         Looks among the live ones first, then in the history, where they go.
@@ -67,13 +68,14 @@ class Incoming:
             for row in self._commands.run("known", *chunk):
                 position, state, job_id, key, task = row[0], *map(wire.text, row[1:])
                 i = owners[start + int(position)]
-                if state == "ended":
+                # After a rerun, an id and a msg_id can point to different outbox entries.
+                if state == "ended" and (not rerun or chunk[int(position)].startswith("m")):
                     ended[job_id] = task
-                elif known[i] is None:
+                elif state == "live" and known[i] is None:
                     known[i] = _checked(jobs[i], job_id, key, task)
         rest = [i for i in wanted if known[i] is None]
         if rest:
-            found = self._outbox.known([jobs[i] for i in rest], ended)
+            found = self._outbox.known([jobs[i] for i in rest], ended, rerun=rerun)
             by_position = dict(zip(rest, found, strict=True))
             known = [old or by_position.get(i) for i, old in enumerate(known)]
         return known
@@ -82,7 +84,7 @@ class Incoming:
         self, jobs: Sequence[NewJob], ids: list[str], keyed: Sequence[int]
     ) -> list[int]:
         """Note the ids of jobs that exist already; return the positions of the rest."""
-        known = self.known([jobs[i] for i in keyed])
+        known = self.known([jobs[i] for i in keyed], rerun=self._rerun)
         dropped = set()
         for i, job_id in zip(keyed, known, strict=True):
             if job_id is not None:
@@ -109,7 +111,7 @@ class Incoming:
                 break
             encoded = wire.encode_jobs(jobs[i] for i in fresh)
             found = self._commands.run(
-                "enqueue", encoded, encoded_shares, wire.encode_ids(forgotten)
+                "enqueue", encoded, encoded_shares, wire.encode_ids(forgotten), int(self._rerun)
             )
             if not found:
                 break
@@ -139,7 +141,11 @@ class Incoming:
             else:
                 ended.append((index, job, job_id))
                 seconds[job_id] = task
-        kept = self._outbox.known([job for _, job, _ in ended], seconds) if ended else []
+        kept = (
+            self._outbox.known([job for _, job, _ in ended], seconds, rerun=self._rerun)
+            if ended
+            else []
+        )
         for (index, _, job_id), there in zip(ended, kept, strict=True):
             if there is None:
                 forgotten.add(job_id)
@@ -161,7 +167,7 @@ class Incoming:
         others = {int(row[0]): wire.text(row[2]) for row in found or ()}
         # Who else stored the batch was told what stood in its way, and is not here to ask.
         doubtful = list(range(len(batch)) if found is None else others)
-        known = self.known([batch[i] for i in doubtful])
+        known = self.known([batch[i] for i in doubtful], rerun=self._rerun)
         for i, job_id in zip(doubtful, known, strict=True):
             ids[i] = job_id or others.get(i, ids[i])
         return ids

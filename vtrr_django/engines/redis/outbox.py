@@ -123,7 +123,9 @@ class Outbox:
 
     # -- looking -------------------------------------------------------------------
 
-    def known(self, jobs: Sequence[NewJob], ended: Mapping[str, str]) -> list[str | None]:
+    def known(
+        self, jobs: Sequence[NewJob], ended: Mapping[str, str], *, rerun: bool = False
+    ) -> list[str | None]:
         """Return the id of the ended job that each of ``jobs`` is.
 
         Args:
@@ -131,17 +133,21 @@ class Outbox:
             ended: what Redis remembers of their names: ids of ended jobs, and the seconds that
                 their entries tell, as ``known.lua`` says them. Of what is on its way it
                 remembers all names, so that nothing else need be looked for there.
+            rerun: whether to match only by msg_id.
 
         Raises:
             DuplicateJobError: a given id belongs to a different job.
         """
+        if rerun and all(job.msg_id is None for job in jobs):
+            return [None] * len(jobs)
         on_their_way = self._on_their_way(ended)
-        known = self._store.transact(lambda cursor: self._history.known(cursor, jobs))
+        known = self._store.transact(lambda cursor: self._history.known(cursor, jobs, rerun=rerun))
         known.add(
             [
                 (job.id, job.msg_id, job.partition_key, job.task_name, job.payload)
                 for job in on_their_way
-            ]
+            ],
+            msg_ids_only=rerun,
         )
         return [known.match(job) for job in jobs]
 

@@ -27,9 +27,10 @@ ABANDONED: Final = 3600.0
 class Staging:
     """The large enqueues of one queue."""
 
-    def __init__(self, commands: Commands, outbox: Outbox) -> None:
+    def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool = False) -> None:
         self._commands = commands
         self._outbox = outbox
+        self._rerun = rerun
 
     def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         """Store one row of jobs, see :func:`wire.is_row`, all or none; return their ids.
@@ -128,7 +129,9 @@ class Staging:
         forgotten: set[str] = set()
         for _ in range(ROUNDS):
             known = wire.encode_ids(kept), wire.encode_ids(forgotten)
-            state, found = self._commands.run("admit", name, number, *known, "0" if ours else "1")
+            state, found = self._commands.run(
+                "admit", name, number, *known, "0" if ours else "1", int(self._rerun)
+            )
             if wire.text(state) != "undecided":
                 return None if wire.text(state) == "gone" else list(found)
             ended = {

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob
+from vtrr_django.domain.parts import parts
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.known import MOST_KEYS, Known, find_known
 from vtrr_django.engines.sql.models import CompletedJob, FailedJob
@@ -132,6 +133,8 @@ class History:
 
     def record(self, cursor: Cursor, ends: Sequence[End]) -> None:
         """Keep jobs that have ended, as far as the retention settings want them."""
+        if self.config.rerun_finished_ids:
+            ends = self._drop_earlier_runs(cursor, ends)
         completed = [end for end in ends if end.death is None]
         if completed and self.config.completed_retention != 0:
             rows = [[*self._kept(end), self.store.moment(end.at)] for end in completed]
@@ -147,6 +150,25 @@ class History:
             ]
             columns = f"{_KEPT}, failed_at, reason, error_class, traceback"
             self._insert(cursor, FAILED, columns, rows)
+
+    def _drop_earlier_runs(self, cursor: Cursor, ends: Sequence[End]) -> list[End]:
+        """Delete the rows that ``ends`` replace, and return the ends that are not outdated.
+
+        Redis has separate outboxes for completed and failed jobs, so runs can arrive out of order.
+        """
+        latest = {end.job.id: end for end in ends}
+        for table, column in ((COMPLETED, "completed_at"), (FAILED, "failed_at")):
+            for ids in parts(list(latest), MOST_KEYS):
+                for seq, job_id in cursor.rows(
+                    f"SELECT seq, id FROM {table} WHERE queue = %s AND id IN {marks(ids)}",
+                    [self.name, *ids],
+                ):
+                    is_later = f"SELECT seq FROM {table} WHERE seq = %s AND {column} > %s"
+                    if cursor.rows(is_later, [seq, self.store.moment(latest[job_id].at)]):
+                        del latest[job_id]
+                    else:
+                        cursor.delete(table, "seq", [seq])
+        return list(latest.values())
 
     def _kept(self, end: End) -> list[Any]:
         moment, job = self.store.moment, end.job
@@ -170,6 +192,8 @@ class History:
 
     def drop_earlier_deaths(self, cursor: Cursor, ends: Sequence[End]) -> None:
         """Delete the dead letters of jobs that lived again and have ended since."""
+        if self.config.rerun_finished_ids:
+            return  # A completed job can fail later, so record() compares the times.
         by_id = {end.job.id: end for end in ends}
         for seq, job_id in cursor.rows(
             f"SELECT seq, id FROM {FAILED} WHERE queue = %s AND id IN {marks(ends)}",
@@ -250,9 +274,9 @@ class History:
 
     # -- looking -------------------------------------------------------------------
 
-    def known(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Known:
+    def known(self, cursor: Cursor, jobs: Sequence[NewJob], *, rerun: bool = False) -> Known:
         """Look for ended jobs with the given ids and the msg_ids of ``jobs``."""
-        return find_known(cursor, self.name, jobs, (COMPLETED, FAILED))
+        return find_known(cursor, self.name, jobs, (COMPLETED, FAILED), rerun=rerun)
 
     def kept(self, cursor: Cursor, ids: Sequence[str]) -> set[str]:
         """Return which of ``ids`` are those of ended jobs."""

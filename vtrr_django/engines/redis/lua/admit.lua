@@ -5,7 +5,8 @@
 -- KEYS     staged finished
 -- ARGV     2 name of the enqueue, 3 number of the batch; ids of ended jobs, each ended by \30:
 --          4 of those in the history, 5 of those that are forgotten;
---          6 "1" where somebody else than its enqueuer does it, else "0"
+--          6 "1" where somebody else than its enqueuer does it, else "0";
+--          7 "1" with RERUN_FINISHED_IDS
 -- RETURNS  1 "stored", "gone" where somebody else stored it, or "undecided" where nothing was
 --          stored because an ended job in neither list stands in the way, 2 what stands in the
 --          way of jobs, which are not stored: see in_the_way() in storing.lua
@@ -34,7 +35,7 @@ end
 local ends = string.find(laid_aside, '\29', 1, true)
 local jobs = string.sub(laid_aside, ends + 1)
 local kept, skip = set_of(ARGV[4]), {}
-local found = look(jobs, set_of(ARGV[5]))
+local found = look(jobs, set_of(ARGV[5]), ARGV[7] == '1')
 for _, one in ipairs(found) do
   if one[2] == 'ended' and not kept[one[3]] then return { 'undecided', found } end
   skip[one[1]] = true

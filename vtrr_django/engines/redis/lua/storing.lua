@@ -26,12 +26,12 @@ local function is_live(id)
 end
 
 -- Return the job, if there is one, that has the id or msg_id of a new one: as known.lua does.
-local function in_the_way(index, id, given, msg_id, forgotten)
+local function in_the_way(index, id, given, msg_id, forgotten, rerun)
   local other, live, ended = nil, true, nil
   if given == '1' then
     if is_live(id) then
       other = id
-    elseif not forgotten[id] then
+    elseif not (rerun or forgotten[id]) then
       ended = call('ZSCORE', key.finished, 'i' .. id)
       if ended then other, live = id, false end
     end
@@ -51,12 +51,13 @@ local function in_the_way(index, id, given, msg_id, forgotten)
     call('HGET', key.task, other) or call('HGET', key.inflight_task, other) or '' }
 end
 
--- Return what stands in the way of `jobs`; the ids in `forgotten` do not.
-local function look(jobs, forgotten)
+-- Return what stands in the way of `jobs`; the ids in `forgotten` do not. With `rerun`, finished
+-- jobs match only by msg_id.
+local function look(jobs, forgotten, rerun)
   local found, index = {}, 0
   for id, _, _, _, _, _, given, _, msg_id in string.gmatch(jobs, JOB) do
     if given ~= '' then
-      found[#found + 1] = in_the_way(index, id, given, msg_id, forgotten)
+      found[#found + 1] = in_the_way(index, id, given, msg_id, forgotten, rerun)
     end
     index = index + 1
   end
