@@ -128,6 +128,7 @@ def test_redis_and_celery(project, own_redis):
     settings.write_text(settings.read_text().replace(":6379/", f":{server.port}/"))
 
     assert "Ran 1 test" in shell(project, "python manage.py test")
+    assert "1 passed" in shell(project, "python -m pytest -p no:schemathesis --ds mysite.settings")
     assert server.client().info("keyspace") == {}, "The documented test must not use Redis."
 
     *enqueue, command = blocks("redis-and-celery", "console")[-1].splitlines()

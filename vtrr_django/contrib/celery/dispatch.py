@@ -127,7 +127,7 @@ class CeleryDispatcher:
             periodic = not apps.is_installed("django_celery_beat")
         reclaim.declare(app, self._queue, periodic=periodic)
 
-    def _task(self) -> Any:
+    def task(self) -> Any:
         """Return the Celery task of the queue.
 
         Raises:
@@ -192,7 +192,7 @@ class CeleryDispatcher:
             return self._send_quickly()
         self._next_count = now + COUNT_EVERY
         try:
-            task = self._task()
+            task = self.task()
             with producer_of(task.app) as producer:
                 if self._room(producer, task.app) > 0:
                     self._apply(task, producer)
@@ -217,10 +217,10 @@ class CeleryDispatcher:
     def _send(self, count: int | None) -> int:
         sent = 0
         if self.app.conf.task_always_eager:
-            self._apply(self._task(), None)  # raises what the job did, if it is to propagate
+            self._apply(self.task(), None)  # raises what the job did, if it is to propagate
             return 1
         try:
-            task = self._task()
+            task = self.task()
             quickly = self._send_room_quickly(task, count)
             if quickly is not None:
                 return quickly
@@ -253,7 +253,7 @@ class CeleryDispatcher:
 
     def _try_to_send(self, **options: Any) -> bool:
         try:
-            task = self._task()
+            task = self.task()
             self._apply(task, None, **options)
         except Exception as error:  # noqa: BLE001 - said here; the caller sends it again
             self._complain(error)
@@ -262,7 +262,7 @@ class CeleryDispatcher:
 
     def _send_quickly(self) -> bool:
         try:
-            task = self._task()
+            task = self.task()
             celery_queue = str(self._queue.config.celery_queue)
             if line.send(task, celery_queue, **self._options(task)):
                 return True

@@ -1,0 +1,156 @@
+"""run_jobs() and assert_enqueued() on isolated queues."""
+
+import uuid
+from dataclasses import dataclass
+from datetime import timedelta
+from unittest import mock
+
+import celery
+import pytest
+from django.contrib.auth.models import Group
+from django.db import connection, transaction
+from django.utils import timezone
+
+from vtrr_django import ConfigurationError, Snooze, get_queue
+from vtrr_django.testing import NotIsolatedWarning, assert_enqueued, run_jobs
+
+
+@dataclass
+class Email:
+    to: str
+
+
+@pytest.fixture
+def configure(isolated_queues, settings, tmp_path):
+    def configure(**config):
+        name = uuid.uuid4().hex
+        absent = {"ENGINE": "redis", "URL": f"unix://{tmp_path}/absent"}
+        settings.VTRR = {"QUEUES": {name: absent | config}}
+        return get_queue(name)
+
+    return configure
+
+
+def test_shares_apply_to_a_tenant_that_arrives_later(configure):
+    queue, order = configure(SHARES={"b": 4}), []
+    task = queue.task(lambda self: order.append(self.job.partition_key))
+    task.queue(partition_key="a", tasks=[{}] * 3)
+    run_jobs(queue, max_jobs=1)
+    task.queue(partition_key="b", tasks=[{}] * 3)
+    run_jobs(queue)
+    assert "".join(order) == "abbbaa"
+
+
+def test_an_integrity_error_is_retried_until_the_job_fails(configure):
+    queue = configure(RETRY={"max_retries": 2, "base_delay": 30})
+
+    @queue.task
+    def create(self):
+        with transaction.atomic(durable=True):
+            Group.objects.get_or_create(name="a")
+        Group.objects.create(name="a")
+
+    create.enqueue(partition_key="a")
+    summary = run_jobs(queue, skip_delays=True)
+    assert (summary.retried, summary.failed, Group.objects.count()) == (2, 1, 1)
+
+
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+def test_skip_delays_runs_in_due_order_and_stops_at_max_jobs(make_queue):
+    queue, order = make_queue(), []
+
+    @queue.task
+    def work(self, name):
+        order.append(name)
+        if name == "s":
+            raise Snooze(100)
+
+    queue.pause("p")
+    for name, delay in (("b", 250), ("a", 150), ("p", 50), ("s", 0)):
+        work.enqueue(name, partition_key=name, delay=delay)
+    assert run_jobs(queue, skip_delays=True, max_jobs=7).snoozed == 5
+    assert "".join(order) == "ssasbss"
+
+
+def test_a_celery_task_keeps_its_base_class_and_retries(configure):
+    class Base(celery.Task):
+        autoretry_for = (LookupError,)
+        max_retries = 3
+
+    with celery.Celery(broker="memory://", task_always_eager=True):
+        queue = configure(CELERY_QUEUE="c")
+
+        @queue.task(base=Base, time_limit=60)
+        def work(self):
+            assert isinstance(self, Base)
+            if self.request.retries == 0:
+                self.retry(countdown=timedelta(minutes=1))
+            if self.request.retries == 1:
+                self.retry(eta=timezone.now() + timedelta(minutes=1))
+            raise LookupError
+
+        work.enqueue(partition_key="a")
+        assert run_jobs(queue).retried == 1
+        summary = run_jobs(queue, skip_delays=True)
+    assert (summary.retried, summary.failed) == (2, 1)
+
+
+@pytest.mark.stores("redis")
+def test_redis_is_not_isolated(make_queue):
+    queue = make_queue()
+    with pytest.warns(NotIsolatedWarning, match="ENGINE.*isolated_queues") as caught:
+        run_jobs(queue)
+    assert caught[0].filename == __file__
+    with pytest.raises(ConfigurationError, match="skip_delays"):
+        run_jobs(queue, skip_delays=True)
+
+
+@pytest.mark.stores("sqlite")
+def test_a_broker_and_a_development_database_are_not_isolated(make_queue):
+    with pytest.warns(NotIsolatedWarning, match="Celery broker"):
+        run_jobs(make_queue(CELERY_QUEUE="c"))
+    with (
+        mock.patch.dict(connection.settings_dict["TEST"], NAME="another"),
+        pytest.warns(NotIsolatedWarning, match="not a test database"),
+    ):
+        run_jobs(make_queue())
+
+
+def test_assert_enqueued_compares_what_it_is_given(configure):
+    queue, tomorrow = configure(), timezone.now() + timedelta(days=1)
+    task = queue.task(lambda self, path, pages=(), **extra: None)
+    first = task.enqueue("a", [1, 2], partition_key="7", priority=3, delay=60, times=5, x=1)
+    task.enqueue(path="b", partition_key="8", scheduled_at=tomorrow)
+    task.enqueue("c", partition_key="8")
+
+    [job] = assert_enqueued(task, path="a", pages=(1, mock.ANY), partition_key=7, priority=3)
+    assert job.id == first
+    assert_enqueued(task, delay=timedelta(minutes=1), kwargs={"times": 5})
+    assert_enqueued(task, "b", pages=[], scheduled_at=tomorrow)
+    assert_enqueued(task, times=3)
+    for wrong in ({"partition_key": 8}, {"delay": 5}, {"x": 2}, {"y": None}, {"times": 0}):
+        with pytest.raises(AssertionError):
+            assert_enqueued(task, "a", **wrong)
+    with pytest.raises(TypeError, match="too many"):
+        assert_enqueued(task, 1, 2, 3, times=0)
+    with pytest.raises(TypeError, match="Must be a task"):
+        assert_enqueued(queue)
+
+
+def test_assert_enqueued_lists_the_waiting_jobs(configure):
+    queue = configure()
+
+    @queue.handler
+    def send(message: Email): ...
+
+    with pytest.raises(AssertionError, match="no waiting jobs"):
+        assert_enqueued(send)
+    queue.publish(Email("ann"), partition_key="acme")
+    assert_enqueued(send, Email("ann"))
+    with pytest.raises(AssertionError) as caught:
+        assert_enqueued(send, Email("bob"))
+    assert str(caught.value).splitlines() == [
+        f"Expected a job matching {send.name}(to='bob'), but found 0.",
+        f"Queue {queue.name!r} has 1 waiting job:",
+        f"  {send.name}(to='ann', partition_key='acme')",
+    ]

@@ -1,0 +1,13 @@
+"""Helpers for testing a project that enqueues jobs."""
+
+from vtrr_django.testing.assertions import assert_enqueued
+from vtrr_django.testing.isolation import IsolatedQueuesMixin, NotIsolatedWarning, isolate_queues
+from vtrr_django.testing.running import run_jobs
+
+__all__ = [
+    "IsolatedQueuesMixin",
+    "NotIsolatedWarning",
+    "assert_enqueued",
+    "isolate_queues",
+    "run_jobs",
+]

@@ -1,0 +1,159 @@
+"""Assertions about the jobs that are waiting in a queue."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from vtrr_django.domain.job import JobInfo, NewJob
+from vtrr_django.domain.messages import encode
+from vtrr_django.domain.payload import dump_payload, load_payload
+from vtrr_django.domain.values import check_partition_key, check_whole, describe, pluralize
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.intake import new_job
+from vtrr_django.queue import MOST_PER_PAGE, Queue
+from vtrr_django.tasks import ITEM_OPTIONS, Handler, Task
+from vtrr_django.testing.isolation import warn_unless_isolated
+
+# unittest and pytest leave this module out of a failure's traceback.
+__unittest = __tracebackhide__ = True
+
+MAX_SHOWN = 20
+
+
+def assert_enqueued(
+    task: Task | Handler,
+    /,
+    *args: Any,
+    partition_key: object = None,
+    times: int | None = None,
+    kwargs: Mapping[str, Any] | None = None,
+    **more: Any,
+) -> list[JobInfo]:
+    """Assert that a matching job is ready or scheduled, and return the matching jobs.
+
+    Pass the same arguments as to ``enqueue()``. Any that are omitted are not compared.
+
+    Args:
+        task: A task or a handler.
+        args: The task's positional arguments, or the handler's message.
+        partition_key: The job's tenant.
+        times: The exact number of matching jobs, which may be 0. Defaults to at least one.
+        kwargs: Keyword arguments for the task whose names clash with options.
+        more: Options of ``enqueue()``, and the task's other keyword arguments.
+
+    Raises:
+        AssertionError: The jobs don't match. The message lists the waiting jobs.
+        TypeError: The arguments don't fit the task, so no job could match.
+    """
+    queue = getattr(task, "owner", None)
+    if not isinstance(queue, Queue):
+        raise TypeError(f"task: Must be a task or handler of a local queue, not {describe(task)}.")
+    if times is not None:
+        times = check_whole(times, "times", 0, sys.maxsize)
+    given = {name: more.pop(name) for name in ITEM_OPTIONS if name in more}
+    checked = new_job(task.name, given, "", fresh_id="", max_bytes=sys.maxsize)
+    options = {name: _expected_option(checked, name) for name in given}
+    if partition_key is not None:
+        key = check_partition_key(partition_key, "partition_key", required=False)
+        options["partition_key"] = key
+    kwargs = {**(kwargs or {}), **more}
+    if isinstance(task, Handler) and (args or kwargs):
+        if kwargs or len(args) > 1 or not isinstance(args[0], task.message_type):
+            raise TypeError(f"The only argument must be a {task.message_type.__name__} message.")
+        kwargs = encode(args[0])
+        args = ()
+    arguments = _as_stored(_by_name(task, args, kwargs))
+
+    warn_unless_isolated(queue)
+    waiting = list(_waiting(queue))
+    found = [job for job in waiting if _matches(job, task, arguments, options)]
+    if len(found) == times or (found and times is None):
+        return found
+    count = "a job" if times is None else pluralize(times, "job")
+    raise AssertionError(
+        f"Expected {count} matching {_format(task.name, args, kwargs, options)}, but found "
+        f"{len(found)}.\n{_listing(queue, waiting, ['partition_key', *options])}"
+    )
+
+
+def _waiting(queue: Queue) -> Iterator[JobInfo]:
+    for state in ("ready", "scheduled"):
+        after = None
+        while True:
+            page = queue.jobs(state, after=after, limit=MOST_PER_PAGE)
+            yield from page.jobs
+            if (after := page.next) is None:
+                break
+
+
+def _matches(
+    job: JobInfo, task: Task | Handler, arguments: Mapping[str, Any], options: Mapping[str, Any]
+) -> bool:
+    if job.task_name != task.name or any(options[name] != _option(job, name) for name in options):
+        return False
+    actual = _as_stored(_by_name(task, *load_payload(job.payload), defaults=True))
+    return all(name in actual and value == actual[name] for name, value in arguments.items())
+
+
+def _by_name(
+    task: Task | Handler, args: Sequence[Any], kwargs: Mapping[str, Any], *, defaults: bool = False
+) -> dict[str, Any]:
+    """Return arguments by parameter name, so that it doesn't matter how they were passed."""
+    if isinstance(task, Handler):
+        return dict(kwargs)
+    bound = inspect.signature(partial(task.function, None)).bind_partial(*args, **kwargs)
+    if defaults:
+        bound.apply_defaults()
+    named: dict[str, Any] = {}
+    for name, value in bound.arguments.items():
+        is_kwargs = bound.signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
+        named |= value if is_kwargs else {name: value}
+    return named
+
+
+def _as_stored(value: Any) -> Any:
+    """Return a value as a task would receive it. Matchers such as ``mock.ANY`` are kept."""
+    if isinstance(value, dict):
+        return {key: _as_stored(item) for key, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return [_as_stored(item) for item in value]
+    try:
+        return load_payload(dump_payload([value], {}, max_bytes=sys.maxsize))[0][0]
+    except ValidationError:
+        return value
+
+
+def _expected_option(job: NewJob, name: str) -> object:
+    if name == "delay":
+        return round(job.delay or 0.0, 1)
+    return job.due_at if name == "scheduled_at" else getattr(job, name)
+
+
+def _option(job: JobInfo, name: str) -> object:
+    if name == "delay":
+        due, enqueued = job.ready_at, job.enqueued_at
+        return round((due - enqueued).total_seconds(), 1) if due and enqueued else 0.0
+    return job.ready_at if name == "scheduled_at" else getattr(job, name)
+
+
+def _listing(queue: Queue, jobs: Sequence[JobInfo], options: Sequence[str]) -> str:
+    if not jobs:
+        return f"Queue {queue.name!r} has no waiting jobs."
+    lines = [f"Queue {queue.name!r} has {pluralize(len(jobs), 'waiting job')}:"]
+    for job in jobs[:MAX_SHOWN]:
+        values = {name: _option(job, name) for name in options}
+        lines.append(_format(job.task_name, *load_payload(job.payload), values))
+    if len(jobs) > MAX_SHOWN:
+        lines.append(f"and {len(jobs) - MAX_SHOWN:,} more")
+    return "\n  ".join(lines)
+
+
+def _format(
+    name: str, args: Sequence[Any], kwargs: Mapping[str, Any], options: Mapping[str, Any]
+) -> str:
+    keywords = [f"{key}={value!r}" for key, value in (*kwargs.items(), *options.items())]
+    return f"{name}({', '.join([*map(repr, args), *keywords])})"

@@ -1,0 +1,155 @@
+"""Keep a test's jobs in the test database, away from Redis and the Celery broker."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterable
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from unittest import mock
+
+from django.db import connections
+from django.db.backends.base.creation import TEST_DATABASE_PREFIX
+from django.test import TransactionTestCase
+
+from vtrr_django.dispatching import Dispatcher
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.engines.base import Engine
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queue import Queue
+from vtrr_django.routers import queue_databases
+from vtrr_django.tasks import Runnable
+
+if TYPE_CHECKING:
+    from vtrr_django.engines.orm.engine import OrmEngine
+
+_real_dispatcher = vars(Queue)["dispatcher"].fget
+
+
+class NotIsolatedWarning(UserWarning):
+    """A test helper was used on a queue that is shared with processes outside the test."""
+
+
+class SilentDispatcher:
+    """Registers tasks with Celery, so that they work after the test, but sends no triggers."""
+
+    def __init__(self, real: Dispatcher) -> None:
+        self.real = real
+
+    def attach(self, runnable: Runnable) -> None:
+        self.real.attach(runnable)
+
+    def dispatch(self, count: int) -> int:
+        return 0
+
+    def dispatch_waiting(self) -> int:
+        return 0
+
+    def wake(self, delay: float) -> None:
+        pass
+
+
+class isolate_queues:  # noqa: N801 - named like Django's override_settings
+    """A context manager that stores all jobs in the database and sends no Celery triggers.
+
+    It patches the ``Queue`` class instead of the settings, so it also covers ``VTRRQueue``
+    objects, and queues that are created or reconfigured inside the block.
+    """
+
+    def __init__(self) -> None:
+        self._engines: dict[Queue, tuple[QueueConfig, Engine]] = {}
+        self._patches = ExitStack()
+
+    def __enter__(self) -> None:
+        engine, dispatcher = property(self._engine), property(self._dispatcher)
+        self._patches.enter_context(
+            mock.patch.multiple(Queue, engine=engine, dispatcher=dispatcher)
+        )
+
+    def __exit__(self, *exc_info: object) -> None:
+        self._patches.close()
+
+    def _engine(self, queue: Queue) -> Engine:
+        config = queue.config
+        with queue._lock:
+            if queue not in self._engines or self._engines[queue][0] is not config:
+                engine = _orm_engine()(queue.name, replace(config, engine="orm", options={}))
+                real = queue._engine
+                self._engines[queue] = config, queue._adopt(engine)
+                queue._engine = real
+            return self._engines[queue][1]
+
+    def _dispatcher(self, queue: Queue) -> Dispatcher | None:
+        real = _real_dispatcher(queue)
+        return None if real is None else SilentDispatcher(real)
+
+
+class IsolatedQueuesMixin(TransactionTestCase):
+    """Isolates all queues for a Django test case class, including its ``setUpTestData()``.
+
+    Its base class makes it work on either side of ``TestCase`` in a list of bases.
+    """
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        # The test runner reads this before setUpClass(), to create the test databases.
+        cls.databases = with_queue_databases(cls.databases)
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.enterClassContext(isolate_queues())
+        super().setUpClass()
+
+
+def with_queue_databases(databases: Iterable[str]) -> Any:
+    """Add the aliases that queues use to a test's ``databases``."""
+    if databases == "__all__":
+        return databases
+    try:
+        return {*databases, *queue_databases().intersection(connections)}
+    except ConfigurationError:
+        return databases  # Don't abort test discovery. Using a queue raises the error again.
+
+
+def database_engine(queue: object) -> OrmEngine | None:
+    """Return the queue's engine if it stores jobs in a database."""
+    engine = queue.engine if isinstance(queue, Queue) else None
+    return engine if engine is not None and isinstance(engine, _orm_engine()) else None
+
+
+def warn_unless_isolated(queue: Queue) -> None:
+    """Warn the caller of a test helper if the queue is shared with other processes."""
+    advice = "Use the isolated_queues pytest fixture or vtrr_django.testing.IsolatedQueuesMixin."
+    config = queue.config
+    if not isinstance(queue, Queue):
+        problem, advice = "its jobs are on a remote server", "Make sure that it is a test server."
+    elif database_engine(queue) is None:
+        problem = f"its ENGINE is {config.engine!r}, which may hold jobs from outside this test"
+    elif not _is_test_database(config.database):
+        problem = f"database {config.database!r} is not a test database"
+        advice += " If the queue has a temporary data_dir, ignore this warning."
+    elif config.celery_queue is not None and not isinstance(queue.dispatcher, SilentDispatcher):
+        problem = "it sends triggers to the Celery broker"
+    else:
+        return
+    message = f"Queue {queue.name!r} is not isolated: {problem}. {advice}"
+    warnings.warn(message, NotIsolatedWarning, stacklevel=3)
+
+
+def _is_test_database(alias: str) -> bool:
+    connection: Any = connections[alias]
+    if connection.vendor == "sqlite" and connection.is_in_memory_db():
+        return True
+    settings = connection.settings_dict
+    # Parallel test runs add a suffix to the name.
+    prefix = Path(settings["TEST"]["NAME"] or TEST_DATABASE_PREFIX).stem
+    return Path(settings["NAME"] or "").name.startswith(prefix)
+
+
+def _orm_engine() -> type[OrmEngine]:
+    # A conftest.py may import this module before models can be imported.
+    from vtrr_django.engines.orm.engine import OrmEngine  # noqa: PLC0415
+
+    return OrmEngine

@@ -1,0 +1,77 @@
+"""Run jobs in the test's thread, because worker threads cannot see the test's transaction."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queue import Queue
+from vtrr_django.testing.autocommit import simulate_autocommit
+from vtrr_django.testing.isolation import SilentDispatcher, database_engine, warn_unless_isolated
+from vtrr_django.worker.lanes import Lane, Lease
+from vtrr_django.worker.limits import Watchdog
+from vtrr_django.worker.process import default_worker_id
+from vtrr_django.worker.run import Runner
+from vtrr_django.worker.source import NoHooks
+from vtrr_django.worker.worker import WorkerSummary, summarize
+
+if TYPE_CHECKING:
+    from vtrr_django.contrib.celery import VTRRQueue
+
+
+def run_jobs(
+    queue: Queue | VTRRQueue, *, max_jobs: int = 1000, skip_delays: bool = False
+) -> WorkerSummary:
+    """Run ready jobs in fair order until none are left, and return a summary.
+
+    Jobs complete, fail, retry and snooze as they do in a worker, but time limits are not
+    enforced. Emits ``NotIsolatedWarning`` if the queue is shared with other processes.
+
+    Args:
+        queue: The queue to run jobs from.
+        max_jobs: The maximum number of runs, in case jobs keep snoozing or enqueuing more jobs.
+        skip_delays: Also run delayed, retried and snoozed jobs, in due order, without waiting.
+
+    Raises:
+        ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database.
+    """
+    source: Queue = getattr(queue, "queue", queue)  # type: ignore[arg-type]
+    engine = database_engine(source)
+    if skip_delays and engine is None:
+        raise ConfigurationError(
+            f"skip_delays: Queue {source.name!r} must be in the test database. Use the "
+            "isolated_queues pytest fixture or vtrr_django.testing.IsolatedQueuesMixin."
+        )
+    warn_unless_isolated(source)
+    if engine is not None:
+        engine.reclaim()  # New tenants normally get their turn on commit, which a test never does.
+    lane = Lane(source, default_worker_id(), NoHooks())
+    runner = _runner(source, lane.worker_id)
+    ended: list[Lease] = []
+    for _ in range(max_jobs):
+        leases = lane.exchange(ended, 1)
+        ended = []
+        while not leases and skip_delays and engine is not None and engine.skip_delay():
+            leases = lane.exchange([], 1)
+        if not leases:
+            break
+        [lease] = leases
+        with simulate_autocommit():
+            lease.outcome = runner.run(lease)
+        if lease.outcome is None:
+            lane.drop(lease, "died")
+        else:
+            ended = [lease]
+    lane.exchange(ended, 0)
+    return summarize(lane.tally, aborted=False)
+
+
+def _runner(queue: Queue, worker_id: str) -> Runner:
+    hooks = NoHooks()
+    watchdog = Watchdog(lambda lease: None, hooks, worker_id)  # Its thread is never started.
+    dispatcher = getattr(queue, "dispatcher", None)
+    if not isinstance(dispatcher, SilentDispatcher):
+        return Runner(worker_id, watchdog, hooks)
+    from vtrr_django.contrib.celery.inline import InlineRunner  # noqa: PLC0415 - needs Celery
+
+    return InlineRunner(worker_id, watchdog, hooks, dispatcher.real)
