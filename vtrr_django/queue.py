@@ -54,7 +54,7 @@ from vtrr_django.exceptions import (
 from vtrr_django.figures.held import goes_on, holds_back
 from vtrr_django.figures.recorder import Recorder
 from vtrr_django.intake import copy_of, declared_shares, named_jobs, new_job
-from vtrr_django.storing import bring_back, store
+from vtrr_django.storing import bring_back, store, store_once
 from vtrr_django.tasks import Runnable, Task
 from vtrr_django.worker.process import own_worker_id
 from vtrr_django.worker.worker import Worker
@@ -660,7 +660,7 @@ class Queue(Declaring, Ending):
             copy_of(letter, fresh_id, once)
             for letter, fresh_id in zip(letters, new_job_ids(len(letters)), strict=True)
         ]
-        return store(self, copies, None) if copies else []
+        return store_once(self, copies, None) if copies else []
 
     # -- looking -------------------------------------------------------------------
 

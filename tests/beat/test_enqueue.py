@@ -89,6 +89,7 @@ def test_a_message(queue):
 
 
 @both_engines
+@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
 def test_delivered_again(queue):
     given = said(queue, partition_key="acme")
     first = enqueue(given, "m1")

@@ -170,6 +170,7 @@ def test_who_waits_by_hand_is_given_the_job_that_comes_where_nobody_may_wait(
     assert pauses == [2, 2]
 
 
+@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
 def test_a_worker_runs_what_is_there(connect):
     pair = connect(retry=RetryPolicy(max_retries=1, base_delay=0))
     ran: list[str] = []

@@ -147,6 +147,6 @@ def test_redis_and_celery(project, own_redis):
 
 
 def test_no_page_has_untested_python():
-    # tests/api/test_docs.py runs the client's example. The one in contributing.md is a test.
-    others = {"README", "redis-and-celery", "testing", "client", "contributing"}
+    # tests/api and tests/standalone run their pages' examples. contributing.md's is a test.
+    others = {"README", "redis-and-celery", "testing", "client", "standalone", "contributing"}
     assert {page for page in PAGES if blocks(page, "python")} == {*EXPECTED, *others}

@@ -129,6 +129,7 @@ def test_invalid_settings_are_a_finding_and_not_a_failed_system_check(settings):
 
 
 @pytest.mark.stores("sqlite", "redis")
+@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
 def test_no_argument_and_no_secret_is_told(make_queue, settings):
     queue = make_queue(RETRY=None)
     settings.VTRR = {**settings.VTRR, "SECRET": "CANARY"}
