@@ -164,7 +164,7 @@ def test_how_many_threads_of_a_server_may_wait(
     assert bodies == [RETRY] + [{"jobs": []}] * limit
 
 
-@pytest.mark.parametrize("value", [-1, 1001, True, "8", 1.5])
+@pytest.mark.parametrize("value", [-1, 1001, True, "many", 1.5])
 def test_an_invalid_setting_is_refused(settings, value):
     with pytest.raises(ConfigurationError, match="LONG_POLLS"):
         settings.VTRR = {"LONG_POLLS": value}

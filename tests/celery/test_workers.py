@@ -223,7 +223,7 @@ class AnyPool:
         assert site.starts("old") == ONCE
 
     @pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
-def test_periodic_enqueue_that_is_delivered_twice(self, site):
+    def test_periodic_enqueue_that_is_delivered_twice(self, site):
         queue, task = site.queue("polled"), site.tasks["polled"]
         given = {"queue": queue.name, "task": task.name, "partition_key": "a", "args": ["periodic"]}
         for count in (1, 2):

@@ -127,7 +127,7 @@ def test_health_max_wait_ignores_paused_tenants(store, make_queue):
 
 
 @pytest.mark.parametrize(
-    ("key", "values"), [("HEALTH_MAX_READY", [-1, 1.5, True]), ("HEALTH_MAX_WAIT", [0, "60"])]
+    ("key", "values"), [("HEALTH_MAX_READY", [-1, 1.5, True]), ("HEALTH_MAX_WAIT", [0, "1m"])]
 )
 def test_invalid_thresholds(make_queue, key, values):
     make_queue(**{key: None}).depth()
