@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
-from typing import Any
+from functools import wraps
+from typing import Any, ParamSpec, TypeVar
 
 from vtrr_django import client
 from vtrr_django.domain.config import QueueConfig
@@ -18,6 +22,22 @@ from vtrr_django.standalone.server import Server, check_retention
 from vtrr_django.worker.worker import Worker
 
 __all__ = ["Discard", "Liteworks", "RetryPolicy", "Snooze", "Worker", "serve"]
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _allow_in_async(method: Callable[P, T]) -> Callable[P, T]:
+    """Let async code make a blocking call. Django forbids queries in an event loop's thread."""
+
+    @wraps(method)
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
+        if asyncio._get_running_loop() is None:
+            return method(*args, **kwargs)
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(method, *args, **kwargs).result()
+
+    return wrapper
 
 
 class Liteworks(client.Liteworks):
@@ -52,6 +72,11 @@ class Liteworks(client.Liteworks):
             )
             self.queue = FileQueue(self._data_dir, queue, config)
 
+    publish = _allow_in_async(client.Liteworks.publish)
+    publish_many = _allow_in_async(client.Liteworks.publish_many)
+    worker = _allow_in_async(client.Liteworks.worker)
+
+    @_allow_in_async
     def stats(self) -> dict[str, Any]:
         """Return the queue's counts and recent jobs, with timestamps in Unix time."""
         return with_unix_times(super().stats())

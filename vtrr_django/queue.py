@@ -94,8 +94,9 @@ class Queue(Declaring, Ending):
     The API calls a tenant a partition and identifies it by its ``partition_key``.
     """
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, config: QueueConfig | None = None) -> None:
         super().__init__(name)
+        self._fixed_config = config
         self._engine: Engine | None = None
         self._dispatcher: Dispatcher | None = None
         self._lock = threading.Lock()
@@ -115,7 +116,7 @@ class Queue(Declaring, Ending):
             UnknownQueueError: The queue is not configured.
             ConfigurationError: ``settings.VTRR`` is invalid.
         """
-        return conf.get_config(self.name)
+        return self._fixed_config or conf.get_config(self.name)
 
     @property
     def engine(self) -> Engine:
@@ -128,6 +129,10 @@ class Queue(Declaring, Ending):
                 if engine is None or engine.config is not config:
                     engine = self._adopt(_engine_class(config.engine)(self.name, config))
         return engine
+
+    def _database(self) -> Store:
+        """Return the database that holds the queue's statistics."""
+        return Store(self.config.database)
 
     def _adopt(self, engine: Engine) -> Engine:
         """Make an engine the queue's; nobody sees it without its hooks."""
@@ -500,7 +505,7 @@ class Queue(Declaring, Ending):
         worker_id = (
             checks.check_worker_id(worker_id, "worker_id") if checks.as_text(worker_id) else ""
         )
-        keeper = Keeper(self.name, Store(self.config.database))
+        keeper = Keeper(self.name, self._database())
         holding = self.recorder.holding()
         counted = self.recorder.take()
         try:
@@ -563,7 +568,7 @@ class Queue(Declaring, Ending):
 
         try:
             if goes_on(self.engine, key):
-                Keeper(self.name, Store(self.config.database)).note_resumed()
+                Keeper(self.name, self._database()).note_resumed()
         except StoreUnavailable as error:
             # It is done all the same: a health check may blame workers for a few seconds.
             logger.warning(
@@ -735,7 +740,7 @@ class Queue(Declaring, Ending):
         """A reader for the statistics that :meth:`measure` has saved."""
         from vtrr_django.figures.reading import Reader  # as in measure()
 
-        return Reader(self.name, Store(self.config.database))
+        return Reader(self.name, self._database())
 
     def partitions(
         self, partition_key: Key | None = None, *, limit: int = 1000

@@ -193,7 +193,12 @@ def test_tenant_search(board, browser, queue):
     assert len(board.rows("partitions")) == 100
     assert 100 in numbers(browser.wait_for("#partitions-about"))
 
-    for key, expected in (("tenant 100", ["tenant 100"]), ("unknown", [])):
+    for key, expected in (
+        ("tenant 100", ["tenant 100"]),
+        ("unknown", []),
+        (" tenant 099 ", ["tenant 099"]),
+        ("unknown ", []),
+    ):
         browser.fill("#key", key)
         browser.click("#find button")
         assert [row[0] for row in board.wait_for_rows("partitions", len(expected))] == expected

@@ -13,7 +13,7 @@ from tests.commands.importing.files import File
 from tests.docs.pages import blocks
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import VTRRError
-from vtrr_django.liteworks import Liteworks, serve
+from vtrr_django.liteworks import Liteworks, Worker, serve
 
 
 def is_listening(url):
@@ -65,8 +65,9 @@ def test_local_files_are_separate_from_a_projects_queues(programs):
         django.setup()
         first.publish(SendEmail("ann"))
         print(first.stats()["ready"], second.stats()["ready"])
+        print(*django.db.connections)  # The databases that the test runner blocks and flushes.
     """
-    assert programs.output(code, DJANGO_SETTINGS_MODULE="settings") == ["1 0"]
+    assert programs.output(code, DJANGO_SETTINGS_MODULE="settings") == ["1 0", "default"]
 
 
 @pytest.mark.slow
@@ -121,7 +122,7 @@ def test_server_in_a_thread_shares_the_files_and_ends_with_the_program(programs)
 
 @pytest.mark.slow
 def test_serve_returns_after_an_interrupt(programs):
-    program = programs.python('serve("data", port=0)')
+    program = programs.python('serve("data", port="0")')
     url = announced_url(program)
     program.signal(signal.SIGINT)
     assert program.end().status == 0
@@ -136,6 +137,70 @@ def test_serve_raises_if_the_server_cannot_start(tmp_path, capfd):
     assert "Not a directory" in capfd.readouterr().err
 
 
+@pytest.mark.slow
+def test_forked_process_rejects_a_file_that_a_running_thread_had_open(programs):
+    result = programs.python("""
+        import multiprocessing, warnings
+        from concurrent.futures import ThreadPoolExecutor
+        warnings.simplefilter("ignore", DeprecationWarning)
+        queue = Liteworks("data")
+
+        def fork():
+            child = multiprocessing.get_context("fork").Process(target=queue.stats)
+            child.start()
+            child.join()
+            print(child.exitcode, flush=True)
+
+        with ThreadPoolExecutor() as pool:
+            pool.submit(queue.stats).result()
+            fork()
+        fork()
+    """).end()
+    assert result.out.split() == ["1", "0"]
+    assert '"spawn" start method' in result.err
+
+
+@pytest.mark.slow
+def test_deleted_directory_is_recreated(programs):
+    assert programs.output("""
+        import shutil
+        queue = Liteworks("data")
+        queue.handler(send_email)
+        for to in "ann", "bob":
+            queue.publish(SendEmail(to))
+            queue.worker(burst=True).run()
+            shutil.rmtree("data")
+    """) == ["ann", "bob"]
+
+
+@pytest.mark.slow
+def test_first_use_from_several_threads_with_event_loops(programs):
+    assert programs.output("""
+        import asyncio
+        from concurrent.futures import ThreadPoolExecutor
+
+        async def publish():
+            queue = Liteworks("data")
+            queue.publish(SendEmail("ann"))
+            return queue.stats()["ready"]
+
+        with ThreadPoolExecutor(4) as pool:
+            print(max(pool.map(asyncio.run, [publish() for _ in range(4)])))
+    """) == ["4"]
+
+
+def test_task_options_apply_without_decorator_syntax():
+    def report(self):
+        pass
+
+    assert Liteworks().task(report, time_limit=5).options.time_limit == 5
+
+
+def test_worker_class_points_to_the_method():
+    with pytest.raises(TypeError, match=r"call its worker\(\)"):
+        Worker(Liteworks())
+
+
 def test_default_is_the_server_on_localhost():
     assert "'default' at http://localhost:8000" in repr(Liteworks())
 
@@ -146,6 +211,7 @@ def test_default_is_the_server_on_localhost():
         (lambda path: Liteworks(path, "../escape"), "queue: Must be"),
         (lambda path: Liteworks(path, visibility_timeout=0), "visibility_timeout: Must be"),
         (lambda path: Liteworks(path, completed_retention=-1), "completed_retention: Must be"),
+        (lambda path: Liteworks("http://localhost:8000"), "Pass a URL as base_url"),
         (lambda path: Liteworks(""), "data_dir: Must be"),
         (lambda path: Liteworks(__file__), "is a file"),
         (lambda path: Liteworks().serve(), "Pass data_dir"),

@@ -41,6 +41,28 @@ def test_shares_apply_to_a_tenant_that_arrives_later(configure):
     assert "".join(order) == "abbbaa"
 
 
+def test_run_jobs_takes_one_queue_or_its_name(configure):
+    queue = configure()
+    task = queue.task(lambda self: None)
+    task.enqueue(partition_key="a", on_commit=False)
+    assert_enqueued(task, partition_key="a", on_commit=False)
+    with pytest.raises(TypeError, match="one queue or its name"):
+        run_jobs([queue])
+    assert run_jobs(queue.name).succeeded == 1
+
+
+def test_simulated_commits_are_not_counted_as_queries(configure, django_assert_num_queries):
+    queue = configure()
+
+    @queue.task
+    def create(self):
+        with django_assert_num_queries(1):
+            Group.objects.create(name="a")
+
+    create.enqueue(partition_key="a")
+    assert run_jobs(queue).succeeded == 1
+
+
 def test_an_integrity_error_is_retried_until_the_job_fails(configure):
     queue = configure(RETRY={"max_retries": 2, "base_delay": 30})
 

@@ -96,7 +96,8 @@ class Liteworks:
 
         See :meth:`Declaring.task <vtrr_django.declaring.Declaring.task>`.
         """
-        return self.queue.task(**options) if function is None else self.queue.task(function)
+        decorate = self.queue.task(**options)
+        return decorate if function is None else decorate(function)
 
     def publish(self, message: object, **options: Any) -> str:
         """Enqueue a message, an instance of a dataclass, and return its job's id.

@@ -6,23 +6,10 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from vtrr_django import conf
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.values import Duration, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queue import Queue
 from vtrr_django.registry import get_queue
-
-
-class _Undeclared(Queue):
-    """A queue that settings do not declare: it has its configuration."""
-
-    def __init__(self, name: str, config: QueueConfig) -> None:
-        super().__init__(name)
-        self._config = config
-
-    @property
-    def config(self) -> QueueConfig:
-        return self._config
 
 
 def local_queue(name: str, lease_seconds: Duration, completed_retention: int | None) -> Queue:
@@ -48,4 +35,4 @@ def local_queue(name: str, lease_seconds: Duration, completed_retention: int | N
     said = {"LEASE_SECONDS": lease_seconds, "COMPLETED_RETENTION": completed_retention}
     # What settings say of all queues counts for this one too.
     common = {key: given[key] for key in conf.COMMON if key in given}
-    return _Undeclared(name, conf.parse({**common, "QUEUES": {name: said}}).queues[name])
+    return Queue(name, conf.parse({**common, "QUEUES": {name: said}}).queues[name])

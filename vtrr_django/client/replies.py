@@ -112,12 +112,12 @@ def _refusal(status: int, said: str, path: object, where: str, *, signed: bool) 
 def _locked_out(where: str, *, signed: bool) -> str:
     if not signed:
         return (
-            f"{where} requires authentication (HTTP 401). Set VTRR['SECRET'] on the server, and "
-            "pass the same value as secret= to the client."
+            f"{where} requires authentication (HTTP 401). Pass the server's secret to the client "
+            "as secret=. It is set with VTRR['SECRET'], or with --secret for vtrr serve."
         )
     return (
         f"{where} rejected the signature (HTTP 401). Check that secret= matches the server's "
-        "VTRR['SECRET'], that no proxy rewrites the path of base_url, and that the two clocks "
+        "secret, that no proxy rewrites the path of base_url, and that the two clocks "
         f"differ by at most {WINDOW} seconds."
     )
 

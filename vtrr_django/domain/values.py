@@ -168,7 +168,13 @@ def _check_name(value: object, path: str, longest: int) -> str:
 
 
 def _check_key(value: object, path: str, longest: int) -> str:
-    return _check_name(value if type(value) is str else as_text(value), path, longest)
+    if not isinstance(value, str):
+        value = as_text(value)
+        if not isinstance(value, str):
+            raise ValidationError(
+                path, f"Must be a string, an integer or a UUID, not {describe(value)}."
+            )
+    return _check_name(value, path, longest)
 
 
 def check_partition_key(value: object, path: str, *, required: bool) -> str:

@@ -1,4 +1,4 @@
-"""Open SQLite files as Django databases that are not listed in settings."""
+"""Check, lock and migrate the SQLite files in a data directory."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import fcntl
 import os
 import shlex
 import sqlite3
-import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -14,15 +13,12 @@ from typing import Any
 
 import django
 from django.conf import settings
-from django.db import DatabaseError, connections, router, transaction
+from django.db import DatabaseError, connections, transaction
 from django.db.migrations.executor import MigrationExecutor
 
-from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, UnknownQueueError
-from vtrr_django.routers import APP_LABEL, FILE_ALIAS_PREFIX
-
-_settings_lock = threading.Lock()
+from vtrr_django.routers import APP_LABEL
 
 
 def setup_django(**overrides: Any) -> None:
@@ -41,6 +37,8 @@ def check_data_dir(value: object) -> Path:
     """Return the absolute path of a data directory, which need not exist yet."""
     if not isinstance(value, str | os.PathLike) or value == "":
         raise ConfigurationError(f"data_dir: Must be a directory path, not {describe(value)}.")
+    if "://" in str(value):
+        raise ConfigurationError("data_dir: Must be a directory path. Pass a URL as base_url.")
     path = Path(value).expanduser().resolve()
     if os.path.isfile(path):
         raise ConfigurationError(f"data_dir: Must be a directory, but {path} is a file.")
@@ -86,11 +84,6 @@ def database_settings(path: Path) -> dict[str, Any]:
     }
 
 
-def alias_for(path: Path) -> str:
-    """Return the database alias that :func:`open_file` registers for a file."""
-    return f"{FILE_ALIAS_PREFIX}{path}"
-
-
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
     """Create a directory, and keep other threads and processes from creating files in it."""
@@ -107,22 +100,6 @@ def locked(directory: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def open_file(path: Path) -> None:
-    """Register, create and migrate a file. The caller must hold its directory's lock."""
-    check_file(path)
-    alias = alias_for(path)
-    if not router.allow_migrate(alias, APP_LABEL):
-        raise ConfigurationError(
-            f"A database router prevents creating tables in {path}. Allow migrations on aliases "
-            f"that start with {FILE_ALIAS_PREFIX!r}."
-        )
-    entry = connections.configure_settings({"default": database_settings(path)})["default"]
-    with _settings_lock:
-        # Replace the dictionary, because other threads may be iterating over it.
-        connections.settings = {**connections.settings, alias: entry}
-    migrate(alias)
-
-
 def migrate(alias: str) -> None:
     """Apply this app's migrations in one transaction, so that a crash leaves no partial schema."""
     connection = connections[alias]
@@ -135,14 +112,3 @@ def migrate(alias: str) -> None:
     except DatabaseError as error:
         path = connection.settings_dict["NAME"]
         raise StoreUnavailable(f"Cannot open {path}: {error}.") from error
-
-
-def _close_before_fork() -> None:
-    """Close this thread's files. Using a SQLite connection across a fork can corrupt its file."""
-    if settings.configured:
-        for connection in connections.all(initialized_only=True):
-            if connection.alias.startswith(FILE_ALIAS_PREFIX) and not connection.in_atomic_block:
-                connection.close()
-
-
-at_fork(before=_close_before_fork)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -14,13 +15,17 @@ from django.conf import ENVIRONMENT_VARIABLE, settings
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError, VTRRError
 from vtrr_django.queue import Queue
-from vtrr_django.standalone.files import alias_for, check_file, locked, open_file, setup_django
+from vtrr_django.standalone.connections import alias_for, connect
+from vtrr_django.standalone.files import check_file, setup_django
 from vtrr_django.worker.worker import Worker
 
 MAX_QUEUES: Final = 100
 """The server's limit. Each of its threads keeps a connection to each queue's file."""
+
+_setup_lock = threading.Lock()
 
 
 def _path(data_dir: Path, name: str) -> Path:
@@ -31,18 +36,12 @@ class FileQueue(Queue):
     """A queue that uses its file directly. The file is created on first use."""
 
     def __init__(self, data_dir: Path, name: str, config: QueueConfig) -> None:
-        super().__init__(name)
         self._path = _path(data_dir, name)
-        self._config = replace(config, database=alias_for(self._path))
-        self._is_open = False
+        super().__init__(name, replace(config, database=alias_for(self._path)))
         check_file(self._path)
-        if not settings.configured and not os.environ.get(ENVIRONMENT_VARIABLE):
-            setup_django()
-
-    @property
-    def config(self) -> QueueConfig:
-        """The configuration that the queue was created with."""
-        return self._config
+        with _setup_lock:
+            if not settings.configured and not os.environ.get(ENVIRONMENT_VARIABLE):
+                setup_django()
 
     @property
     def engine(self) -> Engine:
@@ -55,17 +54,17 @@ class FileQueue(Queue):
         self._open()
         return super().worker(**options)
 
+    def _database(self) -> Store:
+        self._open()
+        return super()._database()
+
     def _open(self) -> None:
-        if self._is_open:
-            return
         if not (apps.apps_ready and apps.is_installed("vtrr_django")):
             raise ConfigurationError(
                 'This process has Django settings, so data_dir requires "vtrr_django" in '
                 "INSTALLED_APPS and a call to django.setup()."
             )
-        with locked(self._path.parent):
-            open_file(self._path)
-        self._is_open = True
+        connect(self._path)
 
 
 class QueueDirectory(Mapping[str, QueueConfig]):
@@ -74,21 +73,24 @@ class QueueDirectory(Mapping[str, QueueConfig]):
     def __init__(self, data_dir: Path, config: QueueConfig) -> None:
         self._data_dir = data_dir
         self._config = config
-        self._open: dict[str, QueueConfig] = {}
+        self._open: dict[str, tuple[Path, QueueConfig]] = {}
 
     def __getitem__(self, name: str) -> QueueConfig:
-        if name not in self._open:
+        if name in self._open:
+            path, config = self._open[name]
+        else:
             path = _path(self._data_dir, name)
-            with locked(self._data_dir):
-                if not path.exists() and len(self) >= MAX_QUEUES:
-                    raise UnknownQueueError(
-                        f"Cannot create queue {name!r} because this server allows {MAX_QUEUES} "
-                        "queues. Use partition_key instead of a queue per tenant, or stop the "
-                        "server and delete the files of unused queues."
-                    )
-                open_file(path)
-            self._open.setdefault(name, replace(self._config, database=alias_for(path)))
-        return self._open[name]
+            config = replace(self._config, database=alias_for(path))
+        connect(path, before_create=self._check_limit)
+        return self._open.setdefault(name, (path, config))[1]
+
+    def _check_limit(self) -> None:
+        if len(self) >= MAX_QUEUES:
+            raise UnknownQueueError(
+                f"Cannot create another queue because this server allows {MAX_QUEUES} queues. Use "
+                "partition_key instead of a queue per tenant, or stop the server and delete the "
+                "files of unused queues."
+            )
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.scan()[0])

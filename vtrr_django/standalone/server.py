@@ -18,8 +18,9 @@ from django.core.management import CommandError, call_command
 from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django import conf
+from vtrr_django.conf import parsers
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.values import MAX_INT32, check_whole, describe
+from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError, VTRRError
 from vtrr_django.standalone import files
 from vtrr_django.standalone.queues import QueueDirectory
@@ -32,7 +33,7 @@ OPEN_FILES: Final = 8192
 
 def check_retention(value: object) -> int | None:
     """Return the number of completed jobs to keep, or None to keep all."""
-    return None if value is None else check_whole(value, "completed_retention", 0, MAX_INT32)
+    return parsers.integer(0, optional=True)(value, "completed_retention")
 
 
 def use_directory(
@@ -61,7 +62,7 @@ class Server:
         self.data_dir = str(files.check_data_dir(self.data_dir))
         if not isinstance(self.host, str):
             raise ConfigurationError(f"host: Must be a string, not {describe(self.host)}.")
-        self.port = check_whole(self.port, "port", 0, 65535)
+        self.port = parsers.integer(0, 65535)(self.port, "port") or 0
         self.completed_retention = check_retention(self.completed_retention)
         if self.secret is not None and not (isinstance(self.secret, str) and self.secret):
             raise ConfigurationError("secret: Must be a non-empty string. Set one, or omit it.")

@@ -51,9 +51,13 @@ def assert_enqueued(
     """
     queue = getattr(task, "owner", None)
     if not isinstance(queue, Queue):
-        raise TypeError(f"task: Must be a task or handler of a local queue, not {describe(task)}.")
+        raise TypeError(
+            f"task: Must be a task or handler of a local queue, not {describe(task)}. Pass "
+            "arguments or a message after it."
+        )
     if times is not None:
         times = check_whole(times, "times", 0, sys.maxsize)
+    more.pop("on_commit", None)  # It is not stored with the job.
     given = {name: more.pop(name) for name in ITEM_OPTIONS if name in more}
     checked = new_job(task.name, given, "", fresh_id="", max_bytes=sys.maxsize)
     options = {name: _expected_option(checked, name) for name in given}

@@ -8,6 +8,7 @@ One savepoint around the whole job would undo earlier writes, and break jobs tha
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -152,7 +153,10 @@ class _Simulation:
         # After an error, Django marks the test's transaction as broken. Only the job's was.
         self.connection.needs_rollback = False
         self._suspended = True
+        # Keep these queries out of assertNumQueries().
+        log, self.connection.queries_log = self.connection.queries_log, deque()
         try:
             yield
         finally:
             self._suspended = False
+            self.connection.queries_log = log

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queue import Queue
+from vtrr_django.registry import get_queue
 from vtrr_django.testing.autocommit import simulate_autocommit
 from vtrr_django.testing.isolation import SilentDispatcher, database_engine, warn_unless_isolated
 from vtrr_django.worker.lanes import Lane, Lease
@@ -20,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def run_jobs(
-    queue: Queue | VTRRQueue, *, max_jobs: int = 1000, skip_delays: bool = False
+    queue: Queue | VTRRQueue | str, *, max_jobs: int = 1000, skip_delays: bool = False
 ) -> WorkerSummary:
     """Run ready jobs in fair order until none are left, and return a summary.
 
@@ -28,14 +30,16 @@ def run_jobs(
     enforced. Emits ``NotIsolatedWarning`` if the queue is shared with other processes.
 
     Args:
-        queue: The queue to run jobs from.
+        queue: The queue to run jobs from, or its name.
         max_jobs: The maximum number of runs, in case jobs keep snoozing or enqueuing more jobs.
         skip_delays: Also run delayed, retried and snoozed jobs, in due order, without waiting.
 
     Raises:
         ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database.
     """
-    source: Queue = getattr(queue, "queue", queue)  # type: ignore[arg-type]
+    source: Any = get_queue(queue) if isinstance(queue, str) else getattr(queue, "queue", queue)
+    if not hasattr(source, "config"):
+        raise TypeError(f"queue: Must be one queue or its name, not {describe(queue)}.")
     engine = database_engine(source)
     if skip_delays and engine is None:
         raise ConfigurationError(

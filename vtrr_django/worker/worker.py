@@ -100,6 +100,8 @@ class Worker:
         replace_grace: Duration = 60.0,
         heartbeat_file: str | os.PathLike[str] | None = None,
     ) -> None:
+        if hasattr(sources, "worker"):
+            raise TypeError("Worker() takes a list of queues. For one queue, call its worker().")
         self.sources = tuple(sources)
         names = [source.name for source in self.sources]
         if not names or len(set(names)) < len(names):

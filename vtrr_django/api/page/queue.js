@@ -104,11 +104,16 @@ const queuePage = {
 
   async look(ask) {
     const { name, key } = this;
-    const only = key ? `&partition_key=${encodeURIComponent(key)}` : "";
-    const [all, stats, { partitions }] = await Promise.all([
+    // A key can have spaces around it, so they are only removed if nothing matches.
+    const search = async (term) => {
+      const only = term ? `&partition_key=${encodeURIComponent(term)}` : "";
+      const { partitions } = await ask(`${name}/partitions?limit=${MOST_PARTITIONS}${only}`);
+      return partitions.length || term === term.trim() ? partitions : search(term.trim());
+    };
+    const [all, stats, partitions] = await Promise.all([
       ask("queues?include=counts"),
       ask(`${name}/stats`),
-      ask(`${name}/partitions?limit=${MOST_PARTITIONS}${only}`),
+      search(key),
       isStale(name) && freshMinutes(name, ask),
     ]);
     const row = all.queues.find((one) => one.queue === name);

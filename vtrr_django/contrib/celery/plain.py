@@ -22,13 +22,8 @@ class _OwnQueue(Queue):
     """A queue that is configured by arguments instead of settings."""
 
     def __init__(self, name: str, config: QueueConfig, app: Any, *, periodic: bool) -> None:
-        super().__init__(name)
-        self._config = config
+        super().__init__(name, config)
         self._dispatcher = CeleryDispatcher(self, app, periodic=periodic)
-
-    @property
-    def config(self) -> QueueConfig:
-        return self._config
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from vtrr_django.conf import get_settings
 from vtrr_django.contrib.liteworks.reading import Reader
 from vtrr_django.contrib.liteworks.report import Fate, Report
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, LiteworksFile
@@ -46,7 +47,8 @@ def about_rows(queue: Queue, report: Report, reader: Reader) -> Iterator[str]:
         )
     for (name, path), count in sorted(reader.names.unknown_fields.items()):
         yield f"{path} is not a field of {name} and will be ignored. Rows affected: {count:,}."
-    yield from _about_tasks(queue, report)
+    if not get_settings().standalone:
+        yield from _about_tasks(queue, report)
     yield from _about_retention(queue, report)
 
 
