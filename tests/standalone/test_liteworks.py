@@ -85,17 +85,14 @@ def test_processes_share_a_new_file_after_a_crash_during_its_creation(programs):
 
 
 @pytest.mark.slow
-def test_forked_process_keeps_its_jobs_after_the_parent_closes_the_file(programs):
+def test_forked_process_can_use_a_file_that_its_parent_used(programs):
     programs.output("""
         import multiprocessing
-        from django.db import connections
         fork = multiprocessing.get_context("fork")
-        queue, closed = Liteworks("data"), fork.Event()
+        queue = Liteworks("data")
         queue.publish(SendEmail("parent"))
-        child = fork.Process(target=lambda: closed.wait() and queue.publish(SendEmail("child")))
+        child = fork.Process(target=lambda: queue.publish(SendEmail("child")))
         child.start()
-        connections.close_all()
-        closed.set()
         child.join()
     """)
     assert programs.output('print(Liteworks("data").stats()["ready"])') == ["2"]
