@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from datetime import timedelta
-from decimal import Decimal
 from typing import Any, Final
 
 from django.utils.module_loading import import_string
@@ -20,6 +18,7 @@ from vtrr_django.domain.config import Shares
 from vtrr_django.domain.retry import BACKOFFS, RetryPolicy
 from vtrr_django.domain.values import (
     MAX_INT32,
+    as_seconds,
     check_delay,
     check_partition_key,
     check_share,
@@ -95,11 +94,7 @@ def seconds(minimum: float, *, optional: bool = False) -> Callable[[Any, str], f
     def parse_seconds(value: Any, path: str) -> float | None:
         if optional and _is_none(value):
             return None
-        given = (
-            value.total_seconds() if isinstance(value, timedelta) else _number(value, path, float)
-        )
-        if isinstance(given, Decimal) and given.is_finite():
-            given = float(given)
+        given = as_seconds(_number(value, path, float))
         number = isinstance(given, (int, float)) and not isinstance(given, bool)
         if not number or not minimum <= given <= _MOST_SECONDS:
             none_or = "None or " if optional else ""
