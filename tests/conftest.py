@@ -49,8 +49,7 @@ DATABASES = pytest.StashKey[list[str]]()
 """The databases of this run, once there are any."""
 
 RUN_FIRST = tuple(
-    f"tests/{name}"
-    for name in ("beat", "browser", "celery", "chaos", "commands", "example", "races")
+    f"tests/{name}" for name in ("browser", "chaos", "contrib", "example", "management", "races")
 )
 
 

@@ -12,7 +12,7 @@ from django.db import models
 from django.db.utils import ConnectionRouter
 from django.test import override_settings
 
-from tests.commands.manage import Ended, run
+from tests.management.manage import Ended, run
 from vtrr_django import ConfigurationError
 from vtrr_django.models import CompletedJob, FailedJob, Job
 from vtrr_django.routers import VTRRRouter

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
         ValidationError,
         VTRRError,
     )
-    from vtrr_django.queue import Queue
-    from vtrr_django.registry import get_queue
+    from vtrr_django.queues.queue import Queue
+    from vtrr_django.queues.registry import get_queue
 
 __version__ = "0.1.0"
 
@@ -46,7 +46,11 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
-    _HOMES = {"Queue": "queue", "RetryPolicy": "domain.retry", "get_queue": "registry"}
+    _HOMES = {
+        "Queue": "queues.queue",
+        "RetryPolicy": "domain.retry",
+        "get_queue": "queues.registry",
+    }
 
     def __getattr__(name):
         if name not in __all__:

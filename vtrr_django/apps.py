@@ -17,11 +17,12 @@ class VTRRConfig(AppConfig):
 
     def ready(self) -> None:
         """Register the system checks; connect what logs; tell Celery about tasks."""
-        from vtrr_django import checks, logs
-        from vtrr_django.queue import attach_all
+        from vtrr_django import checks
+        from vtrr_django.queues import job_log
+        from vtrr_django.queues.queue import attach_all
 
         checks.register()
-        logs.connect()
+        job_log.connect()
         attach_all()
         if sys.modules.get("celery"):  # without it there is no app, and it is slow to import
             from vtrr_django.contrib.beat import periodic

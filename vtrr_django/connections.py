@@ -19,8 +19,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from vtrr_django.engines.sql import failover
+from vtrr_django.execution.source import NoHooks
 from vtrr_django.worker.process import WorkerError
-from vtrr_django.worker.source import NoHooks
 
 KEPT: Final = 60
 """Seconds for which the threads of a server keep a connection."""
@@ -154,7 +154,7 @@ def _make_caches() -> None:
             caches[alias]
 
 
-class KeptConnections:
+class PersistentConnections:
     """The connections that the threads of a server keep from one request to the next.
 
     Each is asked before it serves another request whether it still lives, as Django does with

@@ -22,7 +22,7 @@ from vtrr_django import get_queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.states import State
 from vtrr_django.models import Job
-from vtrr_django.worker.slot import Slot
+from vtrr_django.worker.executor import Slot
 
 __all__ = ["prepare", "waits"]
 

@@ -61,7 +61,7 @@ LIMITS = {
     "requeue_clock": "vtrr_django.admin.queue_actions.monotonic",
     "tenants": "vtrr_django.admin.queue_pages.MOST",
     "workers": "vtrr_django.admin.queue_pages.SHOWN_WORKERS",
-    "redis_scan_pages": "vtrr_django.engines.redis.strays._PAGES",
+    "redis_scan_pages": "vtrr_django.engines.redis.orphans._PAGES",
 }
 
 both_engines = pytest.mark.stores("sqlite", "redis")

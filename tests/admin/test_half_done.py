@@ -17,11 +17,11 @@ from tests.admin.html import numbers
 from tests.contract.jobs import put
 from vtrr_django import Queue
 from vtrr_django.admin import queue_actions
-from vtrr_django.engines.orm import engine as orm
-from vtrr_django.engines.orm.partitions import Partitions
 from vtrr_django.engines.redis import engine as redis
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
+from vtrr_django.engines.sql import engine as orm
+from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.exceptions import StoreUnavailable
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -52,7 +52,7 @@ def in_twos(queue, monkeypatch):
     def fail_second_batch(verb):
         if queue.config.engine == "orm":
             methods = {"requeue": "_requeue", "cancel": "_remove", "purge": "_remove"}
-            fail_at(monkeypatch, orm.OrmEngine, methods[verb], 2)
+            fail_at(monkeypatch, orm.SQLEngine, methods[verb], 2)
         elif verb == "requeue":
             fail_at(monkeypatch, Outbox, "requeue", 2)
         else:

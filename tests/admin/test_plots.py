@@ -13,8 +13,8 @@ from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.admin.tenants import Row
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.figures.keeping import LONGEST_LINES
-from vtrr_django.figures.reading import REST, Minute, Tenant
+from vtrr_django.stats.reader import REST, Minute, Tenant
+from vtrr_django.stats.writer import TOP_BACKLOGS
 
 START = datetime(2026, 11, 30, 17, tzinfo=UTC)
 
@@ -143,7 +143,7 @@ def test_the_longest_lines_have_a_colour_and_the_rest_is_together():
 
 
 def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
-    others = {f"o{n}": 50 for n in range(LONGEST_LINES)}
+    others = {f"o{n}": 50 for n in range(TOP_BACKLOGS)}
     known = {"acme": 9_000}
 
     plot = charts.waiting(minutes(known, others | {"-": 40}, known | {"-": 0}), TenantNames())
@@ -151,7 +151,7 @@ def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
     assert Page(str(plot.heads[1])).text == "acme"
     first, full, last = plot.rows
     assert (first[1], full[1], last[1]) == ("9,000", "–", "9,000")
-    assert full[-1] == str(50 * (LONGEST_LINES - charts.LINES + 1) + 40)
+    assert full[-1] == str(50 * (TOP_BACKLOGS - charts.LINES + 1) + 40)
 
 
 def test_those_who_waited_longest_have_the_bars():

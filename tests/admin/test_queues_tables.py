@@ -11,7 +11,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.tenants import Row, ordered, rows_of
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.figures.reading import REST, Tenant
+from vtrr_django.stats.reader import REST, Tenant
 
 pytestmark = pytest.mark.stores("sqlite")
 

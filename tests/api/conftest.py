@@ -12,7 +12,7 @@ from tests.api.server import (
     running_server,
 )
 from tests.api.signing import SECRET, SignedClient
-from vtrr_django.api import auth, upkeep
+from vtrr_django.api import auth, maintenance
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +28,7 @@ def machine(monkeypatch):
 @pytest.fixture(autouse=True)
 def _reset_maintenance(monkeypatch):
     """Forget when earlier tests' requests ran maintenance."""
-    monkeypatch.setattr(upkeep, "_known", {})
+    monkeypatch.setattr(maintenance, "_known", {})
 
 
 @pytest.fixture

@@ -16,12 +16,12 @@ from tests.races.waiting import until
 LIMITS = {
     "max_wait": "vtrr_django.api.polling.LONGEST_WAIT",
     "lock_timeout": "vtrr_django.api.endpoint.PATIENCE",
-    "read_timeout": "vtrr_django.api.gathering.PATIENCE",
+    "read_timeout": "vtrr_django.api.buffering.PATIENCE",
     "idle_timeout": "vtrr_django.api.threads.SILENCE",
     "write_timeout": "vtrr_django.api.threads.TAKING",
     "max_buffered": "vtrr_django.api.threads.MOST_HELD",
-    "shutdown_timeout": "vtrr_django.api.serving.GRACE",
-    "bind_timeout": "vtrr_django.api.serving._PORT_PATIENCE",
+    "shutdown_timeout": "vtrr_django.api.server.GRACE",
+    "bind_timeout": "vtrr_django.api.server._PORT_PATIENCE",
 }
 
 # A claim with this worker id raises an unexpected exception in the server.

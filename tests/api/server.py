@@ -12,7 +12,7 @@ from urllib.parse import quote, urlsplit
 
 from tests.api.asking import Answer
 from tests.api.signing import SECRET, encoded, headers
-from tests.commands.manage import manage
+from tests.management.manage import manage
 from tests.races.waiting import PATIENCE, until
 
 VTRR = {"SECRET": SECRET, "QUEUES": {"default": {}}}

@@ -12,7 +12,7 @@ from django.test import Client, RequestFactory
 from django.urls import resolve
 
 from tests.api.signing import SECRET, basic, send
-from tests.commands.output import numbers
+from tests.management.output import numbers
 
 MIB = 2**20
 

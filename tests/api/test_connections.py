@@ -18,7 +18,7 @@ from tests.api.server import (
 from tests.api.signing import SECRET, encoded, headers
 from tests.races.faults import database_server
 from tests.races.waiting import until
-from vtrr_django.connections import KEPT, KeptConnections
+from vtrr_django.connections import KEPT, PersistentConnections
 
 CLAIM = encoded({"worker_id": "w", "limit": 1})
 
@@ -99,13 +99,13 @@ def test_what_settings_choose_stays(monkeypatch, said, age, health):
     monkeypatch.setitem(connections.settings, "other", given)
     for alias in set(connections.settings) - {"other"}:
         monkeypatch.setitem(connections.settings, alias, {**given, "CONN_MAX_AGE": 1})
-    KeptConnections().begin()
+    PersistentConnections().begin()
     assert (given["CONN_MAX_AGE"], given["CONN_HEALTH_CHECKS"]) == (age, health)
 
 
 @pytest.mark.django_db(transaction=True)
 def test_connections_of_threads_that_have_ended_are_closed():
-    kept, found = KeptConnections(), []
+    kept, found = PersistentConnections(), []
 
     def use() -> None:
         connections["default"].ensure_connection()

@@ -10,7 +10,7 @@ from django.test import Client
 from django.urls import resolve
 
 from tests.api.urls import ERRORS
-from vtrr_django.api.answers import answer
+from vtrr_django.api.responses import answer
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
 

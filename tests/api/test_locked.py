@@ -21,9 +21,9 @@ from tests.api.signing import SECRET, basic
 from tests.races.threads import together
 from tests.races.waiting import until
 from vtrr_django import get_queue
-from vtrr_django.api import upkeep
-from vtrr_django.engines.sql import patience as patience_module
-from vtrr_django.engines.sql.patience import BRIEF, patience
+from vtrr_django.api import maintenance
+from vtrr_django.engines.sql import lock_timeout as patience_module
+from vtrr_django.engines.sql.lock_timeout import SHORT_TIMEOUT, lock_timeout
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Job, Nonce
@@ -106,7 +106,7 @@ def busy_timeout() -> int:
 
 def test_a_store_is_as_patient_as_its_caller_and_no_more_patient_later():
     before, store = busy_timeout(), Store("default")
-    with locked(default_file()), patience(0.05):
+    with locked(default_file()), lock_timeout(0.05):
         for write in (
             lambda: store.write("DELETE FROM vtrr_django_nonce"),
             lambda: store.transact(lambda cursor: None),
@@ -124,20 +124,20 @@ def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written(
     store = Store("default")
 
     def waits() -> float | None:
-        with patience(5.0):
+        with lock_timeout(5.0):
             return patience_module.patience_with("default")
 
     with locked(default_file()):
-        with pytest.raises(StoreUnavailable), patience(BRIEF):
+        with pytest.raises(StoreUnavailable), lock_timeout(SHORT_TIMEOUT):
             store.transact(lambda cursor: None)
         assert waits() == 5.0  # a short wait says nothing
-        with pytest.raises(StoreUnavailable), patience(BRIEF + 0.1):
+        with pytest.raises(StoreUnavailable), lock_timeout(SHORT_TIMEOUT + 0.1):
             store.transact(lambda cursor: None)
-        assert waits() == BRIEF
+        assert waits() == SHORT_TIMEOUT
         store.read("SELECT 1")
-        assert waits() == BRIEF
+        assert waits() == SHORT_TIMEOUT
     assert patience_module.patience_with("default") is None  # whoever is in no hurry
-    with patience(5.0):
+    with lock_timeout(5.0):
         store.transact(lambda cursor: None)
     assert waits() == 5.0
 
@@ -146,7 +146,7 @@ def test_chores_are_for_after_the_answer_and_wait_for_nobody(monkeypatch, caplog
     queue, done = get_queue("default"), []
     monkeypatch.setattr(queue, "archive", lambda: done.append("archive"))
     response: Any = HttpResponse()
-    upkeep.tend_after(response, queue)
+    maintenance.tend_after(response, queue)
     assert done == []
     with locked(default_file()):
         response.close()

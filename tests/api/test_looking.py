@@ -13,7 +13,7 @@ from tests.api.server import (
     closed_port,
 )
 from tests.races.waiting import until
-from vtrr_django.api import upkeep
+from vtrr_django.api import maintenance
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -110,7 +110,7 @@ def test_partitions(api, queue):
 
 def test_minutes(api, queue, monkeypatch):
     # Not after a request, should this take long: the first in a minute notes how a queue stands.
-    monkeypatch.setattr(upkeep, "FIRST_MEASURE", 3600.0)
+    monkeypatch.setattr(maintenance, "FIRST_MEASURE", 3600.0)
     api.publish({"partition_key": "a"}, {"partition_key": "a"}, {"partition_key": "b"})
     [job] = api.claim()
     api.ack(job)

@@ -13,8 +13,8 @@ from django.db import connections
 from django.test import Client
 
 from tests.api.signing import SECRET, SignedClient, headers, send
-from tests.commands.faults import missing_table
 from tests.contract.stores import SQL_STORES, OrmStore
+from tests.management.faults import missing_table
 from tests.races.threads import Background, together
 from tests.races.waiting import until
 from vtrr_django import get_queue

@@ -10,7 +10,7 @@ from django.db import connections, transaction
 
 from tests.api.asking import Api
 from tests.clock import Clock
-from tests.commands.faults import fail_after
+from tests.management.faults import fail_after
 from tests.races.threads import Background
 from vtrr_django import ConfigurationError, Queue, get_queue
 from vtrr_django.api import polling

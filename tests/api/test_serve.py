@@ -25,8 +25,8 @@ from tests.api.server import (
     running_server,
 )
 from tests.api.signing import SECRET, basic, encoded, headers, staff
-from tests.commands.manage import call
-from tests.commands.output import error_of, numbers
+from tests.management.manage import call
+from tests.management.output import error_of, numbers
 from tests.ports import claim_port
 from tests.races.waiting import until
 from vtrr_django.models import Job
@@ -344,7 +344,7 @@ def test_only_a_server_with_a_secret_tries_to_listen_beyond_loopback(settings, n
 
 
 def test_without_gunicorn_it_names_what_to_install(monkeypatch, no_resolver):
-    monkeypatch.delitem(sys.modules, "vtrr_django.api.serving", raising=False)
+    monkeypatch.delitem(sys.modules, "vtrr_django.api.server", raising=False)
     for name in [name for name in sys.modules if name.partition(".")[0] == "gunicorn"]:
         monkeypatch.setitem(sys.modules, name, None)
     assert "vtrr-django[server]" in error_of("vtrr_serve")

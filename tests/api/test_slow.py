@@ -21,8 +21,8 @@ from tests.api.server import (
     running_server,
 )
 from tests.races.waiting import until
-from vtrr_django.api import gathering
-from vtrr_django.api.gathering import Incoming
+from vtrr_django.api import buffering
+from vtrr_django.api.buffering import Incoming
 from vtrr_django.models import Job
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -228,13 +228,13 @@ def test_leave_to_send_is_given_once():
 
 def test_the_time_does_not_begin_anew_with_each_byte(monkeypatch):
     now = 100.0
-    monkeypatch.setattr(gathering, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(buffering, "time", SimpleNamespace(monotonic=lambda: now))
     incoming = Incoming()
-    assert incoming.deadline() == now + gathering.SILENCE
+    assert incoming.deadline() == now + buffering.SILENCE
     assert incoming.deadline(2) == now + 2
     now = 110.0
     incoming.feed(HEAD)
-    assert incoming.deadline() == now + gathering.PATIENCE
+    assert incoming.deadline() == now + buffering.PATIENCE
     now = 120.0
-    incoming.feed(b"Content-Length: %d\r\n\r\n" % (10 * gathering.SLOWEST))
-    assert incoming.deadline() == 110 + gathering.PATIENCE + 10
+    incoming.feed(b"Content-Length: %d\r\n\r\n" % (10 * buffering.SLOWEST))
+    assert incoming.deadline() == 110 + buffering.PATIENCE + 10

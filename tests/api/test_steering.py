@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.api.asking import Api
-from tests.commands.faults import fail_after
+from tests.management.faults import fail_after
 from vtrr_django import Queue
 
 pytestmark = pytest.mark.stores("sqlite")

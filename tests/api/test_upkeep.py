@@ -13,11 +13,11 @@ from tests.api.asking import Api
 from tests.clock import Clock
 from tests.races.waiting import until
 from vtrr_django import Queue
-from vtrr_django.api import upkeep
-from vtrr_django.api.upkeep import Upkeep
+from vtrr_django.api import maintenance
+from vtrr_django.api.maintenance import Upkeep
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution import logs
 from vtrr_django.models import CompletedJob
-from vtrr_django.worker import logs
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -25,8 +25,8 @@ pytestmark = pytest.mark.stores("sqlite")
 @pytest.fixture
 def soon(monkeypatch):
     """Let all that is done from time to time be done at once the first time."""
-    monkeypatch.setattr(upkeep, "FIRST_MEASURE", 0.0)
-    monkeypatch.setattr(upkeep, "FIRST_PRUNE", 0.0)
+    monkeypatch.setattr(maintenance, "FIRST_MEASURE", 0.0)
+    monkeypatch.setattr(maintenance, "FIRST_PRUNE", 0.0)
 
 
 @pytest.mark.stores("sqlite", "redis")
@@ -80,7 +80,7 @@ def test_the_history_is_pruned(make_queue, store):
 def test_what_was_counted_is_told_at_the_end(api, queue):
     api.publish({}, {})
     api.claim(2)
-    upkeep.close()
+    maintenance.close()
     assert queue.figures.totals().counts["leases"] == 2
 
 
@@ -123,7 +123,7 @@ class Fake:
 @pytest.fixture
 def clock(monkeypatch):
     clock = Clock()
-    for module in (upkeep, logs):
+    for module in (maintenance, logs):
         monkeypatch.setattr(module, "time", clock)
     return clock
 
@@ -198,7 +198,7 @@ def test_a_request_is_answered_though_upkeep_fails(api, monkeypatch, caplog):
     def prune(self: Queue) -> None:
         raise StoreUnavailable("no room")
 
-    monkeypatch.setattr(upkeep, "FIRST_PRUNE", 0.0)
+    monkeypatch.setattr(maintenance, "FIRST_PRUNE", 0.0)
     monkeypatch.setattr(Queue, "prune", prune)
     for _ in range(3):
         assert api.get("stats").status == 200

@@ -12,9 +12,9 @@ from tests.contract.jobs import job
 from vtrr_django.domain.job import JobInfo, LeasedJob
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.figures.keeping import LONGEST_LINES, MINUTE, Keeper, floor
-from vtrr_django.intake import declared_shares
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.writer import MINUTE, TOP_BACKLOGS, Writer, floor
+from vtrr_django.tasks.validation import declared_shares
 
 both_engines = pytest.mark.parametrize("queue", ["orm", "redis"], indirect=True)
 
@@ -118,5 +118,5 @@ def measure_now(queue: Queue) -> None:
     """Note how the queue stands in this minute, though a server may have done so before."""
     queue.measure("worker-1")
     minute = to_microseconds(floor(queue.figures.totals().now, MINUTE))
-    keeper = Keeper(queue.name, Store(queue.config.database))
-    keeper.note(minute, queue.depth(), queue.partitions(limit=LONGEST_LINES))
+    keeper = Writer(queue.name, Store(queue.config.database))
+    keeper.note(minute, queue.depth(), queue.partitions(limit=TOP_BACKLOGS))

@@ -15,7 +15,6 @@ from vtrr_django import get_queue
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.states import State
-from vtrr_django.figures.keeping import MINUTE, TENANT_STEP, floor
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,
@@ -24,7 +23,8 @@ from vtrr_django.models import (
     QueueSample,
     WorkerSighting,
 )
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 WAITING = {
     "uploads": {"acme": 4180, "globex": 212, "initech": 96, "umbrella": 41, "hooli": 9, "stark": 4},

@@ -8,8 +8,8 @@ from tests.browser.board import REFUSED
 from tests.browser.conftest import SECRET
 from tests.browser.data import both_engines, complete, fail, measure_now, put, take, waiting
 from tests.races.waiting import until
-from vtrr_django.figures.keeping import LONGEST_LINES, MINUTE, floor
 from vtrr_django.models import QueueSample
+from vtrr_django.stats.writer import MINUTE, TOP_BACKLOGS, floor
 
 
 def test_nothing_is_shown_without_the_right_secret(board, browser):
@@ -265,7 +265,7 @@ def test_statistics_and_charts(board, browser, queue):
 
 
 def test_backlog_that_was_not_recorded_is_unknown_rather_than_zero(board, browser, queue):
-    others = {f"o{n}": 50 for n in range(LONGEST_LINES)}
+    others = {f"o{n}": 50 for n in range(TOP_BACKLOGS)}
     now = queue.figures.totals().now
     for ago, backlogs in ((5, {"acme": 9_000}), (4, others)):
         QueueSample.objects.create(

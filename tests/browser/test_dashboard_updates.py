@@ -6,7 +6,7 @@ import socket
 
 from tests.browser.conftest import SECRET
 from tests.browser.data import complete, put
-from tests.commands.manage import manage
+from tests.management.manage import manage
 from tests.ports import claim_port
 from tests.races.waiting import until
 

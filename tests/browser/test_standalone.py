@@ -3,7 +3,7 @@
 import re
 
 from tests.browser.conftest import SECRET
-from tests.commands.importing.files import SendEmail
+from tests.contrib.liteworks.files import SendEmail
 from tests.standalone.programs import Programs
 from vtrr_django.client import RemoteQueue
 

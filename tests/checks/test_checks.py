@@ -469,7 +469,7 @@ def celery_app(monkeypatch):
         found = app_facts.AppFacts(**{**good, **facts})
         monkeypatch.setattr(app_facts, "app_facts", lambda: found)
 
-    from vtrr_django.contrib.celery import facts as app_facts
+    from vtrr_django.contrib.celery import inspect as app_facts
 
     load()
     return load
@@ -485,7 +485,7 @@ def test_e014_celery_is_not_installed(monkeypatch):
 
 def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch):
     services.need_package("celery")
-    from vtrr_django.contrib.celery import facts
+    from vtrr_django.contrib.celery import inspect as facts
 
     def broken() -> None:
         raise ModuleNotFoundError("No module named 'packaging'")

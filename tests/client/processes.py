@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.api.server import announced_url
-from tests.commands.manage import ROOT, Process
+from tests.management.manage import ROOT, Process
 from tests.ports import claim_port, give_back
 from tests.races.waiting import PATIENCE
 

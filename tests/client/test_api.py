@@ -14,7 +14,7 @@ import pytest
 from django.core.handlers.wsgi import WSGIHandler
 from django.urls import include, path
 
-from tests.commands.output import numbers
+from tests.management.output import numbers
 from vtrr_django import DuplicateJobError, Queue, RetryPolicy, StoreUnavailable, ValidationError
 from vtrr_django.client import RemoteQueue
 
@@ -159,7 +159,7 @@ def test_who_waits_by_hand_is_given_the_job_that_comes_where_nobody_may_wait(
         if len(pauses) == 2:
             remote.publish(Note("late"))
 
-    monkeypatch.setattr("vtrr_django.client.talk.time", SimpleNamespace(sleep=publish))
+    monkeypatch.setattr("vtrr_django.client.exchange.time", SimpleNamespace(sleep=publish))
     [job] = remote.lease(wait=20)
     assert job.kwargs == {"text": "late"}
     assert pauses == [2, 2]

@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 RUN = """
 from dataclasses import dataclass
 
-import vtrr_django.tasks
+import vtrr_django.tasks.task
 from tests.client.fakes import FakeApi
 from vtrr_django import Discard, RetryPolicy, Snooze, ValidationError
 from vtrr_django.client import Liteworks, RemoteQueue

@@ -11,7 +11,7 @@ import pytest
 
 from tests.client.fakes import SECRET, FakeApi, says
 from tests.client.proxies import LARGEST, page, proxy_before
-from tests.commands.output import numbers
+from tests.management.output import numbers
 from vtrr_django import ConfigurationError, StoreUnavailable
 from vtrr_django.client import RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind

@@ -16,7 +16,7 @@ from tests.clock import Clock
 from tests.races.waiting import until
 from tests.worker.fakes import Running
 from vtrr_django import ConfigurationError, Discard, RetryPolicy, Snooze
-from vtrr_django.client import RemoteQueue, leases, talk
+from vtrr_django.client import RemoteQueue, exchange, leases
 from vtrr_django.client.answers import rest_of
 
 FAST = {"poll_interval": 0.005, "backoff_interval": 0.01}
@@ -29,7 +29,7 @@ class Order:
 
 @pytest.fixture(autouse=True)
 def _short_outage_pauses(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.logs.FIRST_PAUSE", 0.01)
+    monkeypatch.setattr("vtrr_django.execution.logs.FIRST_PAUSE", 0.01)
 
 
 def publish(queue: RemoteQueue, *whats: str) -> list[str]:
@@ -200,7 +200,7 @@ def test_a_burst_does_not_wait(api, how):
 def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
     queue, pauses, clock = api.queue(), [], Clock()
     clock.sleep = pauses.append
-    for module in (leases, talk):
+    for module in (leases, exchange):
         monkeypatch.setattr(module, "time", clock)
     queue.wait = 2.0
     api.faults.append(says(200, {"jobs": [], "retry_after": 1}))

@@ -14,9 +14,9 @@ from tests.contract.stores import Store
 from tests.own_redis import OwnRedis
 from tests.races.faults import RedisServer, Server
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import key_names
-from vtrr_django.engines.redis.wire import text
 from vtrr_django.models import CompletedJob, FailedJob
 
 # Leases, due times and what was written down about leases, all so much earlier.

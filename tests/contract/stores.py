@@ -19,7 +19,7 @@ from tests.own_redis import OwnRedis
 from tests.races.faults import Server, database_server
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.orm.engine import OrmEngine
+from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.engines.sql.store import Store as Database
 from vtrr_django.models import (
     CompletedJob,
@@ -113,7 +113,7 @@ class OrmStore(Store):
         return {"ENGINE": "orm", "DATABASE": self.alias, **more}
 
     def engine_named(self, name: str, **config: Any) -> Engine:
-        return OrmEngine(name, QueueConfig(database=self.alias, **config))
+        return SQLEngine(name, QueueConfig(database=self.alias, **config))
 
     def _rows(self, model: Any, queue: str) -> Any:
         return model.objects.using(self.alias).filter(queue=queue)

@@ -6,7 +6,7 @@ import ssl
 
 import pytest
 
-from vtrr_django.domain.places import Place, server_of
+from vtrr_django.domain.stores import StoreKey, server_of
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_what_is_no_address_is_no_server(address):
 
 
 def test_who_is_silent_is_silent_to_all_and_who_refuses_is_not():
-    place = Place(store="one database", server="all of them")
+    place = StoreKey(store="one database", server="all of them")
     silent = RuntimeError()
     silent.__cause__ = ValueError()
     silent.__cause__.__context__ = TimeoutError()

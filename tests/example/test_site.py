@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.beat.nested import run_pytest
+from tests.contrib.beat.nested import run_pytest
 
 
 def test_site(request, tmp_path):

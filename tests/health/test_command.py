@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from django.core.management import CommandError, call_command, load_command_class
 
-from tests.commands.manage import call, run
 from tests.health.conftest import findings
+from tests.management.manage import call, run
 from tests.races.roles import Note
 from vtrr_django.health import STATUSES
 from vtrr_django.testing import run_jobs

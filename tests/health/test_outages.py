@@ -14,10 +14,10 @@ from tests.races.waiting import until
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.orm.engine import OrmEngine
-from vtrr_django.figures.reading import Reader
-from vtrr_django.health import check_health, looking
-from vtrr_django.registry import all_queues, live_jobs
+from vtrr_django.engines.sql.engine import SQLEngine
+from vtrr_django.health import check_health, probe
+from vtrr_django.queues.registry import all_queues, live_jobs
+from vtrr_django.stats.reader import Reader
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -154,7 +154,7 @@ def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monke
     found = findings(queue)["outbox"]
     assert (found.status, found.facts["jobs"]) == ("ok", 2)
     with monkeypatch.context() as patch:
-        patch.setattr("vtrr_django.health.judging.MOST_ON_THEIR_WAY", 1)
+        patch.setattr("vtrr_django.health.rules.MOST_ON_THEIR_WAY", 1)
         assert findings(queue)["outbox"].status == "warning"
     with monkeypatch.context() as patch:
         patch.setattr("vtrr_django.health.reclaiming.SHORTEST_LIMIT", 0.001)
@@ -182,12 +182,12 @@ def test_a_database_that_goes_away_in_the_midst(settings, monkeypatch, question)
 
 
 def test_a_store_that_goes_away_in_the_midst(settings, monkeypatch):
-    def fail(self: OrmEngine, **options: Any) -> None:
+    def fail(self: SQLEngine, **options: Any) -> None:
         raise StoreUnavailable("simulated outage")
 
     settings.VTRR = {"QUEUES": {"q": {}}}
     get_queue("q").publish(Note())
-    monkeypatch.setattr(OrmEngine, "partitions", fail)
+    monkeypatch.setattr(SQLEngine, "partitions", fail)
     found = findings(get_queue("q"))
     assert list(found) == ["store", "database"]
     assert found["store"].status == "critical"
@@ -197,7 +197,7 @@ def test_a_store_that_goes_away_in_the_midst(settings, monkeypatch):
 # -- what nobody foresaw -------------------------------------------------------------------
 
 
-class Failing(OrmEngine):
+class Failing(SQLEngine):
     """An engine of somebody's own, with a fault in one queue."""
 
     def depth(self) -> QueueStats:
@@ -214,7 +214,7 @@ class Failing(OrmEngine):
 
 
 def faulty(settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(looking, "_said", {})
+    monkeypatch.setattr(probe, "_said", {})
     failing = {"ENGINE": f"{__name__}.Failing"}
     settings.VTRR = {"QUEUES": {"faulty": failing, "sound": failing}}
 
@@ -246,10 +246,10 @@ def test_a_bug_is_said_once_until_it_is_over(settings, monkeypatch, caplog):
     check_health()
     assert told() == 1
     with monkeypatch.context() as patch:
-        patch.setattr(Failing, "depth", OrmEngine.depth)
+        patch.setattr(Failing, "depth", SQLEngine.depth)
         patch.setattr(Failing, "depths", Engine.depths)
         findings(get_queue("faulty"))
-        looking.Look(get_queue("faulty"), looking.Looker()).depth  # noqa: B018 - asks it alone
+        probe.Look(get_queue("faulty"), probe.Looker()).depth  # noqa: B018 - asks it alone
     check_health()
     assert told() == 2
 

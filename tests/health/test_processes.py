@@ -5,12 +5,12 @@ import pytest
 from tests.health.conftest import age, findings, status
 from tests.races.roles import Note
 from tests.races.waiting import until
-from vtrr_django.worker import upkeep
+from vtrr_django import maintenance
 
 
 def work(part):
     """Run a worker that hangs until the flag "lease" is set, and then in its first job."""
-    upkeep.MEASURE_INTERVAL = 0.1
+    maintenance.MEASURE_INTERVAL = 0.1
     lease = part.queue.finish_and_lease
 
     def hang(*args, **options):

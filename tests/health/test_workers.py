@@ -275,7 +275,7 @@ def test_one_that_may_be_busy_with_a_queue_that_cannot_be_looked_at(
     put(queue)
     watched(queue)
     assert status(queue, "workers") == "critical"
-    monkeypatch.setattr("vtrr_django.health.looking.busy_workers", fail)
+    monkeypatch.setattr("vtrr_django.health.probe.busy_workers", fail)
     assert status(queue, "workers") == "ok"
 
 

@@ -5,7 +5,7 @@ These races can't be reproduced from outside. This table keeps the private names
 
 from operator import attrgetter
 
-from vtrr_django.engines.orm import partitions
+from vtrr_django.engines.sql import partitions
 
 STEPS = {
     "end busy period": "_busy_period._end_period",

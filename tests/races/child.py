@@ -25,7 +25,7 @@ from django.test import override_settings  # noqa: E402
 from tests.races.journal import Journal  # noqa: E402
 from tests.races.waiting import until  # noqa: E402
 from vtrr_django import get_queue  # noqa: E402
-from vtrr_django.queue import Queue  # noqa: E402
+from vtrr_django.queues.queue import Queue  # noqa: E402
 
 LIFETIME = 280
 """Seconds after which a process ends, should the test that started it be gone."""

@@ -187,7 +187,7 @@ def _steer(queue: Queue, seed: int, count: int) -> None:
 def test_letters_that_others_hold_keep_nobody_from_those_behind_them(
     store, make_queue, monkeypatch
 ):
-    monkeypatch.setattr("vtrr_django.storing._CHUNK", 2)
+    monkeypatch.setattr("vtrr_django.queues.enqueue._CHUNK", 2)
     queue = make_queue(SHARES={"a": 2.0})
     for _ in range(7):
         queue.publish(Note(), partition_key="a")

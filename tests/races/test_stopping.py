@@ -13,8 +13,8 @@ import pytest
 from django.test import override_settings
 
 from tests.app import tasks
-from tests.commands.manage import Process, manage
 from tests.contract.stores import Store
+from tests.management.manage import Process, manage
 from tests.races.waiting import until
 from vtrr_django import Queue
 

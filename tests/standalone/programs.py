@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.api.server import announced_url
-from tests.commands.manage import Process
+from tests.management.manage import Process
 
 VTRR = str(Path(sys.executable).with_name("vtrr"))
 

@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from tests.api.server import announced_url
-from tests.commands.importing.files import File
+from tests.contrib.liteworks.files import File
 from tests.docs.pages import blocks
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import VTRRError

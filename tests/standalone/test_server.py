@@ -9,7 +9,7 @@ from datetime import datetime
 import httpx
 import pytest
 
-from tests.commands.importing.files import File, SendEmail, envelope
+from tests.contrib.liteworks.files import File, SendEmail, envelope
 from tests.races.waiting import PATIENCE, until
 from tests.standalone.programs import VTRR
 from vtrr_django import UnknownQueueError

@@ -118,7 +118,7 @@ def test_both_test_runners(own_redis, tmp_path):
 def test_the_plugin_without_a_django_project(tmp_path, options):
     (tmp_path / "test_it.py").write_text(
         "import sys\n"
-        "def test_unrelated(): assert 'vtrr_django.queue' not in sys.modules\n"
+        "def test_unrelated(): assert 'vtrr_django.queues.queue' not in sys.modules\n"
         "def test_fixture(isolated_queues): ...\n"
     )
     output = shell(tmp_path, f"! pytest --disable-plugin-autoload -p vtrr_django {options}")

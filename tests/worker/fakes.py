@@ -29,29 +29,29 @@ def wait_until(condition: Callable[[], object], what: str = "") -> None:
 
 # The worker's constants and clocks that no setting controls.
 INTERNALS = {
-    "abort_seconds": "crew.ABORT_SECONDS",
-    "join_seconds": "crew.JOIN_SECONDS",
-    "progress_interval": "crew.PROGRESS_INTERVAL",
+    "abort_seconds": "worker.supervisor.ABORT_SECONDS",
+    "join_seconds": "worker.supervisor.JOIN_SECONDS",
+    "progress_interval": "worker.supervisor.PROGRESS_INTERVAL",
     "shutdown_pause": "handing.FIRST_PAUSE",
-    "suspect_pause": "lanes.SUSPECT_PAUSE",
-    "limit_clock": "limits.time",
-    "first_pause": "logs.FIRST_PAUSE",
-    "longest_pause": "logs.LONGEST_PAUSE",
-    "turn_seconds": "rota.TURN_SECONDS",
-    "poll_clock": "rota.time",
-    "batch_seconds": "slot.BATCH_SECONDS",
-    "batch_clock": "slot.time",
-    "archive_interval": "upkeep.ARCHIVE_INTERVAL",
-    "first_measure": "upkeep.FIRST_MEASURE",
-    "measure_interval": "upkeep.MEASURE_INTERVAL",
-    "first_prune": "upkeep.FIRST_PRUNE",
-    "prune_interval": "upkeep.PRUNE_INTERVAL",
+    "suspect_pause": "execution.leases.SUSPECT_PAUSE",
+    "limit_clock": "execution.time_limits.time",
+    "first_pause": "execution.logs.FIRST_PAUSE",
+    "longest_pause": "execution.logs.LONGEST_PAUSE",
+    "turn_seconds": "worker.fetcher.TURN_SECONDS",
+    "poll_clock": "worker.fetcher.time",
+    "batch_seconds": "worker.executor.BATCH_SECONDS",
+    "batch_clock": "worker.executor.time",
+    "archive_interval": "maintenance.ARCHIVE_INTERVAL",
+    "first_measure": "maintenance.FIRST_MEASURE",
+    "measure_interval": "maintenance.MEASURE_INTERVAL",
+    "first_prune": "maintenance.FIRST_PRUNE",
+    "prune_interval": "maintenance.PRUNE_INTERVAL",
 }
 
 
 def tune(monkeypatch: Any, **values: Any) -> None:
     for name, value in values.items():
-        monkeypatch.setattr(f"vtrr_django.worker.{INTERNALS[name]}", value)
+        monkeypatch.setattr(f"vtrr_django.{INTERNALS[name]}", value)
 
 
 def logged(caplog: Any, level: str, **extra: str) -> list[logging.LogRecord]:

@@ -17,7 +17,8 @@ from collections.abc import Sequence
 
 from tests.worker.fakes import MemorySource
 from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.worker import NoHooks, TaskContext, Worker, coroutines, replace_process
+from vtrr_django.execution import coroutines
+from vtrr_django.worker import NoHooks, TaskContext, Worker, replace_process
 
 go = threading.Event()
 

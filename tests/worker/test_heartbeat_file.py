@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from tests.app import tasks
-from tests.commands.manage import manage, run
+from tests.management.manage import manage, run
 from tests.worker.fakes import (
     Hanging,
     MemorySource,
@@ -27,8 +27,8 @@ from tests.worker.fakes import (
 )
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 from vtrr_django.worker import TaskContext, Worker, heartbeat_file
+from vtrr_django.worker.executor import Slot
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, problem_of
-from vtrr_django.worker.slot import Slot
 
 
 @pytest.fixture

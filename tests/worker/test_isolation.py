@@ -20,7 +20,7 @@ from vtrr_django import connections, get_queue
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.signals import job_started
-from vtrr_django.tasks import synchronous
+from vtrr_django.tasks.task import synchronous
 from vtrr_django.worker import NoHooks
 
 tenant = ContextVar("tenant", default="nobody")

@@ -9,7 +9,7 @@ import pytest
 from tests.clock import Clock
 from tests.worker.fakes import logged
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.worker import logs
+from vtrr_django.execution import logs
 
 DOWN = StoreUnavailable("down")
 

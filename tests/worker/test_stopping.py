@@ -25,9 +25,9 @@ from tests.worker.fakes import (
 from vtrr_django import Queue
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker import TaskContext, Worker, WorkerError, WorkerSummary
-from vtrr_django.worker.slot import Slot
-from vtrr_django.worker.worker import default_worker_id
+from vtrr_django.worker.executor import Slot
 
 ROOT = Path(__file__).parents[2]
 
@@ -220,10 +220,10 @@ def test_a_forked_process_leases_by_hand_under_a_name_of_its_own(monkeypatch):
 
 
 def test_the_default_worker_id(monkeypatch):
-    assert str(os.getpid()) in default_worker_id()
-    assert default_worker_id() != default_worker_id()
+    assert str(os.getpid()) in new_worker_id()
+    assert new_worker_id() != new_worker_id()
     monkeypatch.setattr("socket.gethostname", lambda: "h" * 300)
-    assert len(default_worker_id()) == 255
+    assert len(new_worker_id()) == 255
 
 
 # -- real processes --------------------------------------------------------------------

@@ -23,9 +23,9 @@ from tests.worker.fakes import (
 )
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.leases import Lane
 from vtrr_django.worker import NoHooks, TaskContext, Worker, WorkerError
-from vtrr_django.worker.lanes import Lane
-from vtrr_django.worker.rota import Rota, Seat
+from vtrr_django.worker.fetcher import Rota, Seat
 
 # -- batches ---------------------------------------------------------------------------
 
@@ -621,7 +621,7 @@ def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(caplog, monkeypatch
     def broken(*args: object) -> None:
         raise RuntimeError("a bug in the worker")
 
-    monkeypatch.setattr("vtrr_django.worker.slot.Slot._resize", broken)
+    monkeypatch.setattr("vtrr_django.worker.executor.Slot._resize", broken)
     with pytest.raises(WorkerError):
         burst(source)
     assert "a bug in the worker" in caplog.text

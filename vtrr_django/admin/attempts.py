@@ -7,7 +7,7 @@ from typing import Any
 
 from vtrr_django.admin.markup import name, when
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.figures.reading import Reader
+from vtrr_django.stats.reader import Reader
 
 
 def earlier_attempts(

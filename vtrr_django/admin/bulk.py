@@ -20,7 +20,7 @@ from vtrr_django.admin.history_search import Selection, database_of
 from vtrr_django.admin.markup import number
 from vtrr_django.conf import get_settings
 from vtrr_django.exceptions import VTRRError
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
 
 if TYPE_CHECKING:
     from django.utils.functional import _StrOrPromise

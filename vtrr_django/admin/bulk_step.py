@@ -20,8 +20,8 @@ from vtrr_django.admin.history_names import rows_in
 from vtrr_django.admin.history_outage import answering
 from vtrr_django.exceptions import DuplicateJobError, ValidationError, VTRRError
 from vtrr_django.models import FailedJob
-from vtrr_django.queue import Queue
-from vtrr_django.registry import get_queue
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
 
 CHUNK: Final = 250
 """Letters taken at a time."""

@@ -14,8 +14,8 @@ from vtrr_django.admin.markup import clock, duration, number, percent
 from vtrr_django.admin.plots import REST_CLASS, Bar, Plot, Series, colour
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.admin.tenants import Row
-from vtrr_django.figures.keeping import LONGEST_LINES
-from vtrr_django.figures.reading import REST, Minute, Tenant
+from vtrr_django.stats.reader import REST, Minute, Tenant
+from vtrr_django.stats.writer import TOP_BACKLOGS
 
 LINES: Final = 6
 """Partitions that have a colour of their own over time."""
@@ -125,7 +125,7 @@ def _waited(minute: Minute, key: str) -> int | None:
     """Return how many jobs of a partition were ready; None: nobody looked, or kept it."""
     if minute.ready is None:
         return None
-    rest = None if len(minute.waiting) >= LONGEST_LINES else 0
+    rest = None if len(minute.waiting) >= TOP_BACKLOGS else 0
     return minute.waiting.get(key, rest)
 
 

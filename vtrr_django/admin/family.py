@@ -14,8 +14,8 @@ from vtrr_django.conf import get_settings
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.overview import TROUBLE
-from vtrr_django.registry import all_queues, live_jobs
+from vtrr_django.queues.overview import TROUBLE
+from vtrr_django.queues.registry import all_queues, live_jobs
 
 MOST: Final = 20
 """Relatives of each kind that are listed."""

@@ -36,7 +36,7 @@ from vtrr_django.admin.bulk import REQUEUE as REQUEUE_ACTION
 from vtrr_django.admin.history_list import REASON_SHOWN, UNREADABLE, HistoryList, chosen_in
 from vtrr_django.admin.history_outage import or_say_why
 from vtrr_django.admin.history_search import lookups
-from vtrr_django.admin.history_window import Place
+from vtrr_django.admin.history_window import StoreKey
 from vtrr_django.admin.permissions import REQUEUE, SEE_PAYLOADS, may
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.connections import outside_transactions
@@ -341,4 +341,4 @@ def _chosen_rows(request: HttpRequest) -> tuple[int, ...]:
         ValueError: these are no numbers.
     """
     chosen = request.POST.getlist(ACTION_CHECKBOX_NAME)
-    return tuple(sorted({Place.of(one).seq for one in chosen}))
+    return tuple(sorted({StoreKey.of(one).seq for one in chosen}))

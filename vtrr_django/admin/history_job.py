@@ -24,8 +24,8 @@ from vtrr_django.conf import get_settings
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
+from vtrr_django.queues.registry import get_queue
 from vtrr_django.redact import arguments_for_people
-from vtrr_django.registry import get_queue
 
 Ended = CompletedJob | FailedJob
 

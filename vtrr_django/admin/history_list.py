@@ -26,7 +26,7 @@ from django.utils.translation import gettext_lazy
 from vtrr_django.admin import dates, markup
 from vtrr_django.admin.history_names import History, Recent, Span, known_tasks, recent, spans
 from vtrr_django.admin.history_search import Selection, database_of, lookups
-from vtrr_django.admin.history_window import Place, Window, newest
+from vtrr_django.admin.history_window import StoreKey, Window, newest
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.models import FailedJob
@@ -56,7 +56,7 @@ def chosen_in(model: History, params: Mapping[str, str]) -> Selection:
         raise IncorrectLookupParameters("The search must not contain null characters.")
     selection = Selection.of(model, params)
     if BEFORE in params:
-        place = Place.of(params[BEFORE])
+        place = StoreKey.of(params[BEFORE])
         if place.at is None and selection.sorted_by_time:
             raise IncorrectLookupParameters("The 'before' parameter must include a timestamp.")
     return selection
@@ -94,7 +94,7 @@ class HistoryList(ChangeList):
     def __init__(self, request: HttpRequest, model: Any, *args: Any, **kwargs: Any) -> None:
         try:
             before = request.GET.get(BEFORE)
-            self.before = None if before is None else Place.of(before)
+            self.before = None if before is None else StoreKey.of(before)
         except ValueError as error:
             raise IncorrectLookupParameters(str(error)) from error
         selection = Selection.of(model, request.GET.dict())

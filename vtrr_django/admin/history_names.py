@@ -15,7 +15,7 @@ from django.db import connections
 from django.db.models import Max, Min
 
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.registry import known_queues
+from vtrr_django.queues.registry import known_queues
 
 History = type[CompletedJob] | type[FailedJob]
 

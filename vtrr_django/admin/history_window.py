@@ -34,7 +34,7 @@ _DIGITS: Final = 18
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Place:
+class StoreKey:
     """A place in a list: the row before which it begins.
 
     ``at`` is that row's time, in lists that are sorted by it.
@@ -47,7 +47,7 @@ class Place:
         return str(self.seq) if self.at is None else f"{self.seq}~{self.at.isoformat()}"
 
     @classmethod
-    def of(cls, text: str) -> Place:
+    def of(cls, text: str) -> StoreKey:
         """Undo ``str``.
 
         Raises:
@@ -74,7 +74,7 @@ class Window:
     """
 
     seqs: list[int]
-    rest: Place | None = None
+    rest: StoreKey | None = None
     read: int | None = None
 
     @property
@@ -83,7 +83,9 @@ class Window:
         return markup.number(self.read)
 
 
-def newest(selection: Selection, rows: Any, before: Place | None, queues: Sequence[str]) -> Window:
+def newest(
+    selection: Selection, rows: Any, before: StoreKey | None, queues: Sequence[str]
+) -> Window:
     """Return the newest rows of a selection, or the newest of those before a place.
 
     Args:
@@ -107,7 +109,7 @@ def newest(selection: Selection, rows: Any, before: Place | None, queues: Sequen
     seqs = line.seqs(0, MOST_LISTED + 1)
     if len(seqs) <= MOST_LISTED:
         return Window(seqs=seqs, rest=edge, read=None if edge is None else read)
-    return Window(seqs=seqs[:MOST_LISTED], rest=line.place_of(seqs[MOST_LISTED - 1]))
+    return Window(seqs=seqs[:MOST_LISTED], rest=line.store_key(seqs[MOST_LISTED - 1]))
 
 
 def _looked_up(rows: Any, seqs: Sequence[int]) -> Window:
@@ -120,7 +122,7 @@ def _looked_up(rows: Any, seqs: Sequence[int]) -> Window:
     found = sorted(rows.filter(seq__in=some).values_list("seq", flat=True), reverse=True)
     if len(some) == len(seqs):
         return Window(seqs=found)
-    return Window(seqs=found, rest=Place(seq=some[-1]), read=MOST_LOOKED_UP)
+    return Window(seqs=found, rest=StoreKey(seq=some[-1]), read=MOST_LOOKED_UP)
 
 
 class _Line:
@@ -131,7 +133,7 @@ class _Line:
     """
 
     def __init__(
-        self, rows: Any, before: Place | None, queues: Sequence[str], selection: Selection
+        self, rows: Any, before: StoreKey | None, queues: Sequence[str], selection: Selection
     ) -> None:
         self.all_rows = rows_in(rows.model, rows.db)
         self.moment = moment_of(rows.model)
@@ -142,7 +144,7 @@ class _Line:
         if before is not None:
             self.skip_to(before)
 
-    def skip_to(self, before: Place) -> None:
+    def skip_to(self, before: StoreKey) -> None:
         """Leave out the rows up to a place."""
         if not self.by_time:
             self.parts = [rows.filter(seq__lt=before.seq) for rows in self.parts]
@@ -153,7 +155,7 @@ class _Line:
         same = {self.moment: before.at, "seq__gte": before.seq}
         self.parts = [rows.filter(**past).exclude(**same) for rows in self.parts]
 
-    def end_at(self, edge: Place | None) -> None:
+    def end_at(self, edge: StoreKey | None) -> None:
         """Leave out the rows after a place."""
         if edge is None:
             return
@@ -164,17 +166,17 @@ class _Line:
         same = {self.moment: edge.at, "seq__lt": edge.seq}
         self.parts = [rows.filter(**near).exclude(**same) for rows in self.parts]
 
-    def place(self, n: int) -> Place | None:
+    def place(self, n: int) -> StoreKey | None:
         """Return the place of row number ``n``; None: no rows come after it."""
         seqs = self.seqs(n - 1, n + 1)
-        return self.place_of(seqs[0]) if len(seqs) > 1 else None
+        return self.store_key(seqs[0]) if len(seqs) > 1 else None
 
-    def place_of(self, seq: int) -> Place | None:
+    def store_key(self, seq: int) -> StoreKey | None:
         """Return the place of a row; None: it is gone."""
         if not self.by_time:
-            return Place(seq=seq)
+            return StoreKey(seq=seq)
         at = self.all_rows.filter(seq=seq).values_list(self.moment, flat=True).first()
-        return None if at is None else Place(seq=seq, at=at)
+        return None if at is None else StoreKey(seq=seq, at=at)
 
     def seqs(self, start: int, stop: int) -> list[int]:
         """Return the numbers of the rows from ``start`` to ``stop``."""

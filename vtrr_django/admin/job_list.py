@@ -16,8 +16,8 @@ from vtrr_django.admin.visit import Visit
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.overview import TROUBLE
-from vtrr_django.tenant_lookup import strip_key
+from vtrr_django.queues.overview import TROUBLE
+from vtrr_django.queues.tenant_lookup import strip_key
 
 PER_PAGE: Final = 50
 

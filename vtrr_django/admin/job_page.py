@@ -32,7 +32,7 @@ from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.overview import TROUBLE
+from vtrr_django.queues.overview import TROUBLE
 from vtrr_django.redact import arguments_for_people
 
 LONGEST_TEXT: Final = 100_000

@@ -15,7 +15,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.domain import durations
-from vtrr_django.overview import COUNTED
+from vtrr_django.queues.overview import COUNTED
 
 LONGEST_NAME: Final = 48
 

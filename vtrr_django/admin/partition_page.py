@@ -17,11 +17,11 @@ from vtrr_django.admin.visit import Visit
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ConfigurationError, ValidationError
-from vtrr_django.figures.reading import Tenant
-from vtrr_django.intake import declared_shares
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.overview import TROUBLE
-from vtrr_django.queue import Queue
+from vtrr_django.queues.overview import TROUBLE
+from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.reader import Tenant
+from vtrr_django.tasks.validation import declared_shares
 
 
 def partition(model_admin: Any, request: HttpRequest, name: str) -> HttpResponse:

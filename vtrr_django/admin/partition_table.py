@@ -17,7 +17,7 @@ from vtrr_django.admin.markup import NOTHING, duration, number, percent, state_l
 from vtrr_django.admin.tenant_hints import did_you_mean
 from vtrr_django.admin.tenants import DEFAULT_SORT, SORTS, Row, matching, ordered
 from vtrr_django.admin.visit import Visit
-from vtrr_django.tenant_lookup import closest_key
+from vtrr_django.queues.tenant_lookup import closest_key
 
 PER_PAGE: Final = 50
 

@@ -27,8 +27,8 @@ from vtrr_django.admin.visit import Visit
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, VTRRError, so_far
-from vtrr_django.overview import TROUBLE, at_a_glance
-from vtrr_django.queue import Queue
+from vtrr_django.queues.overview import TROUBLE, at_a_glance
+from vtrr_django.queues.queue import Queue
 
 REQUEUE_SECONDS: Final = 5.0
 """How long one click requeues; what is left then needs another."""

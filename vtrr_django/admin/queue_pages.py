@@ -11,7 +11,6 @@ from django.http import HttpRequest, HttpResponse
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext
 
-from vtrr_django import strays
 from vtrr_django.admin import charts
 from vtrr_django.admin.buttons import queue_buttons
 from vtrr_django.admin.markup import NOTHING, counted, duration, name, number, relative, state_label
@@ -30,10 +29,10 @@ from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ConfigurationError, ValidationError, VTRRError
-from vtrr_django.figures.reading import ALIVE, Minute, Reader, SeenWorker, Tenant
 from vtrr_django.health import check_workers
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.overview import (
+from vtrr_django.queues import orphans
+from vtrr_django.queues.overview import (
     TROUBLE,
     Kept,
     Overview,
@@ -42,8 +41,9 @@ from vtrr_django.overview import (
     overviews,
     whats_due,
 )
-from vtrr_django.queue import Queue
-from vtrr_django.registry import all_queues
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues
+from vtrr_django.stats.reader import ALIVE, Minute, Reader, SeenWorker, Tenant
 
 SHOWN_WORKERS: Final = 50
 
@@ -66,8 +66,8 @@ def overview(visit: Visit, extra: dict[str, Any]) -> HttpResponse:
     trouble, found, left = "", [], list[str]()
     try:
         found = overviews(all_queues(), due=True)
-        left = strays.told(
-            strays.find(one.queue for one in found if not (one.trouble or one.history_trouble))
+        left = orphans.told(
+            orphans.find(one.queue for one in found if not (one.trouble or one.history_trouble))
         )
     except ConfigurationError as error:
         trouble = str(error)

@@ -13,9 +13,9 @@ from django.utils.translation import gettext, gettext_lazy, ngettext
 from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
-from vtrr_django.figures.reading import ALIVE
-from vtrr_django.overview import Kept
-from vtrr_django.queue import Queue
+from vtrr_django.queues.overview import Kept
+from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.reader import ALIVE
 
 _HELD: Final = gettext_lazy(
     "Every tenant with ready jobs is paused or at its concurrency limit. Resume a "

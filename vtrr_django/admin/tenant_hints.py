@@ -5,9 +5,9 @@ from __future__ import annotations
 from django.utils.translation import gettext
 
 from vtrr_django.admin.markup import spoken
-from vtrr_django.overview import TROUBLE
-from vtrr_django.queue import Queue
-from vtrr_django.tenant_lookup import check_tenant
+from vtrr_django.queues.overview import TROUBLE
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.tenant_lookup import check_tenant
 
 
 def did_you_mean(key: str | None) -> str:

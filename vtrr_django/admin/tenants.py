@@ -10,9 +10,9 @@ from typing import Any, Final
 from vtrr_django.admin.markup import seconds_between
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.figures.reading import REST, Tenant
-from vtrr_django.intake import declared_shares
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.reader import REST, Tenant
+from vtrr_django.tasks.validation import declared_shares
 
 MOST: Final = 10_000
 """Partitions that a page looks at."""

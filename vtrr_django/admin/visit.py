@@ -15,8 +15,8 @@ from vtrr_django.admin.permissions import VIEW_QUEUES, may
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.models import QueueState
-from vtrr_django.queue import Queue
-from vtrr_django.registry import all_queues
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues
 
 if TYPE_CHECKING:
     from vtrr_django.admin.queues import QueueStateAdmin

@@ -12,7 +12,7 @@ from urllib.parse import unquote_to_bytes
 
 from django.http import HttpRequest
 
-from vtrr_django.api.answers import Refused
+from vtrr_django.api.responses import Refused
 
 _BYTE = re.compile(rb"%[89A-F][0-9A-F]")
 

@@ -25,7 +25,7 @@ from django.http import HttpRequest
 from django.middleware.csrf import CsrfViewMiddleware
 
 from vtrr_django.api import nonces
-from vtrr_django.api.answers import Refused
+from vtrr_django.api.responses import Refused
 from vtrr_django.conf import get_settings
 from vtrr_django.domain import signature
 

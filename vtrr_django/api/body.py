@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from django.http import HttpRequest
 
-from vtrr_django.api.answers import JSON, Refused
+from vtrr_django.api.responses import JSON, Refused
 from vtrr_django.domain.payload import MAX_INT_DIGITS
 from vtrr_django.domain.values import child_path
 

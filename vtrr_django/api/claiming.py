@@ -7,13 +7,13 @@ from typing import Any, Final
 
 from vtrr_django.api.endpoint import Call, Fields, Refused, endpoint
 from vtrr_django.api.leases import Lease, answer_jobs, first_ends, hear_of, spread
+from vtrr_django.api.maintenance import tend
 from vtrr_django.api.polling import LONGEST_WAIT, Polled, waits
-from vtrr_django.api.upkeep import tend
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.domain.transport import KINDS
 from vtrr_django.domain.values import check_job_id, check_worker_id
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
 
 MOST_CLAIMED: Final = 100
 MOST_OUTCOMES: Final = 100

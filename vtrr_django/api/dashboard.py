@@ -20,8 +20,8 @@ from django.middleware.csrf import get_token
 from django.utils.html import format_html
 from django.views.decorators.csrf import csrf_exempt, ensure_csrf_cookie
 
-from vtrr_django.api.answers import Refused
 from vtrr_django.api.auth import Caller, authenticate
+from vtrr_django.api.responses import Refused
 from vtrr_django.connections import outside_transactions
 
 SCRIPTS: Final = (

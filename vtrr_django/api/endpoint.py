@@ -42,7 +42,6 @@ from django.views.decorators.cache import never_cache
 from django.views.decorators.csrf import csrf_exempt
 
 from vtrr_django.api.address import check_address
-from vtrr_django.api.answers import Refused, answer
 from vtrr_django.api.auth import Caller, authenticate, authorize
 from vtrr_django.api.body import (
     BODY_METHODS,
@@ -52,12 +51,13 @@ from vtrr_django.api.body import (
     read_body,
     refuse_large,
 )
-from vtrr_django.api.fields import Fields
-from vtrr_django.api.upkeep import tend_after
+from vtrr_django.api.maintenance import tend_after
+from vtrr_django.api.params import Fields
+from vtrr_django.api.responses import Refused, answer
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
 from vtrr_django.domain.values import check_queue_name
-from vtrr_django.engines.sql.patience import patience
+from vtrr_django.engines.sql.lock_timeout import lock_timeout
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
@@ -66,8 +66,8 @@ from vtrr_django.exceptions import (
     ValidationError,
     VTRRError,
 )
-from vtrr_django.queue import Queue
-from vtrr_django.registry import get_queue
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
 
 __all__ = ["Call", "Endpoint", "Fields", "Refused", "answer", "endpoint", "not_found", "view"]
 
@@ -215,7 +215,7 @@ def view(**endpoints: Endpoint) -> View:
     def serve(request: HttpRequest, **path: Any) -> HttpResponseBase:
         found = endpoints.get(request.method or "")
         try:
-            with patience(PATIENCE):
+            with lock_timeout(PATIENCE):
                 if found is None:
                     raise _no_such_method(request, endpoints)
                 return found(request, path)

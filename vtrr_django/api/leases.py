@@ -9,14 +9,14 @@ from typing import Any
 
 from django.http import HttpResponse
 
-from vtrr_django.api.answers import answer
-from vtrr_django.api.fields import Fields
+from vtrr_django.api.params import Fields
+from vtrr_django.api.responses import answer
 from vtrr_django.api.tokens import LONGEST, WireToken, from_wire, to_wire
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.transport import job_to_json
 from vtrr_django.domain.values import MAX_DELAY, check_job_id
-from vtrr_django.queue import Queue
-from vtrr_django.worker.describe import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK, storable
+from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK, storable
+from vtrr_django.queues.queue import Queue
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -9,11 +9,11 @@ from typing import Final
 from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
-from vtrr_django.domain.parts import parts
+from vtrr_django.domain.batches import parts
 from vtrr_django.domain.signature import WINDOW
-from vtrr_django.engines.sql.known import MOST_KEYS
+from vtrr_django.engines.sql.known import MAX_KEYS
+from vtrr_django.engines.sql.lock_timeout import SHORT_TIMEOUT, lock_timeout
 from vtrr_django.engines.sql.models import Nonce
-from vtrr_django.engines.sql.patience import BRIEF, patience
 from vtrr_django.engines.sql.store import Cursor, Store
 from vtrr_django.exceptions import StoreUnavailable
 
@@ -74,7 +74,7 @@ def _store() -> Store:
 def _trim(store: Store) -> None:
     """Delete the oldest of those that are too old to be accepted again."""
     try:
-        with patience(BRIEF):
+        with lock_timeout(SHORT_TIMEOUT):
             store.transact(_delete_old, durable=False)
     except StoreUnavailable as error:
         # The request is good all the same, and there will be another one.
@@ -89,5 +89,5 @@ def _delete_old(cursor: Cursor) -> None:
         [before, TRIMMED_AT_ONCE],
     )
     nonces = [row[0] for row in rows]
-    for some in parts(nonces, MOST_KEYS):
+    for some in parts(nonces, MAX_KEYS):
         cursor.delete(TABLE, "nonce", some)

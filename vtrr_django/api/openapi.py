@@ -8,13 +8,13 @@ from typing import Any, Final
 from django.conf import settings
 
 from vtrr_django import __version__
-from vtrr_django.api.answers import JSON
 from vtrr_django.api.body import LARGEST, ORDINARY
 from vtrr_django.api.endpoint import Call, endpoint
-from vtrr_django.api.given import GIVEN, RETRY_AFTER
 from vtrr_django.api.operations import OPERATIONS, PATH_SCHEMAS, Operation
-from vtrr_django.api.shapes import QUEUE_NAME, Schema, nullable, ref
-from vtrr_django.api.taken import TAKEN
+from vtrr_django.api.request_schemas import TAKEN
+from vtrr_django.api.response_schemas import GIVEN, RETRY_AFTER
+from vtrr_django.api.responses import JSON
+from vtrr_django.api.schema import QUEUE_NAME, Schema, nullable, ref
 from vtrr_django.conf import get_settings
 from vtrr_django.domain import signature
 

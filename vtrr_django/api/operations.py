@@ -7,11 +7,11 @@ from typing import Any, Final
 
 from django.utils.module_loading import import_string
 
-from vtrr_django.api import claiming, looking, publishing, steering
+from vtrr_django.api import claiming, controls, publishing, queries
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import VIEW, Call, Endpoint, Refused, endpoint
-from vtrr_django.api.looking import MOST_PARTITIONS, PARTITIONS
-from vtrr_django.api.shapes import (
+from vtrr_django.api.queries import MOST_PARTITIONS, PARTITIONS
+from vtrr_django.api.schema import (
     JOB_ID,
     PARTITION_KEY,
     QUEUE_NAME,
@@ -176,7 +176,7 @@ OPERATIONS: Final = (
         method="GET",
         path="/{queue}/stats",
         name="stats",
-        endpoint=looking.stats,
+        endpoint=queries.stats,
         summary="Get a queue's job counts and its recently completed and failed jobs.",
         gives="Stats",
     ),
@@ -184,7 +184,7 @@ OPERATIONS: Final = (
         method="GET",
         path="/{queue}/partitions",
         name="partitions",
-        endpoint=looking.partitions,
+        endpoint=queries.partitions,
         summary="List the tenants that have jobs or settings, most ready jobs first.",
         gives="Partitions",
         query={
@@ -198,7 +198,7 @@ OPERATIONS: Final = (
         method="GET",
         path="/{queue}/minutes",
         name="minutes",
-        endpoint=looking.minutes,
+        endpoint=queries.minutes,
         summary="Get a queue's statistics for each minute of the last hour.",
         gives="Minutes",
     ),
@@ -206,7 +206,7 @@ OPERATIONS: Final = (
         method="POST",
         path="/{queue}/pause",
         name="pause",
-        endpoint=steering.pause,
+        endpoint=controls.pause,
         summary="Pause a queue or one tenant.",
         description="Running jobs will finish. No new jobs will start.",
         takes=ref("Partition"),
@@ -216,7 +216,7 @@ OPERATIONS: Final = (
         method="POST",
         path="/{queue}/resume",
         name="resume",
-        endpoint=steering.resume,
+        endpoint=controls.resume,
         summary="Resume a queue or one tenant.",
         description="Resuming a queue does not resume tenants that were paused individually.",
         takes=ref("Partition"),
@@ -226,7 +226,7 @@ OPERATIONS: Final = (
         method="POST",
         path="/{queue}/requeue",
         name="requeue",
-        endpoint=steering.requeue,
+        endpoint=controls.requeue,
         summary="Requeue failed jobs.",
         description=(
             "Send either ids or limit. Each job keeps its id, and its retry count is reset."
@@ -238,7 +238,7 @@ OPERATIONS: Final = (
         method="GET",
         path="/queues",
         name="queues",
-        endpoint=looking.queues,
+        endpoint=queries.queues,
         summary="List all queues with their job counts.",
         gives="Queues",
         query={

@@ -8,10 +8,10 @@ from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.api.endpoint import ENQUEUE, Call, Fields, answer, endpoint
 from vtrr_django.domain.job import MAX_PRIORITY, MAX_WEIGHT, MIN_PRIORITY, MIN_WEIGHT
+from vtrr_django.domain.job_options import ITEM_KEYS
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queue import BATCH, Queue
-from vtrr_django.tasks import ITEM_KEYS
+from vtrr_django.queues.queue import BATCH, Queue
 
 MOST_JOBS: Final = BATCH
 """Jobs of one request: so many are stored at once, all or none."""

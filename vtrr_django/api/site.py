@@ -5,8 +5,8 @@ from __future__ import annotations
 from django.http import HttpRequest, HttpResponse
 from django.urls import include, path, re_path
 
-from vtrr_django.api.answers import Refused
 from vtrr_django.api.endpoint import not_found
+from vtrr_django.api.responses import Refused
 
 urlpatterns = [path("", include("vtrr_django.api.urls")), re_path("", not_found)]
 

@@ -25,8 +25,8 @@ from gunicorn.workers.base import Worker
 from gunicorn.workers.gthread import ThreadWorker
 
 from vtrr_django.api import polling
-from vtrr_django.api.answers import Refused
-from vtrr_django.api.gathering import PATIENCE, SILENCE, SLOWEST, Incoming, raw_answer
+from vtrr_django.api.buffering import PATIENCE, SILENCE, SLOWEST, Incoming, raw_answer
+from vtrr_django.api.responses import Refused
 
 PIECE: Final = 256 * 1024
 """Bytes that are read at once."""

@@ -17,8 +17,8 @@ from vtrr_django.checks.databases import check_database_versions, check_database
 from vtrr_django.checks.engines import check_engines, check_redis, check_redis_servers
 from vtrr_django.checks.http import check_loopback, check_secrets
 from vtrr_django.checks.leases import check_leases, check_limits, check_time_limits
+from vtrr_django.checks.orphans import check_databases_for_strays, check_stores_for_strays
 from vtrr_django.checks.settings import check_settings, check_unused
-from vtrr_django.checks.strays import check_databases_for_strays, check_stores_for_strays
 
 __all__ = [
     "TAG",

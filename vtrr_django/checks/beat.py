@@ -17,7 +17,7 @@ def check_beat_scheduler(**kwargs: Any) -> list[CheckMessage]:
     """W015: a scheduler that reads no rows, where django-celery-beat is installed."""
     if not apps.is_installed("django_celery_beat"):
         return []
-    name = import_string("vtrr_django.contrib.beat.facts.other_scheduler")()
+    name = import_string("vtrr_django.contrib.beat.inspect.other_scheduler")()
     if name is None:
         return []
     return [
@@ -38,7 +38,7 @@ def check_beat_rows(*, databases: Sequence[str] | None = None, **kwargs: Any) ->
     """W015: no row has beat look after a queue; it connects, so only when asked to."""
     if not databases or not declared_queues() or not apps.is_installed("django_celery_beat"):
         return []
-    missing = import_string("vtrr_django.contrib.beat.facts.missing_tasks")(databases)
+    missing = import_string("vtrr_django.contrib.beat.inspect.missing_tasks")(databases)
     if not missing:
         return []
     return [

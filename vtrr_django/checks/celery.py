@@ -56,7 +56,7 @@ def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
     if not queues or find_spec("celery") is None:
         return []
     try:
-        facts = import_string("vtrr_django.contrib.celery.facts.app_facts")()
+        facts = import_string("vtrr_django.contrib.celery.inspect.app_facts")()
     except Exception as error:  # noqa: BLE001 - whatever a broker's client lacks or refuses
         return [
             checks.Error(

@@ -10,7 +10,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
-from vtrr_django.domain.secret import LONG_ENOUGH, weakness
+from vtrr_django.domain.secret import MIN_SECRET_LENGTH, weakness
 from vtrr_django.exceptions import ConfigurationError
 
 _SECRET_PATH = "settings.VTRR['SECRET']"
@@ -47,7 +47,7 @@ def _check_secret(which: str, secret: str) -> Iterator[CheckMessage]:
             obj=which,
             id="vtrr.E016",
         )
-    elif len(secret) < LONG_ENOUGH:
+    elif len(secret) < MIN_SECRET_LENGTH:
         yield checks.Warning(
             f"The secret has only {len(secret)} characters. An attacker who captures a signed "
             "request can try to guess it offline.",

@@ -11,8 +11,8 @@ from django.utils.module_loading import autodiscover_modules, import_string
 
 from vtrr_django.checks.declared import declared_queues, queue_path
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.registry import get_queue
-from vtrr_django.tasks import Runnable
+from vtrr_django.queues.registry import get_queue
+from vtrr_django.tasks.task import Runnable
 
 SHORT_LEASE = 5.0
 """Seconds; a pause of a process or a store may well take a third of it, and then some."""
@@ -90,7 +90,7 @@ def _limits(config: QueueConfig, task: Runnable) -> tuple[float | None, float | 
     if config.celery_queue is None or find_spec("celery") is None:
         return task.time_limit, task.soft_time_limit
     found: tuple[float | None, float | None] = import_string(
-        "vtrr_django.contrib.celery.facts.limits"
+        "vtrr_django.contrib.celery.inspect.limits"
     )(task.options)
     return found
 

@@ -9,9 +9,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from vtrr_django.client.answers import done_of, jobs_of, rest_of
-from vtrr_django.client.talk import Call, Pause, Talk, ahold, hold
-from vtrr_django.client.transport import Transport
-from vtrr_django.client.wire import (
+from vtrr_django.client.exchange import Call, Pause, Talk, ahold, hold
+from vtrr_django.client.request_body import (
     LONGEST_LEASE,
     LONGEST_WAIT,
     MOST_CLAIMED,
@@ -21,13 +20,14 @@ from vtrr_django.client.wire import (
     dump,
     dump_list,
 )
+from vtrr_django.client.transport import Transport
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.transport import outcome_to_json
-from vtrr_django.domain.values import Duration, Key, check_seconds, check_whole, check_worker_id
-from vtrr_django.ending import AsyncEnding, Ending, Leased, renewal
+from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.worker.process import own_worker_id
+from vtrr_django.execution.worker_id import process_worker_id
+from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
 
 ONCE = 0.0
 """The patience of one try."""
@@ -36,7 +36,7 @@ SHORTEST_REST = 1.0
 """Seconds between two looks of one lease by hand, at least; the last comes when its wait ends."""
 
 
-class RemoteLeases(Ending, AsyncEnding):
+class RemoteLeases(FinishMixin, AsyncFinishMixin):
     """What workers do with a queue; the part of ``RemoteQueue`` that is a ``JobSource``.
 
     An end of a lease whose answer was lost is told again, and is then answered with False if
@@ -205,12 +205,12 @@ class RemoteLeases(Ending, AsyncEnding):
         return check_seconds(given, "lease_seconds", 1, LONGEST_LEASE)
 
     def _own_id(self, worker_id: Key | None) -> str:
-        return own_worker_id() if worker_id is None else check_worker_id(worker_id, "worker_id")
+        return process_worker_id() if worker_id is None else check_worker_id(worker_id, "worker_id")
 
     def _leasing(
         self, n: int, worker_id: Key | None, lease_seconds: Duration | None, wait: Duration
     ) -> Talk[list[LeasedJob]]:
-        check_whole(n, "n", 1, MOST_CLAIMED)
+        check_integer(n, "n", 1, MOST_CLAIMED)
         wait = check_seconds(wait, "wait", 0, LONGEST_WAIT)
         claim = self._claim(n, self._own_id(worker_id), lease_seconds)
         ends, left = time.monotonic() + wait, wait

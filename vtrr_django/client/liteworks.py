@@ -14,7 +14,7 @@ from vtrr_django.worker.worker import Worker
 
 if TYPE_CHECKING:
     from vtrr_django.client.remote import RemoteQueue
-    from vtrr_django.queue import Queue
+    from vtrr_django.queues.queue import Queue
 
 REMOTE_OPTIONS = ("timeout", "patience", "retry", "http_options")
 """What may be said about a queue behind HTTP, besides liteworks' own arguments."""
@@ -41,7 +41,7 @@ class Liteworks:
             ``base_url`` only: ``timeout``, ``patience``, ``retry``, ``http_options``.
 
     Attributes:
-        queue: the :class:`~vtrr_django.queue.Queue` or
+        queue: the :class:`~vtrr_django.queues.queue.Queue` or
             :class:`~vtrr_django.client.remote.RemoteQueue` behind it.
 
     Raises:
@@ -87,14 +87,14 @@ class Liteworks:
     def handler(self, function: Any = None, /, **options: Any) -> Any:
         """Make a handler of a function whose argument is annotated with a dataclass.
 
-        See :meth:`Declaring.handler <vtrr_django.declaring.Declaring.handler>`.
+        See :meth:`Declaring.handler <vtrr_django.tasks.registry.Declaring.handler>`.
         """
         return self.queue.handler(function, **options)
 
     def task(self, function: Any = None, /, **options: Any) -> Any:
         """Make a task of a function whose first argument is ``self``.
 
-        See :meth:`Declaring.task <vtrr_django.declaring.Declaring.task>`.
+        See :meth:`Declaring.task <vtrr_django.tasks.registry.Declaring.task>`.
         """
         decorate = self.queue.task(**options)
         return decorate if function is None else decorate(function)
@@ -102,7 +102,7 @@ class Liteworks:
     def publish(self, message: object, **options: Any) -> str:
         """Enqueue a message, an instance of a dataclass, and return its job's id.
 
-        See :meth:`Queue.publish <vtrr_django.queue.Queue.publish>`.
+        See :meth:`Queue.publish <vtrr_django.queues.queue.Queue.publish>`.
         """
         return self.queue.publish(message, **options)
 
@@ -120,7 +120,7 @@ class Liteworks:
     def stats(self) -> dict[str, Any]:
         """Return the queue's counts and most recent runs and failures.
 
-        See :meth:`Queue.stats <vtrr_django.queue.Queue.stats>`.
+        See :meth:`Queue.stats <vtrr_django.queues.queue.Queue.stats>`.
         """
         return self.queue.stats()
 
@@ -142,7 +142,7 @@ class Liteworks:
     def worker(self, **options: Any) -> Worker:
         """Return a worker for this queue.
 
-        See :meth:`Queue.worker <vtrr_django.queue.Queue.worker>` and, with a ``base_url``,
+        See :meth:`Queue.worker <vtrr_django.queues.queue.Queue.worker>` and, with a ``base_url``,
         :meth:`RemoteQueue.worker <vtrr_django.client.remote.RemoteQueue.worker>`.
         """
         return self.queue.worker(**options)

@@ -8,13 +8,17 @@ from copy import copy
 from typing import Any, Self
 
 from vtrr_django.client.answers import ids_of, stats_of
+from vtrr_django.client.exchange import Call, Talk, ahold, hold
 from vtrr_django.client.leases import RemoteLeases
 from vtrr_django.client.messages import message_item, message_items
-from vtrr_django.client.talk import Call, Talk, ahold, hold
+from vtrr_django.client.request_body import (
+    LARGEST_PAYLOAD,
+    LONGEST_LEASE,
+    LONGEST_WAIT,
+    publications,
+)
 from vtrr_django.client.transport import PATIENCE, Transport
-from vtrr_django.client.wire import LARGEST_PAYLOAD, LONGEST_LEASE, LONGEST_WAIT, publications
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
-from vtrr_django.declaring import Declaring
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.retry import RetryPolicy
@@ -28,13 +32,14 @@ from vtrr_django.domain.values import (
     describe,
 )
 from vtrr_django.exceptions import ConfigurationError, ValidationError
-from vtrr_django.intake import named_jobs
-from vtrr_django.tasks import Task
+from vtrr_django.tasks.registry import TaskRegistry
+from vtrr_django.tasks.task import Task
+from vtrr_django.tasks.validation import jobs_from_items
 
 PUBLISH_PATH = "messages"
 
 
-class RemoteQueue(RemoteLeases, Declaring):
+class RemoteQueue(RemoteLeases, TaskRegistry):
     """A queue behind the HTTP API of ``vtrr_serve``. Needs no Django settings.
 
     Tasks and handlers declared on it are run by its :meth:`worker`, here. How failed ones are
@@ -81,7 +86,7 @@ class RemoteQueue(RemoteLeases, Declaring):
         http_options: Mapping[str, Any] | None = None,
     ) -> None:
         try:
-            Declaring.__init__(self, check_queue_name(name, "name"))
+            TaskRegistry.__init__(self, check_queue_name(name, "name"))
             seconds = check_seconds(visibility_timeout, "visibility_timeout", 1, LONGEST_LEASE)
         except ValidationError as error:
             raise ConfigurationError(str(error)) from error
@@ -219,7 +224,7 @@ class RemoteQueue(RemoteLeases, Declaring):
         return hold(self._sending(self._checked(items, path), path), self._transport)
 
     def _checked(self, items: Sequence[Mapping[str, Any]], path: str) -> list[NewJob]:
-        return named_jobs(items, max_bytes=self.config.max_payload_bytes, path=path)
+        return jobs_from_items(items, max_bytes=self.config.max_payload_bytes, path=path)
 
     def _putting(
         self,

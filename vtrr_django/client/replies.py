@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import httpx
 
-from vtrr_django.client.strangers import away, no_api
+from vtrr_django.client.foreign_replies import away, no_api
 from vtrr_django.domain.signature import WINDOW
 from vtrr_django.exceptions import (
     ConfigurationError,

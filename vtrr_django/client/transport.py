@@ -16,9 +16,9 @@ import httpx
 
 from vtrr_django.client.address import Address
 from vtrr_django.client.connections import Connections
+from vtrr_django.client.exchange import Call
 from vtrr_django.client.options import all_options
 from vtrr_django.client.replies import Away, not_answered, read
-from vtrr_django.client.talk import Call
 from vtrr_django.domain import signature
 from vtrr_django.domain.values import Duration, check_seconds
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError

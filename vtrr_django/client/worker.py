@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, Protocol
 
-from vtrr_django.worker.source import JobSource
+from vtrr_django.execution.source import JobSource
 from vtrr_django.worker.worker import Worker, WorkerSummary
 
 DEFAULT_WAIT: Final = 2.0

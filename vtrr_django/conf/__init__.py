@@ -23,7 +23,7 @@ ENGINES: Final = parsers.ENGINES
 
 TenantNames = Mapping[Any, object] | Callable[[list[str]], Mapping[Any, object]]
 
-MOST_METRICS_TENANTS = 100
+MAX_METRICS_TENANTS = 100
 """Each is three lines of ``/metrics`` for each queue, read every few seconds."""
 
 _MOST_LONG_POLLS = 1000
@@ -142,7 +142,7 @@ _TOP_KEYS: Mapping[str, Parser] = {
     "ALLOW_LOOPBACK": parsers.boolean,
     "REDACT": parsers.function,
     "TENANT_NAMES": parsers.mapping_or_callable,
-    "METRICS_TENANTS": parsers.integer(0, MOST_METRICS_TENANTS),
+    "METRICS_TENANTS": parsers.integer(0, MAX_METRICS_TENANTS),
     "LONG_POLLS": parsers.integer(0, _MOST_LONG_POLLS, optional=True),
 }
 

@@ -29,7 +29,7 @@ from vtrr_django.exceptions import ConfigurationError
 Parser = Callable[[Any, str], Any]
 
 ENGINES: Final[Mapping[str, str]] = {
-    "orm": "vtrr_django.engines.orm.engine.OrmEngine",
+    "orm": "vtrr_django.engines.sql.engine.SQLEngine",
     "redis": "vtrr_django.engines.redis.engine.RedisEngine",
 }
 """Short names of engines; any other value is the dotted path of an ``Engine`` subclass."""

@@ -25,14 +25,14 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
-from vtrr_django.conf import MOST_METRICS_TENANTS, get_settings
+from vtrr_django.conf import MAX_METRICS_TENANTS, get_settings
 from vtrr_django.connections import outside_transactions
 from vtrr_django.domain.histogram import BOUNDS, Histogram
 from vtrr_django.domain.job import QueueStats
-from vtrr_django.figures.reading import Totals
-from vtrr_django.health.looking import Look, Looker
-from vtrr_django.queue import Queue
-from vtrr_django.registry import all_queues
+from vtrr_django.health.probe import Look, Looker
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues
+from vtrr_django.stats.reader import Totals
 
 GAUGES: Final = {
     "vtrr_store_up": "1 if the database or Redis that holds the jobs is available, otherwise 0.",
@@ -108,10 +108,10 @@ class VTRRCollector(Collector):
         self, queues: Sequence[Queue] | None = None, *, tenants: int | None = None
     ) -> None:
         if tenants is not None and (
-            type(tenants) is not int or not 0 <= tenants <= MOST_METRICS_TENANTS
+            type(tenants) is not int or not 0 <= tenants <= MAX_METRICS_TENANTS
         ):
             raise ValueError(
-                f"tenants must be None or an integer from 0 to {MOST_METRICS_TENANTS}, not "
+                f"tenants must be None or an integer from 0 to {MAX_METRICS_TENANTS}, not "
                 f"{tenants!r}."
             )
         self._queues = queues

@@ -1,4 +1,4 @@
-"""The values that cross the seam between :class:`~vtrr_django.queue.Queue` and an engine.
+"""The values that cross the seam between :class:`~vtrr_django.queues.queue.Queue` and an engine.
 
 All are frozen and keyword-only. Times are timezone-aware UTC datetimes taken from
 the store's clock; durations are seconds.
@@ -264,7 +264,7 @@ class Due:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Stray:
+class OrphanedJobs:
     """Live jobs that are where settings look for no queue of their name.
 
     Attributes:

@@ -14,7 +14,7 @@ from vtrr_django.domain.values import (
     Duration,
     as_seconds,
     check_delay,
-    check_whole,
+    check_integer,
     child_path,
     describe,
 )
@@ -59,7 +59,7 @@ class RetryPolicy:
 
     def __post_init__(self) -> None:
         if self.max_retries is not None:
-            check_whole(self.max_retries, "max_retries", 0, MAX_INT32)
+            check_integer(self.max_retries, "max_retries", 0, MAX_INT32)
         if self.backoff not in BACKOFFS:
             expected = ", ".join(repr(name) for name in BACKOFFS)
             raise ValidationError(
@@ -89,7 +89,7 @@ class RetryPolicy:
         Raises:
             ValidationError: ``attempt`` is not a non-negative integer.
         """
-        check_whole(attempt, "attempt", 0, MAX_INT32)
+        check_integer(attempt, "attempt", 0, MAX_INT32)
         longest = self._longest(attempt)
         return longest * random() if self.jitter else longest
 

@@ -9,7 +9,7 @@ from typing import Final
 SHORTEST: Final = 16
 """Characters below which a secret is none, whatever they are."""
 
-LONG_ENOUGH: Final = 32
+MIN_SECRET_LENGTH: Final = 32
 """Characters from which on nothing is said: 128 bits as hexadecimal digits."""
 
 _FEWEST_DIFFERENT = 6

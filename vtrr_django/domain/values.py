@@ -141,7 +141,7 @@ def check_seconds(value: object, path: str, least: float, most: float) -> float:
     return check_number(as_seconds(value), path, least, most)
 
 
-def check_whole(value: object, path: str, least: int, most: int) -> int:
+def check_integer(value: object, path: str, least: int, most: int) -> int:
     """Return ``value`` as an int; refuse all but an int within the bounds."""
     if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
         raise ValidationError(
@@ -241,17 +241,17 @@ def check_queue_name(value: object, path: str) -> str:
 
 def check_weight(value: object, path: str) -> int:
     """Return a weight: a whole number from 1 to 1,000,000."""
-    return check_whole(value, path, MIN_WEIGHT, MAX_WEIGHT)
+    return check_integer(value, path, MIN_WEIGHT, MAX_WEIGHT)
 
 
 def check_priority(value: object, path: str) -> int:
     """Return a priority: a whole number from -100 to 100."""
-    return check_whole(value, path, MIN_PRIORITY, MAX_PRIORITY)
+    return check_integer(value, path, MIN_PRIORITY, MAX_PRIORITY)
 
 
 def check_limit(value: object, path: str) -> int | None:
     """Return an in-flight limit: a whole number >= 1 (a column's 31 bits), or None."""
-    return None if value is None else check_whole(value, path, 1, MAX_INT32)
+    return None if value is None else check_integer(value, path, 1, MAX_INT32)
 
 
 def check_share(value: object, path: str) -> float:

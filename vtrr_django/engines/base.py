@@ -1,6 +1,6 @@
 """The engine contract: what a store must do, in verbs.
 
-Only :class:`vtrr_django.queue.Queue` calls an engine. What it passes has been
+Only :class:`vtrr_django.queues.queue.Queue` calls an engine. What it passes has been
 validated; an engine neither validates, logs nor sends signals. No connection, key or
 queryset crosses this seam. ``tests/contract`` holds every engine to it.
 """
@@ -18,12 +18,12 @@ from vtrr_django.domain.job import (
     JobPage,
     LeasedJob,
     NewJob,
+    OrphanedJobs,
     Outcome,
     PartitionStats,
     QueueStats,
     Reclaimed,
     Renewal,
-    Stray,
 )
 from vtrr_django.domain.states import State
 
@@ -256,7 +256,7 @@ class Engine(ABC):
         return [engine.due(depth) for engine, depth in zip(engines, depths, strict=True)]
 
     @classmethod
-    def strays(cls, engines: Sequence[Engine]) -> list[Stray]:
+    def strays(cls, engines: Sequence[Engine]) -> list[OrphanedJobs]:
         """Return what waits in the place that engines of this class share, and in none of them.
 
         Bounded: where a store has no record of its queues, some may be missed. Empty where jobs

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from vtrr_django.domain.chores import UPKEEP, reclaim_task
+from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK, reclaim_task
 from vtrr_django.domain.durations import duration
-from vtrr_django.figures.reading import Totals
-from vtrr_django.health.looking import Look
+from vtrr_django.health.probe import Look
 from vtrr_django.health.reclaiming import MISSED, longest_silence
 from vtrr_django.health.report import Fact, Finding, Status
+from vtrr_django.stats.reader import Totals
 
 EXPECTED_FOR: Final = 86_400.0
 """Seconds for which a beat that was seen is expected again though no row says that it comes."""
@@ -37,8 +37,8 @@ def judge_beat(look: Look, totals: Totals) -> Finding | None:
     if celery is None:
         chore = _Chore(
             name="maintenance",
-            task=UPKEEP,
-            workers=f"a worker consumes the Celery queue of {UPKEEP}",
+            task=MAINTENANCE_TASK,
+            workers=f"a worker consumes the Celery queue of {MAINTENANCE_TASK}",
         )
     else:
         task = reclaim_task(look.queue.name)

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.figures.reading import SeenWorker, Totals
-from vtrr_django.health.judging import judge
-from vtrr_django.health.looking import Look, Looker
+from vtrr_django.health.probe import Look, Looker
 from vtrr_django.health.report import Finding, HealthReport
+from vtrr_django.health.rules import judge
 from vtrr_django.health.workers import judge_workers
-from vtrr_django.queue import Queue
-from vtrr_django.registry import all_queues
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues
+from vtrr_django.stats.reader import SeenWorker, Totals
 
 
 def check_workers(

@@ -6,10 +6,10 @@ from typing import Final
 
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import JobInfo, QueueStats
-from vtrr_django.figures.reading import Totals
-from vtrr_django.health.looking import Look
+from vtrr_django.health.probe import Look
 from vtrr_django.health.report import Fact, Finding, Status
 from vtrr_django.health.workers import runnable, waited_in_vain
+from vtrr_django.stats.reader import Totals
 
 MISSED: Final = 3
 """How many times in a row somebody may fail to come."""

@@ -10,7 +10,7 @@ from django.apps import apps
 from django.db import router
 from django.db.models import Q
 
-from vtrr_django.domain.chores import RECLAIMS, UPKEEP
+from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK, RECLAIM_TASK_PREFIX
 from vtrr_django.engines.sql.store import Store
 
 BEAT: Final[str] = "django_celery_beat"
@@ -62,7 +62,7 @@ def read(alias: str) -> list[Any]:
         StoreUnavailable: the database cannot be reached, or was not migrated.
     """
     rows = apps.get_model(BEAT, "PeriodicTask")._default_manager.using(alias)
-    ours = Q(task=UPKEEP) | Q(task__startswith=RECLAIMS)
+    ours = Q(task=MAINTENANCE_TASK) | Q(task__startswith=RECLAIM_TASK_PREFIX)
     return Store(alias).persist(lambda: list(rows.filter(ours).select_related("interval")))
 
 

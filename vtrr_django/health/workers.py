@@ -11,9 +11,9 @@ from django.utils.translation import gettext
 
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats, QueueStats
-from vtrr_django.figures.reading import ALIVE, SeenWorker, Totals
-from vtrr_django.health.looking import Look
+from vtrr_django.health.probe import Look
 from vtrr_django.health.report import Fact, Finding, Status
+from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals
 
 STALL_SECONDS: Final = 60.0
 """How long a worker may take nothing while jobs wait that it could take.

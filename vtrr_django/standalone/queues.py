@@ -18,7 +18,7 @@ from vtrr_django.domain.values import check_queue_name
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError, VTRRError
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
 from vtrr_django.standalone.connections import alias_for, connect
 from vtrr_django.standalone.files import check_file, setup_django
 from vtrr_django.worker.worker import Worker

@@ -11,11 +11,11 @@ from typing import Any
 from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.messages import encode
 from vtrr_django.domain.payload import dump_payload, load_payload
-from vtrr_django.domain.values import check_partition_key, check_whole, describe, pluralize
+from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.intake import new_job
-from vtrr_django.queue import MOST_PER_PAGE, Queue
-from vtrr_django.tasks import ITEM_OPTIONS, Handler, Task
+from vtrr_django.queues.queue import MOST_PER_PAGE, Queue
+from vtrr_django.tasks.task import JOB_OPTIONS, Handler, Task
+from vtrr_django.tasks.validation import new_job
 from vtrr_django.testing.isolation import warn_unless_isolated
 
 # unittest and pytest leave this module out of a failure's traceback.
@@ -56,9 +56,9 @@ def assert_enqueued(
             "arguments or a message after it."
         )
     if times is not None:
-        times = check_whole(times, "times", 0, sys.maxsize)
+        times = check_integer(times, "times", 0, sys.maxsize)
     more.pop("on_commit", None)  # It is not stored with the job.
-    given = {name: more.pop(name) for name in ITEM_OPTIONS if name in more}
+    given = {name: more.pop(name) for name in JOB_OPTIONS if name in more}
     checked = new_job(task.name, given, "", fresh_id="", max_bytes=sys.maxsize)
     options = {name: _expected_option(checked, name) for name in given}
     if partition_key is not None:

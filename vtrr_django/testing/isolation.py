@@ -14,16 +14,16 @@ from django.db import connections
 from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 from django.test import TransactionTestCase
 
-from vtrr_django.dispatching import Dispatcher
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.queue import Queue
+from vtrr_django.queues.dispatch import Dispatcher
+from vtrr_django.queues.queue import Queue
 from vtrr_django.routers import queue_databases
-from vtrr_django.tasks import Runnable
+from vtrr_django.tasks.task import Runnable
 
 if TYPE_CHECKING:
-    from vtrr_django.engines.orm.engine import OrmEngine
+    from vtrr_django.engines.sql.engine import SQLEngine
 
 _real_dispatcher = vars(Queue)["dispatcher"].fget
 
@@ -113,7 +113,7 @@ def with_queue_databases(databases: Iterable[str]) -> Any:
         return databases  # Don't abort test discovery. Using a queue raises the error again.
 
 
-def database_engine(queue: object) -> OrmEngine | None:
+def database_engine(queue: object) -> SQLEngine | None:
     """Return the queue's engine if it stores jobs in a database."""
     engine = queue.engine if isinstance(queue, Queue) else None
     return engine if engine is not None and isinstance(engine, _orm_engine()) else None
@@ -148,8 +148,8 @@ def _is_test_database(alias: str) -> bool:
     return Path(settings["NAME"] or "").name.startswith(prefix)
 
 
-def _orm_engine() -> type[OrmEngine]:
+def _orm_engine() -> type[SQLEngine]:
     # A conftest.py may import this module before models can be imported.
-    from vtrr_django.engines.orm.engine import OrmEngine  # noqa: PLC0415
+    from vtrr_django.engines.sql.engine import SQLEngine  # noqa: PLC0415
 
-    return OrmEngine
+    return SQLEngine

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING, Any
 
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.queue import Queue
-from vtrr_django.registry import get_queue
+from vtrr_django.execution.leases import Lane, Lease
+from vtrr_django.execution.run import Runner
+from vtrr_django.execution.source import NoHooks
+from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
 from vtrr_django.testing.autocommit import simulate_autocommit
 from vtrr_django.testing.isolation import SilentDispatcher, database_engine, warn_unless_isolated
-from vtrr_django.worker.lanes import Lane, Lease
-from vtrr_django.worker.limits import Watchdog
-from vtrr_django.worker.process import default_worker_id
-from vtrr_django.worker.run import Runner
-from vtrr_django.worker.source import NoHooks
 from vtrr_django.worker.worker import WorkerSummary, summarize
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ def run_jobs(
     warn_unless_isolated(source)
     if engine is not None:
         engine.reclaim()  # New tenants normally get their turn on commit, which a test never does.
-    lane = Lane(source, default_worker_id(), NoHooks())
+    lane = Lane(source, new_worker_id(), NoHooks())
     runner = _runner(source, lane.worker_id)
     ended: list[Lease] = []
     for _ in range(max_jobs):

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Protocol
 
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.worker.logs import Outage, logger
+from vtrr_django.execution.logs import Outage, logger
 
 WRITE_INTERVAL = 5.0
 

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import logging
 import os
-import secrets
 import signal
-import socket
 import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
 from typing import NoReturn
 
-from vtrr_django.domain.job import MAX_WORKER_ID_LENGTH
 from vtrr_django.exceptions import VTRRError
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
@@ -21,28 +18,6 @@ SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 class WorkerError(VTRRError):
     """The worker was used in a way that cannot work, or failed in itself."""
-
-
-def default_worker_id() -> str:
-    """Return ``host:pid:random``, new for every call."""
-    tail = f":{os.getpid()}:{secrets.token_hex(4)}"
-    host = "".join(char if char.isprintable() else "?" for char in socket.gethostname())
-    return host[: MAX_WORKER_ID_LENGTH - len(tail)] + tail
-
-
-_own = (0, "")
-
-
-def own_worker_id() -> str:
-    """Return who this process is where it leases by hand: the same name for every call.
-
-    A forked process has a name of its own.
-    """
-    global _own  # noqa: PLW0603 - there is one process
-    pid, name = _own
-    if pid != os.getpid():
-        _own = pid, name = os.getpid(), default_worker_id()
-    return name
 
 
 def replace_process() -> NoReturn:

@@ -16,14 +16,13 @@ from vtrr_django.domain.values import (
     pluralize,
 )
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.worker.crew import Crew, CrewPlan, Order
+from vtrr_django.execution.leases import Tally
+from vtrr_django.execution.logs import logger
+from vtrr_django.execution.source import JobSource, NoHooks, WorkerHooks
+from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
-from vtrr_django.worker.lanes import Tally
-from vtrr_django.worker.logs import logger
-from vtrr_django.worker.process import WorkerError, default_worker_id, exit_hard, handle_signals
-from vtrr_django.worker.source import JobSource, NoHooks, WorkerHooks
-
-__all__ = ["Worker", "WorkerSummary", "default_worker_id"]
+from vtrr_django.worker.process import WorkerError, exit_hard, handle_signals
+from vtrr_django.worker.supervisor import Crew, CrewPlan, Order
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -228,7 +227,7 @@ class Worker:
         return summary
 
     def _plan(self, burst: bool) -> CrewPlan:
-        worker_id = self.worker_id or default_worker_id()
+        worker_id = self.worker_id or new_worker_id()
         heartbeat = None
         if self.heartbeat_file is not None:
             heartbeat = HeartbeatFile(self.heartbeat_file, worker_id)

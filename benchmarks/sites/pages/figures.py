@@ -14,15 +14,15 @@ from django.utils import timezone
 
 from benchmarks.sites.pages.data import ALIVE, COMPLETED, QUEUES, Dice, worker
 from vtrr_django.domain.histogram import Histogram
-from vtrr_django.figures.keeping import MINUTE, TENANT_STEP, floor
-from vtrr_django.figures.recorder import COUNTERS, MOST_PARTITIONS, REST
-from vtrr_django.figures.trimming import KEPT, TENANTS_KEPT
 from vtrr_django.models import (
     PartitionSample,
     QueueSample,
     QueueTotals,
     WorkerSighting,
 )
+from vtrr_django.stats.pruning import KEPT, TENANTS_KEPT
+from vtrr_django.stats.recorder import COUNTERS, MOST_PARTITIONS, REST
+from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 ENTRIES = 5000
 """Changes in the admin's log, of one queue."""

@@ -15,7 +15,7 @@ from vtrr_django import get_queue
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import NewJob
 from vtrr_django.models import FailedJob
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
 
 BEFORE, AFTER = "small-before", "small-after"
 """Tenants of every queue that enqueue one job, before and after the run."""

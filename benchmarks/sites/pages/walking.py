@@ -20,7 +20,7 @@ from benchmarks.sites.pages.visiting import Visitor
 from vtrr_django import get_queue
 from vtrr_django.admin.links import quoted
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
 
 APP = "/admin/vtrr_django/"
 FAILED = f"{APP}failedjob/"

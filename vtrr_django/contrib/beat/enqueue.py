@@ -16,9 +16,9 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import MAX_MSG_ID_LENGTH
 from vtrr_django.domain.messages import decode, encode, refuse_unknown
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queue import Queue
-from vtrr_django.registry import get_queue
-from vtrr_django.tasks import Handler, Runnable, Task
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
+from vtrr_django.tasks.task import Handler, Runnable, Task
 
 _ITEM: Final = ("args", "kwargs", "weight", "priority", "delay")
 KEYS: Final = ("queue", "task", "partition_key", "partitions", *_ITEM)

@@ -11,8 +11,8 @@ from django.db import DatabaseError
 from django.db.models.signals import post_migrate
 
 from vtrr_django.contrib.beat import rows
+from vtrr_django.contrib.beat.messages import told
 from vtrr_django.contrib.beat.plan import wanted_rows
-from vtrr_django.contrib.beat.telling import told
 from vtrr_django.exceptions import VTRRError
 
 logger = logging.getLogger("vtrr_django.beat")

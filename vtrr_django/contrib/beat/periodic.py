@@ -14,12 +14,12 @@ from django.utils.module_loading import import_string
 from vtrr_django.contrib.beat.enqueue import enqueue
 from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.task import declare
-from vtrr_django.domain.chores import UPKEEP
+from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
-from vtrr_django.queue import Queue
-from vtrr_django.registry import all_queues
-from vtrr_django.tasks import Task
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues
+from vtrr_django.tasks.task import Task
 
 logger = logging.getLogger("vtrr_django.beat")
 
@@ -63,7 +63,12 @@ def declare_on(app: Any) -> None:
             max_retries=5,
         )
         app.task(
-            upkeep, name=UPKEEP, shared=False, ignore_result=True, acks_late=False, max_retries=0
+            upkeep,
+            name=MAINTENANCE_TASK,
+            shared=False,
+            ignore_result=True,
+            acks_late=False,
+            max_retries=0,
         )
     with suppress(ConfigurationError):  # the checks say so, and every use of a queue
         for queue in all_queues():
@@ -133,7 +138,7 @@ def schedule_reclaims(sender: Any, **kwargs: Any) -> None:
     if not apps.is_installed("django_celery_beat"):
         return
     scheduler = sender.scheduler
-    reads_rows = import_string("vtrr_django.contrib.beat.facts.reads_rows")
+    reads_rows = import_string("vtrr_django.contrib.beat.inspect.reads_rows")
     if reads_rows(type(scheduler)):
         return
     logger.warning(

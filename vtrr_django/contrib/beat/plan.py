@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
-from vtrr_django.domain.chores import UPKEEP
-from vtrr_django.queue import Queue
-from vtrr_django.registry import all_queues
+from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues
 
 UPKEEP_INTERVAL: Final = 60.0
 
@@ -69,7 +69,7 @@ def wanted_rows() -> list[Wanted]:
     if others:
         rows.append(
             Wanted(
-                task=UPKEEP,
+                task=MAINTENANCE_TASK,
                 purpose=(
                     "Maintains the queues that vtrr_worker runs, even when no worker is running. "
                     "Reclaims expired leases, and saves and prunes history and statistics."

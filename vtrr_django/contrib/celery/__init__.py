@@ -17,6 +17,6 @@ when a worker is free, and a message that is lost loses no job: the jobs are in 
 from __future__ import annotations
 
 from vtrr_django.contrib.celery.dispatch import CeleryDispatcher
-from vtrr_django.contrib.celery.plain import VTRRQueue
+from vtrr_django.contrib.celery.vtrr_queue import VTRRQueue
 
 __all__ = ["CeleryDispatcher", "VTRRQueue"]

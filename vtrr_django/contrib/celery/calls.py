@@ -11,15 +11,15 @@ from celery.exceptions import Ignore
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery.broker import logger
+from vtrr_django.contrib.celery.retry_message import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED
 from vtrr_django.contrib.celery.runner import RUNNING
-from vtrr_django.contrib.celery.wire import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
-from vtrr_django.intake import new_job
-from vtrr_django.storing import store_once
-from vtrr_django.tasks import Task, unqueued_job
-from vtrr_django.worker import describe
+from vtrr_django.execution import error_text
+from vtrr_django.queues.enqueue import store_once
+from vtrr_django.tasks.task import Task, unqueued_job
+from vtrr_django.tasks.validation import new_job
 
 UNQUEUED: ContextVar[LeasedJob | None] = ContextVar("vtrr_unqueued", default=None)
 """The call that is running outside the queue."""
@@ -84,7 +84,7 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
         except Exception as error:  # The message is the only copy of the work.
             if request.is_eager and not isinstance(error, ValidationError):
                 raise  # The job may have run already, and the caller will see the error.
-            reason = describe.reason(error)
+            reason = error_text.reason(error)
         else:
             raise Ignore
     logger.warning(

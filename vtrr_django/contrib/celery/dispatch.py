@@ -14,7 +14,7 @@ from celery.exceptions import CeleryError
 from django.apps import apps
 from django.utils.module_loading import autodiscover_modules
 
-from vtrr_django.contrib.celery import line, reclaim
+from vtrr_django.contrib.celery import reclaim, redis_triggers
 from vtrr_django.contrib.celery.broker import (
     RETRY_POLICY,
     Silence,
@@ -23,15 +23,15 @@ from vtrr_django.contrib.celery.broker import (
     waiting,
 )
 from vtrr_django.contrib.celery.pool import limits_of
+from vtrr_django.contrib.celery.retry_message import KIND, TRIGGER
 from vtrr_django.contrib.celery.task import declare
-from vtrr_django.contrib.celery.wire import KIND, TRIGGER
-from vtrr_django.dispatching import LONGEST_CALL
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.exceptions import UnknownQueueError
-from vtrr_django.tasks import Runnable
+from vtrr_django.queues.dispatch import LONGEST_CALL
+from vtrr_django.tasks.task import Runnable
 
 if TYPE_CHECKING:
-    from vtrr_django.queue import Queue
+    from vtrr_django.queues.queue import Queue
 
 COUNT_EVERY: Final = 1.0
 """Seconds between two counts by a process whose triggers replace themselves."""
@@ -232,7 +232,7 @@ class CeleryDispatcher:
                 for _ in range(min(count, room)):
                     self._apply(task, producer)
                     sent += 1
-            line.prepare(task.app)
+            redis_triggers.prepare(task.app)
         except Exception as error:  # noqa: BLE001 - the jobs are stored; the caller is no part of it
             self._complain(error)
         return sent
@@ -241,7 +241,7 @@ class CeleryDispatcher:
         """Send as :meth:`_send`; None: nothing was sent, it takes the usual way."""
         config = self._queue.config
         celery_queue = str(config.celery_queue)
-        found = line.waiting(task.app, celery_queue)
+        found = redis_triggers.waiting(task.app, celery_queue)
         if found is None:
             return None
         room = config.max_concurrency - found
@@ -250,7 +250,11 @@ class CeleryDispatcher:
         wanted = min(count or 0, room)
         if wanted <= 0:
             return 0
-        return wanted if line.send(task, celery_queue, wanted, **self._options(task)) else None
+        return (
+            wanted
+            if redis_triggers.send(task, celery_queue, wanted, **self._options(task))
+            else None
+        )
 
     def _try_to_send(self, **options: Any) -> bool:
         try:
@@ -265,10 +269,10 @@ class CeleryDispatcher:
         try:
             task = self.task()
             celery_queue = str(self._queue.config.celery_queue)
-            if line.send(task, celery_queue, **self._options(task)):
+            if redis_triggers.send(task, celery_queue, **self._options(task)):
                 return True
             self._apply(task, None)
-            line.prepare(task.app)
+            redis_triggers.prepare(task.app)
         except Exception as error:  # noqa: BLE001 - said here; the caller sends it again
             self._complain(error)
             return False

@@ -11,12 +11,12 @@ from celery.utils import uuid
 
 from vtrr_django.contrib.celery.dispatch import CeleryDispatcher
 from vtrr_django.contrib.celery.runner import TASK, CeleryRunner, Run
-from vtrr_django.dispatching import Dispatcher
 from vtrr_django.domain.job import Outcome
 from vtrr_django.exceptions import Retry
-from vtrr_django.worker.lanes import Lease
-from vtrr_django.worker.limits import Watchdog
-from vtrr_django.worker.source import WorkerHooks
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.source import WorkerHooks
+from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.queues.dispatch import Dispatcher
 
 
 class InlineRunner(CeleryRunner):

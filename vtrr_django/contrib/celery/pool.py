@@ -14,7 +14,7 @@ from celery import signals
 from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
-from vtrr_django.worker import coroutines
+from vtrr_django.execution import coroutines
 
 
 class SoftTimeLimitExceeded(

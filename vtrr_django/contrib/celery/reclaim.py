@@ -7,14 +7,14 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
-from vtrr_django.domain.chores import reclaim_task
+from vtrr_django.domain.beat_tasks import reclaim_task
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.values import pluralize
-from vtrr_django.worker.logs import Outage
-from vtrr_django.worker.upkeep import PRUNE_INTERVAL
+from vtrr_django.execution.logs import Outage
+from vtrr_django.maintenance import PRUNE_INTERVAL
 
 if TYPE_CHECKING:
-    from vtrr_django.queue import Queue
+    from vtrr_django.queues.queue import Queue
 
 logger = logging.getLogger("vtrr_django.celery")
 

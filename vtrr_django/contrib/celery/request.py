@@ -10,7 +10,7 @@ from celery.app.task import Context
 from celery.worker.request import Request
 
 from vtrr_django.contrib.celery.calls import is_call
-from vtrr_django.contrib.celery.wire import KIND, RETRIED, TRIGGER
+from vtrr_django.contrib.celery.retry_message import KIND, RETRIED, TRIGGER
 
 _KEPT_FIELDS = {*vars(Context), "lang", "task", "argsrepr", "kwargsrepr", "compression"}
 _KEPT_FIELDS -= {"headers", "stamped_headers", "stamps"}

@@ -14,13 +14,13 @@ from celery.exceptions import Retry as CeleryRetry
 from vtrr_django.contrib.celery.pool import is_green, is_prefork, limits_of, soft_limit
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
-from vtrr_django.worker.context import TaskContext
-from vtrr_django.worker.describe import describe_exception
-from vtrr_django.worker.lanes import Lease
-from vtrr_django.worker.limits import Watchdog
-from vtrr_django.worker.logs import call_hook
-from vtrr_django.worker.run import UNKNOWN_TASK_DELAY, Runner, is_death, outcome_of
-from vtrr_django.worker.source import JobSource, Runnable, WorkerHooks
+from vtrr_django.execution.context import TaskContext
+from vtrr_django.execution.error_text import describe_exception
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import call_hook
+from vtrr_django.execution.run import UNKNOWN_TASK_DELAY, Runner, is_death, outcome_of
+from vtrr_django.execution.source import JobSource, Runnable, WorkerHooks
+from vtrr_django.execution.time_limits import Watchdog
 
 TASK: ContextVar[Any] = ContextVar("vtrr_task")
 """The Celery task whose trigger runs in this thread, or greenlet."""

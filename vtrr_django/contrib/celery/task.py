@@ -18,22 +18,22 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.calls import UNQUEUED, convert, is_call
+from vtrr_django.contrib.celery.consumer import station_of
 from vtrr_django.contrib.celery.pool import limits_of
 from vtrr_django.contrib.celery.request import TriggerRequest
+from vtrr_django.contrib.celery.retry_message import CALL, KIND, RETRIED, dump_job
 from vtrr_django.contrib.celery.runner import RUNNING, Run
-from vtrr_django.contrib.celery.running import run_trigger
-from vtrr_django.contrib.celery.station import station_of
-from vtrr_django.contrib.celery.wire import CALL, KIND, RETRIED, dump_job
+from vtrr_django.contrib.celery.trigger import run_trigger
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Discard, Retry, Snooze, StoreUnavailable, ValidationError
-from vtrr_django.tasks import Runnable
-from vtrr_django.worker.context import refuse_change
-from vtrr_django.worker.logs import Outage, job_extra, label, logger
-from vtrr_django.worker.run import DEATHS
+from vtrr_django.execution.context import refuse_change
+from vtrr_django.execution.logs import Outage, job_extra, label, logger
+from vtrr_django.execution.run import DEATHS
+from vtrr_django.tasks.task import Runnable
 
 if TYPE_CHECKING:
-    from vtrr_django.queue import Queue
+    from vtrr_django.queues.queue import Queue
 
 KEPT_LEASES: Final = 5
 """How many times ``LEASE_SECONDS`` a kept lease outlasts the countdown of its retry."""

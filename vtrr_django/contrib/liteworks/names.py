@@ -13,7 +13,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.domain.messages import decode
 from vtrr_django.domain.values import check_task_name, describe
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.tasks import Handler, Runnable, Task
+from vtrr_django.tasks.task import Handler, Runnable, Task
 
 
 class Target(NamedTuple):

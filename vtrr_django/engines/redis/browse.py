@@ -13,7 +13,7 @@ from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.redis.lines import Lines, Place, id_of, partition_of
+from vtrr_django.engines.redis.lines import Lines, StoreKey, id_of, partition_of
 from vtrr_django.engines.redis.records import Found, Records, as_text
 
 _LOOKED_AT: Final = 1000
@@ -68,7 +68,7 @@ class Browser:
         place = None
         if after is not None:
             try:
-                place = Place.parse(*read_cursor(after, State.READY.name, str, str))
+                place = StoreKey.parse(*read_cursor(after, State.READY.name, str, str))
             except ValueError:  # a ValidationError is one too
                 raise bad_cursor(after) from None
             if key is not None and not place.is_of(key):

@@ -10,10 +10,10 @@ from redis import exceptions as errors
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
+from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
-from vtrr_django.engines.redis.wire import text
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 
 CARRIED: Final = 10_000

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import chain
 from typing import Any, TypeVar
 
+from vtrr_django.domain.batches import parts
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
     Due,
@@ -15,24 +16,23 @@ from vtrr_django.domain.job import (
     JobPage,
     LeasedJob,
     NewJob,
+    OrphanedJobs,
     Outcome,
     PartitionStats,
     QueueStats,
     Reclaimed,
     Renewal,
-    Stray,
 )
-from vtrr_django.domain.parts import parts
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.redis import wire
+from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.enqueue import Incoming
-from vtrr_django.engines.redis.figures import Figures
+from vtrr_django.engines.redis.inspect import Figures
+from vtrr_django.engines.redis.orphans import strays
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.engines.redis.strays import strays
 from vtrr_django.engines.sql.history import History
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, so_far
@@ -117,20 +117,20 @@ class RedisEngine(Engine):
     ) -> tuple[list[bool], list[LeasedJob]]:
         if not outcomes and not n:
             return [], []
-        flat = [value for outcome in outcomes for value in wire.encode_outcome(outcome)]
+        flat = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
         token = secrets.token_hex(8) + "-" if n else ""
         done, now, leased, reclaimed = self.commands.run(
             "lease", len(outcomes), n, lease_seconds, token, worker_id, _RETURNS, *flat
         )
         if reclaimed:
-            self.on_reclaimed(wire.decode_reclaimed(reclaimed))
+            self.on_reclaimed(codec.decode_reclaimed(reclaimed))
         jobs: list[LeasedJob] = []
         if leased:
             expires = int(now) + round(lease_seconds * 1_000_000)
-            jobs, spoilt = wire.decode_leased(self.name, leased, expires)
+            jobs, spoilt = codec.decode_leased(self.name, leased, expires)
             if spoilt:
                 self.finish(spoilt)
-        return [flag == "1" for flag in wire.text(done)], jobs
+        return [flag == "1" for flag in codec.text(done)], jobs
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []
@@ -140,7 +140,7 @@ class RedisEngine(Engine):
                 ran = "" if one.runtime is None else repr(float(one.runtime))
                 count = "" if one.delivery_count is None else one.delivery_count
                 flat += [one.job_id, one.token, ran, count, one.new_token or ""]
-            reply = wire.text(self.commands.run("renew", lease_seconds, *flat))
+            reply = codec.text(self.commands.run("renew", lease_seconds, *flat))
             done += [flag == "1" for flag in reply]
         return done
 
@@ -154,7 +154,7 @@ class RedisEngine(Engine):
             for start in range(0, limit, _RETURNS):
                 most = min(_RETURNS, limit - start)
                 promoted, reply = self.commands.run("reclaim", most)
-                reclaimed += (found := wire.decode_reclaimed(reply))
+                reclaimed += (found := codec.decode_reclaimed(reply))
                 if found:
                     self.on_reclaimed(found)
                 if int(promoted) < most and len(found) < most:
@@ -217,7 +217,7 @@ class RedisEngine(Engine):
         gone: set[str] = set()
         with so_far(lambda: len(gone)):
             for chunk in _chunks(ids):
-                gone |= set(map(wire.text, self.commands.run("cancel", *chunk)))
+                gone |= set(map(codec.text, self.commands.run("cancel", *chunk)))
         return [job_id for job_id in ids if job_id in gone]
 
     def purge(self, partition_key: str | None = None) -> int:
@@ -294,7 +294,7 @@ class RedisEngine(Engine):
         return self._figures.due(depth)
 
     @classmethod
-    def strays(cls, engines: Sequence[Engine]) -> list[Stray]:
+    def strays(cls, engines: Sequence[Engine]) -> list[OrphanedJobs]:
         return strays([one.commands for one in engines if isinstance(one, RedisEngine)])
 
     def replication_problem(self) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from vtrr_django.domain.job import NewJob, check_same_job
-from vtrr_django.engines.redis import wire
+from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.staging import ROUNDS, Staging
@@ -25,10 +25,10 @@ class Incoming:
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         """Store ``jobs``, all or none; see :meth:`Engine.enqueue`."""
-        if len(jobs) == 1 and wire.is_plain(jobs[0]):
+        if len(jobs) == 1 and codec.is_plain(jobs[0]):
             [job] = jobs
             share = shares.get(job.partition_key)
-            self._commands.run("put", *wire.encode_plain(job, share))
+            self._commands.run("put", *codec.encode_plain(job, share))
             return [job.id]
         if not jobs:
             return []
@@ -63,10 +63,10 @@ class Incoming:
                 args.append(f"m{jobs[i].msg_id}")
                 owners.append(i)
         ended = {}
-        for start in range(0, len(args), wire.BATCH_JOBS):
-            chunk = args[start : start + wire.BATCH_JOBS]
+        for start in range(0, len(args), codec.BATCH_JOBS):
+            chunk = args[start : start + codec.BATCH_JOBS]
             for row in self._commands.run("known", *chunk):
-                position, state, job_id, key, task = row[0], *map(wire.text, row[1:])
+                position, state, job_id, key, task = row[0], *map(codec.text, row[1:])
                 i = owners[start + int(position)]
                 # After a rerun, an id and a msg_id can point to different outbox entries.
                 if state == "ended" and (not rerun or chunk[int(position)].startswith("m")):
@@ -96,22 +96,22 @@ class Incoming:
     # -- storing -------------------------------------------------------------------
 
     def _store(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        is_row = wire.is_row(jobs)
-        first, *more = wire.batches(jobs, is_row)
+        is_row = codec.is_row(jobs)
+        first, *more = codec.batches(jobs, is_row)
         if more:
             return self._store_many([first, *more], shares, is_row)
         if is_row:
             return self._staging.append(first, shares)
         known: dict[int, str] = {}
         forgotten: set[str] = set()
-        encoded_shares = wire.encode_shares(shares)
+        encoded_shares = codec.encode_shares(shares)
         for _ in range(ROUNDS):
             fresh = [i for i in range(len(jobs)) if i not in known]
             if not fresh:
                 break
-            encoded = wire.encode_jobs(jobs[i] for i in fresh)
+            encoded = codec.encode_jobs(jobs[i] for i in fresh)
             found = self._commands.run(
-                "enqueue", encoded, encoded_shares, wire.encode_ids(forgotten), int(self._rerun)
+                "enqueue", encoded, encoded_shares, codec.encode_ids(forgotten), int(self._rerun)
             )
             if not found:
                 break
@@ -134,7 +134,7 @@ class Incoming:
         """Find out what became of jobs that stood in the way of new ones."""
         ended, seconds = [], {}
         for row in found:
-            position, state, job_id, key, task = row[0], *map(wire.text, row[1:])
+            position, state, job_id, key, task = row[0], *map(codec.text, row[1:])
             index, job = jobs[int(position)]
             if state == "live":
                 known[index] = _checked(job, job_id, key, task)
@@ -164,7 +164,7 @@ class Incoming:
     def _ids_of(self, batch: Sequence[NewJob], found: Sequence[Any] | None) -> list[str]:
         """Return the ids of the jobs of a batch, of which some may be other jobs' by now."""
         ids = [job.id for job in batch]
-        others = {int(row[0]): wire.text(row[2]) for row in found or ()}
+        others = {int(row[0]): codec.text(row[2]) for row in found or ()}
         # Who else stored the batch was told what stood in its way, and is not here to ask.
         doubtful = list(range(len(batch)) if found is None else others)
         known = self.known([batch[i] for i in doubtful], rerun=self._rerun)
@@ -191,8 +191,8 @@ class Incoming:
             )
             for one in letters
         ]
-        encoded = wire.encode_shares(shares)
-        return [job.id for batch in wire.batches(jobs) for job in self._revive(batch, encoded)]
+        encoded = codec.encode_shares(shares)
+        return [job.id for batch in codec.batches(jobs) for job in self._revive(batch, encoded)]
 
     def _revive(self, jobs: list[NewJob], shares: str) -> list[NewJob]:
         """Store those that are not live, each msg_id once: others and earlier ones go first."""
@@ -200,13 +200,13 @@ class Incoming:
         taken: set[str] = set()
         while fresh := _with_own_msg_ids(jobs, taken):
             found = self._commands.run(
-                "enqueue", wire.encode_jobs(fresh), shares, wire.encode_ids(forgotten)
+                "enqueue", codec.encode_jobs(fresh), shares, codec.encode_ids(forgotten)
             )
             if not found:
                 return fresh
             live = set()
             for row in found:
-                job, state, job_id = fresh[int(row[0])], wire.text(row[1]), wire.text(row[2])
+                job, state, job_id = fresh[int(row[0])], codec.text(row[1]), codec.text(row[2])
                 if job_id == job.id:
                     live.add(job_id)
                 elif state == "live":
@@ -239,7 +239,7 @@ def _checked(job: NewJob, job_id: str, partition_key: str, task: str) -> str:
         DuplicateJobError: they share an id and are different.
     """
     if job.given_id and job_id == job.id:
-        check_same_job(job, partition_key, *wire.same_payload(task, job))
+        check_same_job(job, partition_key, *codec.same_payload(task, job))
     return job_id
 
 

@@ -20,7 +20,7 @@ _HIGHEST = b"\xff" * (_ENTRY + 1)
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class StoreKey:
     """Where somebody stopped reading.
 
     Attributes:
@@ -33,7 +33,7 @@ class Place:
     block: bytes = b""
 
     @classmethod
-    def parse(cls, member: str, block: str) -> Place:
+    def parse(cls, member: str, block: str) -> StoreKey:
         """Return the place that :meth:`words` wrote.
 
         Raises:
@@ -70,13 +70,13 @@ class Slice:
     members: list[bytes]
     blocks: list[tuple[bytes, bytes]]
 
-    def place(self, index: int) -> Place:
+    def place(self, index: int) -> StoreKey:
         """Return where somebody is who has read up to the member at ``index``."""
         member = self.members[index]
         begun = [first for first, last in self.blocks if first <= member < last]
         # Two overlap where a row split one between the commands of a look: see backlog.lua.
         block = min(begun, default=b"")[len(_start(member)) :]
-        return Place(member, block[:_PLACE] + block[_PLACE + 1 :])
+        return StoreKey(member, block[:_PLACE] + block[_PLACE + 1 :])
 
 
 class Lines:
@@ -86,7 +86,7 @@ class Lines:
         self._commands = commands
         self._line, self._backlog = commands.keys["line"], commands.keys["backlog"]
 
-    def read(self, key: str | None, after: Place | None, count: int) -> Slice:
+    def read(self, key: str | None, after: StoreKey | None, count: int) -> Slice:
         """Return the next ``count`` jobs, of one partition or (None) of all."""
         lowest, highest = b"-", b"+"
         if key is not None:
@@ -112,7 +112,7 @@ class Lines:
             distinct = itertools.dropwhile(lambda member: member <= after.member, distinct)
         return Slice(list(itertools.islice(distinct, count)), seen)
 
-    def _begun(self, after: Place, begun: bytes) -> Iterator[tuple[Any, ...]]:
+    def _begun(self, after: StoreKey, begun: bytes) -> Iterator[tuple[Any, ...]]:
         """Yield commands for the blocks that began before a place and may go on behind it."""
         least, most = b"[" + after.start, b"[" + begun
         yield ("ZREVRANGEBYLEX", self._backlog, most, least, "LIMIT", 0, 1)

@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
+from vtrr_django.domain.batches import parts
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.parts import parts
-from vtrr_django.engines.redis import wire
+from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.sql.history import DeadLetter, Ended, History
 from vtrr_django.engines.sql.store import Cursor, Store
@@ -113,7 +113,7 @@ class Outbox:
         entries = self._commands.call("XRANGE", key, "-", "+", "COUNT", MOVE)
         if not entries:
             return 0
-        ends = [wire.decode_entry(fields) for _, fields in entries]
+        ends = [codec.decode_entry(fields) for _, fields in entries]
         latest = list({end.job.id: end for end in sorted(ends, key=lambda end: end.at)}.values())
         self._history.drop_earlier_deaths(cursor, latest)
         self._history.record(cursor, latest)
@@ -176,9 +176,9 @@ class Outbox:
             commands = (("XRANGE", *place, "COUNT", _LOOKS) for place in now)
             replies = self._commands.look(*commands)
             for (key, _, moment), entries in zip(now, replies, strict=True):
-                found += [wire.decode_entry(fields).job for _, fields in entries]
+                found += [codec.decode_entry(fields).job for _, fields in entries]
                 if len(entries) == _LOOKS:
-                    places.append((key, f"({wire.text(entries[-1][0])}", moment))
+                    places.append((key, f"({codec.text(entries[-1][0])}", moment))
         return [job for job in found if job.id in ended]
 
     def _failed(self) -> Iterator[tuple[Any, Any]]:
@@ -186,7 +186,7 @@ class Outbox:
         key, start = self._commands.keys["outbox_failed"], "-"
         while entries := self._commands.call("XRANGE", key, start, "+", "COUNT", MOVE):
             yield from entries
-            start = f"({wire.text(entries[-1][0])}"
+            start = f"({codec.text(entries[-1][0])}"
 
     # -- coming back ---------------------------------------------------------------
 
@@ -240,10 +240,10 @@ class Outbox:
     def live_ids(self, ids: Sequence[str]) -> set[str]:
         """Return the ids that belong to ready, scheduled or running jobs."""
         return {
-            wire.text(row[2])
-            for chunk in parts(ids, wire.BATCH_JOBS)
+            codec.text(row[2])
+            for chunk in parts(ids, codec.BATCH_JOBS)
             for row in self._commands.run("known", *(f"i{job_id}" for job_id in chunk))
-            if wire.text(row[1]) == "live"
+            if codec.text(row[1]) == "live"
         }
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
@@ -264,7 +264,7 @@ class Outbox:
         by_id = {letter.id: letter for letter in letters}
         written = []
         for number, fields in self._failed() if letters else ():
-            end = wire.decode_entry(fields)
+            end = codec.decode_entry(fields)
             letter = by_id.get(end.job.id)
             if letter is None:
                 continue

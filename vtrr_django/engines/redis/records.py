@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.states import State
-from vtrr_django.engines.redis import wire
+from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.sql.fields import from_microseconds
 
@@ -58,9 +58,9 @@ class Records:
         self, state: State, found: Found, task: bytes, records: Sequence[bytes | None]
     ) -> JobInfo:
         meta, details, timeouts, lease = map(as_text, records)
-        task_name, payload = wire.split_task(as_text(task))
+        task_name, payload = codec.split_task(as_text(task))
         key, weight, priority, created, joined = _read_meta(meta, found.partition_key)
-        deliveries, parent_id, msg_id = wire.read_details(details)
+        deliveries, parent_id, msg_id = codec.read_details(details)
         second = None if found.second is None else _moment(found.second * 1e6)
         leased_at, worker = _read_lease(lease) if state is State.LEASED else (None, None)
         return JobInfo(
@@ -91,7 +91,7 @@ def as_text(value: Any) -> str:
 
 def _read_meta(meta: str, partition_key: str) -> tuple[str, int, int, int, int]:
     try:
-        return wire.read_meta(meta)
+        return codec.read_meta(meta)
     except ValueError:
         return partition_key, 1, 0, 0, 0
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from vtrr_django.domain.job import NewJob
-from vtrr_django.engines.redis import wire
+from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.exceptions import StoreUnavailable
@@ -40,7 +40,7 @@ class Staging:
         """
         name = jobs[0].id
         tick = int(self._commands.run("reserve", len(jobs), name))
-        row = wire.encode_row(jobs, tick, shares.get(jobs[0].partition_key))
+        row = codec.encode_row(jobs, tick, shares.get(jobs[0].partition_key))
         try:
             self._commands.run("append", name, row.packed, *row.tasks, *row.metas)
         except StoreUnavailable:
@@ -95,9 +95,9 @@ class Staging:
     def _lay_jobs(
         self, name: str, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
     ) -> Iterator[Any]:
-        encoded = wire.encode_shares(shares)
+        encoded = codec.encode_shares(shares)
         for number, batch in enumerate(batches):
-            jobs = f"J{encoded}\x1d{wire.encode_jobs(batch)}"
+            jobs = f"J{encoded}\x1d{codec.encode_jobs(batch)}"
             yield self._commands.run("stage", name, number, jobs)
 
     def _lay_rows(
@@ -105,7 +105,7 @@ class Staging:
     ) -> Iterator[Any]:
         tick = int(self._commands.run("reserve", sum(map(len, batches)), ""))
         for number, batch in enumerate(batches):
-            row = wire.encode_row(batch, tick, shares.get(batch[0].partition_key))
+            row = codec.encode_row(batch, tick, shares.get(batch[0].partition_key))
             hashes = row.hashes(self._commands.keys)
             yield (laid := self._commands.run_together(hashes, "stage", name, number, row.laid()))
             if not int(laid):
@@ -130,16 +130,16 @@ class Staging:
         kept: set[str] = set()
         forgotten: set[str] = set()
         for _ in range(ROUNDS):
-            known = wire.encode_ids(kept), wire.encode_ids(forgotten)
+            known = codec.encode_ids(kept), codec.encode_ids(forgotten)
             state, found = self._commands.run(
                 "admit", name, number, *known, "0" if ours else "1", int(self._rerun)
             )
-            if wire.text(state) != "undecided":
-                return None if wire.text(state) == "gone" else list(found)
+            if codec.text(state) != "undecided":
+                return None if codec.text(state) == "gone" else list(found)
             ended = {
-                wire.text(row[2]): wire.text(row[4])
+                codec.text(row[2]): codec.text(row[4])
                 for row in found
-                if wire.text(row[1]) == "ended" and wire.text(row[2]) not in kept
+                if codec.text(row[1]) == "ended" and codec.text(row[2]) not in kept
             }
             kept |= self._outbox.kept(ended)
             forgotten |= ended.keys() - kept
@@ -154,8 +154,8 @@ class Staging:
         staged = self._commands.keys["staged"]
         if not int(self._commands.call("HLEN", staged)):
             return
-        now = int(wire.text(self._commands.call("TIME")[0]))
-        fields = sorted(map(wire.text, self._commands.call("HKEYS", staged)))
+        now = int(codec.text(self._commands.call("TIME")[0]))
+        fields = sorted(map(codec.text, self._commands.call("HKEYS", staged)))
         names = {field for field in fields if " " not in field}
         for field in fields:
             name, _, number = field.partition(" ")
@@ -163,7 +163,7 @@ class Staging:
                 self._commands.run("drop", name, number)
             elif not number:
                 self._complete(
-                    name, wire.text(self._commands.call("HGET", staged, name) or ""), now
+                    name, codec.text(self._commands.call("HGET", staged, name) or ""), now
                 )
 
     def _complete(self, name: str, state: str, now: int) -> None:

@@ -8,14 +8,14 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Final
 
+from vtrr_django.domain.batches import parts
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob
-from vtrr_django.domain.parts import parts
 from vtrr_django.domain.values import pluralize
-from vtrr_django.engines.sql.known import MOST_KEYS, Known, find_known
+from vtrr_django.engines.sql.known import MAX_KEYS, Known, find_known
 from vtrr_django.engines.sql.models import CompletedJob, FailedJob
 from vtrr_django.engines.sql.packets import packets, text_length
-from vtrr_django.engines.sql.store import Cursor, Store, field_time, marks
+from vtrr_django.engines.sql.store import Cursor, Store, field_time, placeholders
 from vtrr_django.engines.sql.tables import COMPLETED, FAILED
 from vtrr_django.exceptions import so_far
 
@@ -158,9 +158,9 @@ class History:
         """
         latest = {end.job.id: end for end in ends}
         for table, column in ((COMPLETED, "completed_at"), (FAILED, "failed_at")):
-            for ids in parts(list(latest), MOST_KEYS):
+            for ids in parts(list(latest), MAX_KEYS):
                 for seq, job_id in cursor.rows(
-                    f"SELECT seq, id FROM {table} WHERE queue = %s AND id IN {marks(ids)}",
+                    f"SELECT seq, id FROM {table} WHERE queue = %s AND id IN {placeholders(ids)}",
                     [self.name, *ids],
                 ):
                     is_later = f"SELECT seq FROM {table} WHERE seq = %s AND {column} > %s"
@@ -185,7 +185,7 @@ class History:
         for packet in packets(rows, text_length):
             cursor.run(
                 f"{cursor.dialect.insert_new} {table} ({columns}) VALUES "
-                + ", ".join([marks(rows[0])] * len(packet))
+                + ", ".join([placeholders(rows[0])] * len(packet))
                 + cursor.dialect.ignore_conflict,
                 [value for row in packet for value in row],
             )
@@ -196,7 +196,7 @@ class History:
             return  # A completed job can fail later, so record() compares the times.
         by_id = {end.job.id: end for end in ends}
         for seq, job_id in cursor.rows(
-            f"SELECT seq, id FROM {FAILED} WHERE queue = %s AND id IN {marks(ends)}",
+            f"SELECT seq, id FROM {FAILED} WHERE queue = %s AND id IN {placeholders(ends)}",
             [self.name, *by_id],
         ):
             if by_id[job_id].death is None or self.is_earlier_death(cursor, seq, by_id[job_id]):
@@ -253,7 +253,7 @@ class History:
         self, cursor: Cursor, ids: Sequence[str] | None, limit: int
     ) -> list[DeadLetter]:
         """Return dead letters, the oldest first, locked until the transaction ends."""
-        chosen = "" if ids is None else f" AND id IN {marks(ids)}"
+        chosen = "" if ids is None else f" AND id IN {placeholders(ids)}"
         rows = cursor.rows(
             "SELECT seq, id, partition_key, task_name, payload, weight, priority, msg_id, "
             f"parent_id FROM {FAILED} WHERE queue = %s{chosen} "
@@ -284,11 +284,11 @@ class History:
         return {
             job_id
             for table in (COMPLETED, FAILED)
-            for start in range(0, len(ids), MOST_KEYS)
+            for start in range(0, len(ids), MAX_KEYS)
             for (job_id,) in cursor.rows(
                 f"SELECT id FROM {table} WHERE queue = %s "
-                f"AND id IN {marks(ids[start : start + MOST_KEYS])}",
-                [self.name, *ids[start : start + MOST_KEYS]],
+                f"AND id IN {placeholders(ids[start : start + MAX_KEYS])}",
+                [self.name, *ids[start : start + MAX_KEYS]],
             )
         }
 
@@ -302,10 +302,10 @@ class History:
             oldest = f"{columns} FROM {FAILED} WHERE queue = %s ORDER BY failed_at, seq LIMIT %s"
             return [NewJob(*row) for row in self.store.read(oldest, [self.name, limit])]
         found: dict[str, NewJob] = {}
-        for start in range(0, len(ids), MOST_KEYS):
-            chunk = ids[start : start + MOST_KEYS]
+        for start in range(0, len(ids), MAX_KEYS):
+            chunk = ids[start : start + MAX_KEYS]
             rows = self.store.read(
-                f"{columns} FROM {FAILED} WHERE queue = %s AND id IN {marks(chunk)}",
+                f"{columns} FROM {FAILED} WHERE queue = %s AND id IN {placeholders(chunk)}",
                 [self.name, *chunk],
             )
             found |= {row[0]: NewJob(*row) for row in rows}

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from vtrr_django.domain.batches import parts
 from vtrr_django.domain.job import NewJob, check_same_job
-from vtrr_django.domain.parts import parts
-from vtrr_django.engines.sql.store import Cursor, marks
+from vtrr_django.engines.sql.store import Cursor, placeholders
 from vtrr_django.engines.sql.tables import JOB
 
-MOST_KEYS = 400
+MAX_KEYS = 400
 """Values in one ``IN``."""
 
 
@@ -63,11 +63,11 @@ def find_known(
     for table in tables:
         msg_ids_only = rerun and table != JOB
         for column, values in (("id", [] if msg_ids_only else ids), ("msg_id", msg_ids)):
-            for chunk in parts(values, MOST_KEYS):
+            for chunk in parts(values, MAX_KEYS):
                 known.add(
                     cursor.rows(
                         "SELECT id, msg_id, partition_key, task_name, payload "
-                        f"FROM {table} WHERE queue = %s AND {column} IN {marks(chunk)}",
+                        f"FROM {table} WHERE queue = %s AND {column} IN {placeholders(chunk)}",
                         [queue, *chunk],
                     ),
                     msg_ids_only=msg_ids_only,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
-from vtrr_django.domain.parts import packed
+from vtrr_django.domain.batches import packed
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.patience import busy_until, found_locked, found_open, patience_with
+from vtrr_django.engines.sql.lock_timeout import busy_until, found_locked, found_open, patience_with
 from vtrr_django.engines.sql.transactions import in_transaction
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
@@ -335,6 +335,6 @@ def is_contention(error: Exception) -> bool:
     return error_code(error) in (*_POSTGRESQL_CONTENTION, *_MYSQL_CONTENTION)
 
 
-def marks(values: Sequence[Any]) -> str:
+def placeholders(values: Sequence[Any]) -> str:
     """Return ``(%s, %s, ...)`` with one placeholder per value."""
     return "(" + ", ".join(["%s"] * len(values)) + ")"

@@ -20,11 +20,11 @@ from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
-from vtrr_django.intake import declared_shares
 from vtrr_django.models import Job
-from vtrr_django.queue import Queue
-from vtrr_django.registry import all_queues, get_queue
-from vtrr_django.tenant_lookup import check_tenant
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues, get_queue
+from vtrr_django.queues.tenant_lookup import check_tenant
+from vtrr_django.tasks.validation import declared_shares
 
 
 class QueueCommand(BaseCommand):

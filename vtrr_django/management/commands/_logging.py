@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from django.conf import settings
 
-from vtrr_django import logs
+from vtrr_django.queues import job_log
 
 PACKAGE = "vtrr_django"
 LEVELS = {0: logging.WARNING, 1: logging.INFO}
@@ -27,13 +27,13 @@ def log_to_stderr(verbosity: int) -> Iterator[None]:
     package.addHandler(handler)
     if level == logging.NOTSET:
         package.setLevel(LEVELS.get(verbosity, logging.DEBUG))
-        logs.connect()
+        job_log.connect()
     try:
         yield
     finally:
         package.removeHandler(handler)
         package.setLevel(level)
-        logs.connect()
+        job_log.connect()
 
 
 @contextlib.contextmanager

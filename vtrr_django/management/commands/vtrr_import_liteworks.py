@@ -9,11 +9,11 @@ from django.core.management.base import CommandError, CommandParser, DjangoHelpF
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.contrib.liteworks.envelope import DATA_KEYS, TYPE_KEYS, Envelope
-from vtrr_django.contrib.liteworks.reading import Tenant
+from vtrr_django.contrib.liteworks.importer import Choices, Importer
+from vtrr_django.contrib.liteworks.messages import CHANGED, about_file, about_rows
 from vtrr_django.contrib.liteworks.report import Fate, Report
+from vtrr_django.contrib.liteworks.rows import Tenant
 from vtrr_django.contrib.liteworks.source import open_file
-from vtrr_django.contrib.liteworks.takeover import Choices, TakeOver
-from vtrr_django.contrib.liteworks.telling import CHANGED, about_file, about_rows
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.management.commands._base import (
     QueueCommand,
@@ -21,7 +21,7 @@ from vtrr_django.management.commands._base import (
     chosen_queue,
 )
 from vtrr_django.management.commands._table import table
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
 
 HEADS = ("table", "task", "rows", "to import", "already imported", "skipped")
 
@@ -171,7 +171,7 @@ class Command(QueueCommand):
         autodiscover_modules("tasks")
         with open_file(options["file"]) as source:
             self.warn_if_unknown(queue, options["partition"], options)
-            take_over = TakeOver(queue, source, choices)
+            take_over = Importer(queue, source, choices)
             for remark in about_file(source):
                 self.warn(remark, options)
             report = take_over.look()

@@ -16,7 +16,7 @@ from vtrr_django.management.commands._base import (
     chosen_queues,
     pruned,
 )
-from vtrr_django.queue import Queue
+from vtrr_django.queues.queue import Queue
 
 
 class Command(QueueCommand):

@@ -15,7 +15,7 @@ from vtrr_django.management.commands._base import (
     chosen_queue,
     quoted,
 )
-from vtrr_django.queue import MOST_PER_REQUEUE, Queue
+from vtrr_django.queues.queue import MAX_PER_REQUEUE, Queue
 
 BATCH = 1000
 
@@ -80,7 +80,7 @@ def _requeue_tenant(queue: Queue, key: str, limit: int | None) -> list[str]:
     # Use as few calls as possible, because a later call also sees jobs that have failed again.
     done: list[str] = []
     with so_far(lambda: len(done)):
-        while size := min(MOST_PER_REQUEUE, (limit or sys.maxsize) - len(done)):
+        while size := min(MAX_PER_REQUEUE, (limit or sys.maxsize) - len(done)):
             batch = queue.requeue(partition_key=key, limit=size)
             done += batch
             if len(batch) < size:

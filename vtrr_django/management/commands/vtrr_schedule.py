@@ -44,6 +44,6 @@ class Command(QueueCommand):
                 'install django-celery-beat" (the vtrr-django[beat] extra), or run "manage.py '
                 'vtrr_reclaim --prune" from cron instead.'
             )
-        schedule = import_string("vtrr_django.contrib.beat.telling.schedule")
+        schedule = import_string("vtrr_django.contrib.beat.messages.schedule")
         for text in schedule(dry_run=options["dry_run"], remove=options["remove"]):
             self.say(text, options)

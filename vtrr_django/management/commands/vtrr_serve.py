@@ -12,7 +12,7 @@ from vtrr_django.api.auth import allow_loopback
 from vtrr_django.conf import get_settings
 from vtrr_django.management.commands._base import QueueCommand, refuse_without_tables
 from vtrr_django.management.commands._logging import crashes_to_stderr, log_to_stderr
-from vtrr_django.registry import all_queues
+from vtrr_django.queues.registry import all_queues
 
 
 class Command(QueueCommand):
@@ -75,13 +75,13 @@ class Command(QueueCommand):
         _refuse_out_of_range("--threads", options["threads"], 1, 256)
         _refuse_without_secret(options["host"])
         require_gunicorn()
-        from vtrr_django.api.serving import Serving, serve  # noqa: PLC0415 - optional
+        from vtrr_django.api.server import ServerOptions, serve  # noqa: PLC0415 - optional
 
         refuse_without_tables(all_queues())
         if get_settings().secret is None:
             allow_loopback()
             self.stderr.write(self.no_secret_warning)
-        serving = Serving(
+        serving = ServerOptions(
             host=options["host"],
             port=options["port"],
             workers=options["workers"],

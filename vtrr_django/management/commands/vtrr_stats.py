@@ -14,7 +14,6 @@ from django.core.management.base import CommandError, CommandParser
 from django.core.serializers.json import DjangoJSONEncoder
 from django.db import Error as DatabaseFailure
 
-from vtrr_django import strays
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats
@@ -26,7 +25,8 @@ from vtrr_django.management.commands._base import (
     shown,
 )
 from vtrr_django.management.commands._table import table
-from vtrr_django.queue import Queue
+from vtrr_django.queues import orphans
+from vtrr_django.queues.queue import Queue
 
 DEFAULT_WATCH, LONGEST_WATCH = 2.0, 86_400
 CLEAR = "\x1b[H\x1b[2J"
@@ -89,7 +89,7 @@ class Command(QueueCommand):
             known = _look(queues, partitions=partitions)
             self.stdout.write(_report(known))
             if options["queue"] is None:
-                for sentence in strays.told(strays.find(queues)):
+                for sentence in orphans.told(orphans.find(queues)):
                     self.stdout.write(f"\n{sentence}")
             _complain(known)
         elif not 0 < watch <= LONGEST_WATCH:

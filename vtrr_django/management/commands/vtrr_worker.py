@@ -24,8 +24,8 @@ from vtrr_django.management.commands._base import (
     refuse_without_tables,
 )
 from vtrr_django.management.commands._logging import log_to_stderr
-from vtrr_django.queue import Queue
-from vtrr_django.registry import known_queues
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import known_queues
 from vtrr_django.worker import Worker, WorkerSummary, replace_process
 
 LONGEST_POLL = 2.0

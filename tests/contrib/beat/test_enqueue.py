@@ -1,0 +1,259 @@
+"""What ``vtrr_queue.enqueue`` makes of its arguments; no Celery is needed for that."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from tests.contrib.beat.tenants import PATH, set_tenants
+from tests.errors import invalid
+from vtrr_django.contrib.beat.enqueue import enqueue
+from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError, ValidationError
+from vtrr_django.queues.queue import BATCH, Queue
+from vtrr_django.testing import run_jobs
+
+pytestmark = pytest.mark.stores("sqlite")
+both_engines = pytest.mark.stores("sqlite", "redis")
+
+SEEN: list[Any] = []
+
+
+@dataclass
+class Report:
+    """A message."""
+
+    month: int
+    title: str = "none"
+
+
+@pytest.fixture
+def queue(make_queue):
+    SEEN.clear()
+    queue = make_queue()
+    queue.task(job)
+    queue.handler(report)
+    return queue
+
+
+def job(self: Any, number: int = 0, *, flag: bool = False) -> None:
+    SEEN.append((self.request.vtrr_job.partition_key, number, flag))
+
+
+def report(message: Report) -> None:
+    SEEN.append(message)
+
+
+TASK = f"{__name__}.job"
+MESSAGE = "Report"
+
+
+def said(queue: Queue, **more: Any) -> dict[str, Any]:
+    return {"queue": queue.name, "task": TASK, **more}
+
+
+# -- one ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("given", [{"args": "swordfish"}, {"kwargs": "swordfish"}])
+def test_arguments_that_do_not_fit_are_not_told(queue, given):
+    with pytest.raises(ValidationError) as caught:
+        enqueue(said(queue, partition_key="acme", **given), "m1")
+    assert "swordfish" not in str(caught.value)
+
+
+def test_one_job(queue):
+    more = {"args": [7], "kwargs": {"flag": True}, "weight": 3, "priority": 5}
+    [job_id] = enqueue(said(queue, partition_key="acme", **more), "m1")
+    [leased] = queue.lease()
+    assert (leased.id, leased.task_name) == (job_id, TASK)
+    assert (leased.partition_key, leased.weight, leased.priority) == ("acme", 3, 5)
+    assert (leased.args, leased.kwargs) == ([7], {"flag": True})
+    assert leased.msg_id == "m1/acme"
+
+
+def test_delay(queue):
+    enqueue(said(queue, partition_key="acme", delay=60), "m1")
+    assert (queue.stats()["ready"], queue.stats()["scheduled"]) == (0, 1)
+
+
+def test_a_message(queue):
+    enqueue({"queue": queue.name, "task": MESSAGE, "kwargs": {"month": 4}}, "m1")
+    [leased] = queue.lease()
+    assert leased.partition_key == ""
+    queue.release(leased)
+    run_jobs(queue)
+    (message,) = SEEN
+    assert message == Report(4)
+
+
+@both_engines
+@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
+def test_delivered_again(queue):
+    given = said(queue, partition_key="acme")
+    first = enqueue(given, "m1")
+    assert enqueue(given, "m1") == first
+    run_jobs(queue)
+    assert SEEN == [("acme", 0, False)]
+    assert enqueue(given, "m1") == first, "nor when the job is done"
+    assert queue.stats()["ready"] == 0
+    assert enqueue(given, "m2") != first
+    assert enqueue(given, None) != enqueue(given, None)
+
+
+def test_long_names(queue):
+    """Together longer than a msg_id may be, and alike where that is cut off."""
+    keys = ["k" * 254 + end for end in "ab"]
+    ids = [enqueue(said(queue, partition_key=key), "m" * 36) for key in keys * 2]
+    assert ids[:2] == ids[2:]
+    assert ids[0] != ids[1]
+
+
+# -- one for each tenant ------------------------------------------------------------------
+
+
+@both_engines
+def test_once_per_tenant(queue, monkeypatch):
+    keys = [f"tenant-{number}" for number in range(BATCH + 1)]
+    set_tenants(monkeypatch, lambda: iter([*keys, "tenant-7"]))
+    given = said(queue, partitions=PATH, args=[1])
+    ids = enqueue(given, "m1")
+    assert len(set(ids)) == len(keys)
+    assert queue.stats()["ready"] == len(keys)
+    assert {one.partition_key for one in queue.partitions(limit=5000)} == set(keys)
+    assert enqueue(given, "m1") == ids
+    assert queue.stats()["ready"] == len(keys)
+
+
+def test_half_done_and_delivered_again(queue, monkeypatch):
+    """The store is lost after some batches; meanwhile a tenant has come."""
+    keys = [f"tenant-{number}" for number in range(BATCH + 1)]
+    set_tenants(monkeypatch, lambda: keys)
+    store, calls = queue.engine.enqueue, iter([True, False])
+
+    def unsteady(*args: Any) -> list[str]:
+        if not next(calls):
+            raise StoreUnavailable("gone")
+        return store(*args)
+
+    monkeypatch.setattr(queue.engine, "enqueue", unsteady)
+    with pytest.raises(StoreUnavailable):
+        enqueue(said(queue, partitions=PATH), "m1")
+    assert queue.stats()["ready"] == BATCH
+    monkeypatch.setattr(queue.engine, "enqueue", store)
+    keys.append("new")
+    enqueue(said(queue, partitions=PATH), "m1")
+    assert queue.stats()["ready"] == len(keys)
+    assert all(one.ready == 1 for one in queue.partitions(limit=5000))
+
+
+def test_integer_keys_are_used_as_their_text(queue, monkeypatch):
+    set_tenants(monkeypatch, lambda: [5, "5", 6])
+    ids = enqueue(said(queue, partitions=PATH), "m1") + enqueue(said(queue, partition_key=7), "m2")
+    assert [queue.job(one).partition_key for one in ids] == ["5", "6", "7"]
+
+
+def test_no_tenant(queue, monkeypatch):
+    set_tenants(monkeypatch, list)
+    assert enqueue(said(queue, partitions=PATH), "m1") == []
+
+
+@pytest.mark.parametrize("bad", [True, "", "a\nb", "x" * 256, None], ids=range(5))
+def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad):
+    set_tenants(monkeypatch, lambda: [*map(str, range(BATCH + 1)), bad, "good"])
+    with pytest.raises(ValidationError) as caught:
+        enqueue(said(queue, partitions=PATH), "m1")
+    assert f"{PATH}()[{BATCH + 1}]" in caught.value.path
+    assert queue.stats()["ready"] == 0
+
+
+@pytest.mark.parametrize("found", ["acme", b"acme", None, 3])
+def test_no_keys_at_all(queue, monkeypatch, found):
+    set_tenants(monkeypatch, lambda: found)
+    with invalid("partitions"):
+        enqueue(said(queue, partitions=PATH), "m1")
+
+
+def test_what_it_raises_is_seen(queue, monkeypatch):
+    def broken() -> None:
+        raise LookupError("no tenants today")
+
+    set_tenants(monkeypatch, broken)
+    with pytest.raises(LookupError, match="no tenants today"):
+        enqueue(said(queue, partitions=PATH), "m1")
+
+
+async def later() -> list[str]:
+    return ["acme"]
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "os.listdir",
+        "tenants",
+        "tests.app.tasks.nobody",
+        "tests.app.nowhere.tenants",
+        "tests.app.tasks.LONGEST",
+        PATH,
+        "",
+        7,
+    ],
+)
+def test_partitions_must_be_a_synchronous_function_in_an_installed_app(queue, monkeypatch, path):
+    set_tenants(monkeypatch, later)
+    with invalid("partitions"):
+        enqueue(said(queue, partitions=path), "m1")
+
+
+# -- what is refused ----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("change", "field"),
+    [
+        ({"partitons": PATH}, "partitons"),
+        ({"msg_id": "x"}, "msg_id"),
+        ({"task": None}, "task"),
+        ({"task": TASK[:-1]}, "task"),
+        ({"queue": 5}, "queue"),
+        ({"partitions": PATH}, "partitions"),
+        ({"partition_key": ""}, "partition_key"),
+        ({"partition_key": True}, "partition_key"),
+        ({"args": "abc"}, "args"),
+        ({"kwargs": [1]}, "kwargs"),
+        ({"args": [1, 2]}, "args"),
+        ({"kwargs": {"nothing": 1}}, "args"),
+        ({"weight": 0}, "weight"),
+        ({"priority": 101}, "priority"),
+        ({"delay": -1}, "delay"),
+        ({"task": MESSAGE, "args": [1]}, "args"),
+        ({"task": MESSAGE, "kwargs": {}}, "Report.month"),
+        ({"task": MESSAGE, "kwargs": {"month": 1, "yaer": 2}}, "Report.yaer"),
+    ],
+)
+def test_refused(queue, change, field):
+    with invalid(field):
+        enqueue({**said(queue, partition_key="acme"), **change}, "m1")
+    assert queue.stats()["ready"] == queue.stats()["scheduled"] == 0
+
+
+def test_something_is_missing(queue):
+    with invalid("queue"):
+        enqueue({}, "m1")
+    with invalid("task"):
+        enqueue({"queue": queue.name}, "m1")
+    with invalid("partition_key"):
+        enqueue(said(queue), "m1")
+    with pytest.raises(UnknownQueueError, match=queue.name):
+        enqueue({"queue": queue.name + "x", "task": TASK}, "m1")
+
+
+def test_the_closest_name_is_suggested(queue):
+    def message(name):
+        with invalid("task") as caught:
+            enqueue(said(queue, task=name), "m1")
+        return str(caught.value)
+
+    assert message(TASK[:-1]).count(TASK) > message("unrelated").count(TASK)

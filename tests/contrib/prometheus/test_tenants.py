@@ -1,0 +1,132 @@
+"""Series of tenants: only where asked for, and a bounded number of them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from django.test import RequestFactory
+
+from tests.contract.jobs import put
+from tests.contrib.prometheus.conftest import scrape
+from tests.races.roles import Note
+from vtrr_django import ConfigurationError, Queue
+from vtrr_django.conf import parse
+from vtrr_django.contrib.prometheus import LONGEST_LABEL, VTRRCollector, label_of, metrics
+
+pytestmark = pytest.mark.stores("sqlite")
+
+MANY = 120
+MOST_BYTES = 300_000
+
+
+def publish(queue: Queue, **counts: int) -> None:
+    for key, count in counts.items():
+        for _ in range(count):
+            queue.publish(Note(), partition_key=key)
+
+
+def ask_for(settings: Any, tenants: int) -> None:
+    settings.VTRR = {**settings.VTRR, "METRICS_TENANTS": tenants}
+
+
+def test_no_tenant_is_named_unless_asked_for(make_queue):
+    queue = make_queue()
+    publish(queue, acme=2)
+    found = scrape()
+    assert "acme" not in found.text
+    assert "partition=" not in found.text
+
+
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
+def test_the_first_are_told_apart_and_the_rest_is_one(make_queue, settings):
+    queue = make_queue()
+    ask_for(settings, 2)
+    publish(queue, a=5, b=4, c=2, d=1)
+    first, second, *_ = queue.lease(5)
+    for job in (first, second):
+        assert queue.ack(job, runtime=10.0)
+    queue.measure()
+    found = scrape()
+
+    def of(name: str) -> dict[str, float]:
+        return found.by("partition", name)
+
+    # Leased were one of each, and another one.
+    assert of("vtrr_partition_ready") == {"a": 3, "b": 3, "_other": 1}
+    assert sum(of("vtrr_partition_leased").values()) == 3
+    assert set(of("vtrr_partition_leased")) == {"a", "b", "_other"}
+    assert of("vtrr_partition_worker_seconds") == {"a": 10, "b": 10, "_other": 0}
+
+
+def test_names_of_tenants_are_never_those_of_the_rest(make_queue, settings):
+    queue = make_queue()
+    ask_for(settings, 100)
+    long = "x" * 255
+    odd = 'a"b\\c\u2028{},= \u202e\U0001f600'
+    for count, key in enumerate(("", "_other", "__other", "_none", "other", odd, long), start=1):
+        publish(queue, **{key: count})
+    ready = scrape().by("partition", "vtrr_partition_ready")
+    assert ready.pop(label_of(long)) == 7
+    assert ready == {
+        "_none": 1,
+        "__other": 2,
+        "___other": 3,
+        "__none": 4,
+        "other": 5,
+        odd: 6,
+        "_other": 0,
+    }
+
+
+def test_long_names_are_cut_and_stay_apart():
+    fits = "x" * LONGEST_LABEL
+    assert label_of(fits) == fits
+    labels = {label_of(fits + end) for end in ("y", "z", "y" * 191)}
+    assert len(labels) == 3
+    assert {len(label) for label in labels} == {LONGEST_LABEL + 17}
+
+
+def test_response_size_is_bounded(make_queue, settings):
+    queue = make_queue()
+    publish(queue, acme=1, globex=1)
+    for job in queue.lease(2):
+        assert queue.ack(job)
+    queue.measure()
+    # The longest names there are, of the longest characters.
+    put(queue.engine, *[f"{number:05}" + "\U0001f600" * 250 for number in range(MANY)])
+    for tenants in (0, 100):
+        ask_for(settings, tenants)
+        assert len(metrics(RequestFactory().get("/")).content) < MOST_BYTES
+        found = scrape()
+        assert found.value("vtrr_partitions_waiting", queue=queue.name) == MANY
+        ready = found.by("partition", "vtrr_partition_ready")
+        assert len(ready) == (tenants and tenants + 1)
+        assert sum(ready.values()) == (tenants and MANY)
+
+
+# -- the setting -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("value", [0, 1, 100])
+def test_the_setting(value):
+    assert parse({"METRICS_TENANTS": value}).metrics_tenants == value
+    assert parse({}).metrics_tenants == 0
+
+
+@pytest.mark.parametrize("value", [-1, 101, True, None, "ten", 1.5])
+def test_a_setting_that_is_refused(value):
+    with pytest.raises(ConfigurationError, match="METRICS_TENANTS"):
+        parse({"METRICS_TENANTS": value})
+
+
+@pytest.mark.parametrize("value", [None, 0, 1, 100])
+def test_how_many_a_collector_tells_apart(value):
+    assert list(VTRRCollector([], tenants=value).describe())
+
+
+@pytest.mark.parametrize("value", [-1, 101, 5000, 1.5, True, "ten"])
+def test_how_many_no_collector_tells_apart(value):
+    with pytest.raises(ValueError, match="100") as caught:
+        VTRRCollector(tenants=value)
+    assert repr(value) in str(caught.value)

@@ -1,1 +1,0 @@
-"""The queue in the project's own database: SQLite, PostgreSQL, MariaDB or MySQL."""

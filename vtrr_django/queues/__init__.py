@@ -1,0 +1,1 @@
+"""The ``Queue`` class, which connects tasks to an engine, and the registry of queues."""

@@ -1,0 +1,808 @@
+"""The queue: the one caller of engines.
+
+What cuts across engines happens here, once: validation, ids, waiting for the caller's
+transaction, signals. Verbs say what they did.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from functools import partial
+from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
+
+from asgiref.sync import sync_to_async
+from django.apps import apps
+from django.utils.module_loading import import_string
+
+from vtrr_django import conf
+from vtrr_django.connections import DjangoHooks
+from vtrr_django.domain import values as checks
+from vtrr_django.domain.batches import parts
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.ids import new_job_id, new_job_ids
+from vtrr_django.domain.job import (
+    JobInfo,
+    JobPage,
+    LeasedJob,
+    Outcome,
+    PartitionStats,
+    QueueStats,
+    Reclaimed,
+    Renewal,
+)
+from vtrr_django.domain.messages import encode, message_name
+from vtrr_django.domain.states import State
+from vtrr_django.domain.values import Duration, Key, Timestamp
+from vtrr_django.engines.base import UNSET, Engine, Unset
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.transactions import after_commit
+from vtrr_django.exceptions import (
+    ConfigurationError,
+    StoreUnavailable,
+    UnknownQueueError,
+    ValidationError,
+)
+from vtrr_django.execution.worker_id import process_worker_id
+from vtrr_django.queues import events
+from vtrr_django.queues.dispatch import Dispatcher, load_dispatcher
+from vtrr_django.queues.enqueue import bring_back, lock_for_writing, store, store_once
+from vtrr_django.stats.held import goes_on, holds_back
+from vtrr_django.stats.recorder import Recorder
+from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
+from vtrr_django.tasks.registry import TaskRegistry
+from vtrr_django.tasks.task import Runnable, Task
+from vtrr_django.tasks.validation import copy_of, declared_shares, jobs_from_items, new_job
+from vtrr_django.worker.worker import Worker
+
+if TYPE_CHECKING:
+    from vtrr_django.stats.reader import Reader
+
+logger = logging.getLogger("vtrr_django.queue")
+
+MOST_PER_LEASE = 1000
+MAX_PER_REQUEUE = 1_000_000
+
+BATCH = 500
+"""Jobs of many partitions that are stored at once."""
+
+MOST_PER_PAGE = 1000
+"""Jobs in one page of :meth:`Queue.jobs`."""
+
+_LIVE = {state.name.lower(): state for state in (State.READY, State.SCHEDULED, State.LEASED)}
+
+
+_queues: WeakSet[Queue] = WeakSet()
+
+
+def _begin_anew() -> None:
+    """Renew the locks in a forked process: a thread may have held one that was not forked."""
+    for queue in list(_queues):
+        queue._lock = threading.Lock()
+
+
+at_fork(after_in_child=_begin_anew)
+
+
+class Queue(TaskRegistry, FinishMixin):
+    """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
+
+    The API calls a tenant a partition and identifies it by its ``partition_key``.
+    """
+
+    def __init__(self, name: str, config: QueueConfig | None = None) -> None:
+        super().__init__(name)
+        self._fixed_config = config
+        self._engine: Engine | None = None
+        self._dispatcher: Dispatcher | None = None
+        self._lock = threading.Lock()
+        self.recorder = Recorder()
+        _queues.add(self)
+
+    def __repr__(self) -> str:
+        return f"<Queue {self.name!r}>"
+
+    # -- settings and store --------------------------------------------------------
+
+    @property
+    def config(self) -> QueueConfig:
+        """The queue's current settings.
+
+        Raises:
+            UnknownQueueError: The queue is not configured.
+            ConfigurationError: ``settings.VTRR`` is invalid.
+        """
+        return self._fixed_config or conf.get_config(self.name)
+
+    @property
+    def engine(self) -> Engine:
+        """The storage engine. It is recreated when the settings change."""
+        config = self.config
+        engine = self._engine
+        if engine is None or engine.config is not config:
+            with self._lock:  # another thread may have come first
+                engine = self._engine
+                if engine is None or engine.config is not config:
+                    engine = self._adopt(_engine_class(config.engine)(self.name, config))
+        return engine
+
+    def _database(self) -> Store:
+        """Return the database that holds the queue's statistics."""
+        return Store(self.config.database)
+
+    def _adopt(self, engine: Engine) -> Engine:
+        """Make an engine the queue's; nobody sees it without its hooks."""
+        engine.on_reclaimed = self._on_reclaimed
+        engine.on_left_undone = self._on_left_undone
+        engine.shares_of = self._declared_shares
+        self._engine = engine
+        return engine
+
+    def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
+        self.recorder.reclaimed(jobs)
+        events.reclaimed(self, jobs)
+
+    def _on_left_undone(self, error: Exception) -> None:
+        logger.warning(
+            "Cleanup failed on queue %s after jobs were leased or finished. The next reclaim "
+            "will complete it. Error: %s",
+            self.name,
+            error,
+            exc_info=error,
+        )
+
+    @property
+    def dispatcher(self) -> Dispatcher | None:
+        """The object that sends Celery triggers, or None if ``vtrr_worker`` runs the queue.
+
+        Raises:
+            ConfigurationError: The queue needs Celery, which is not installed.
+        """
+        if self.config.celery_queue is None:
+            return None
+        if self._dispatcher is None:
+            with self._lock:
+                if self._dispatcher is None:
+                    self._dispatcher = load_dispatcher(self)
+        return self._dispatcher
+
+    def attach(self) -> None:
+        """Register the queue's task with Celery, if Celery runs the queue.
+
+        This happens automatically once the apps are ready. It is safe to call again.
+
+        Raises:
+            ValueError: Celery runs the queue and it has more than one task.
+        """
+        dispatcher = None if self._celery_queue() is None else self.dispatcher
+        if dispatcher is not None:
+            self._refuse_several(self._runnables)
+            for runnable in list(self._runnables.values()):
+                dispatcher.attach(runnable)
+
+    # -- declaring -----------------------------------------------------------------
+
+    def _register(self, runnable: Runnable) -> None:
+        if not apps.ready:
+            # An import reads no settings: they may name what the module that declares imports.
+            super()._register(runnable)
+            _unattached[self] = None
+            return
+        self._refuse_several([*self._runnables, runnable.name])
+        super()._register(runnable)
+        self.attach()
+
+    def _refuse_several(self, names: Iterable[str]) -> None:
+        first, *others = dict.fromkeys(names) or [""]
+        celery_queue = self._celery_queue() if others else None
+        if celery_queue is not None:
+            raise ValueError(
+                f"Cannot register {others[0]!r} because queue {self.name!r} already has the task "
+                f"{first!r}. A queue that Celery runs (CELERY_QUEUE={celery_queue!r}) can have "
+                "only one task. Use a separate queue, or set CELERY_QUEUE to None and run "
+                "vtrr_worker."
+            )
+
+    def _celery_queue(self) -> str | None:
+        try:
+            return self.config.celery_queue
+        except UnknownQueueError:
+            # Said at the queue's first use; an import must not fail over it.
+            return None
+
+    # -- coming in -----------------------------------------------------------------
+
+    def publish(
+        self,
+        message: object,
+        *,
+        partition_key: Key = "",
+        weight: int = 1,
+        priority: int = 0,
+        delay: Duration | None = None,
+        scheduled_at: Timestamp | None = None,
+        msg_id: Key | None = None,
+        parent_id: Key | None = None,
+        id: Key | None = None,
+        on_commit: bool | None = None,
+    ) -> str:
+        """Enqueue a dataclass instance for its handler and return the job's id.
+
+        Messages without a ``partition_key`` share the tenant ``""``. See :meth:`Task.enqueue`
+        for the other arguments and the exceptions.
+        """
+        item = {
+            "kwargs": encode(message),
+            "weight": weight,
+            "priority": priority,
+            "delay": delay,
+            "scheduled_at": scheduled_at,
+            "msg_id": msg_id,
+            "parent_id": parent_id,
+            "id": id,
+        }
+        partition_key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        name = message_name(type(message))
+        job = new_job(
+            name,
+            item,
+            partition_key,
+            fresh_id=new_job_id(),
+            max_bytes=self.config.max_payload_bytes,
+        )
+        return store(self, [job], on_commit)[0]
+
+    def put(
+        self,
+        task: Task,
+        items: Sequence[Mapping[str, Any]],
+        partition_key: Key,
+        *,
+        path: str = "",
+        on_commit: bool | None = None,
+    ) -> list[str]:
+        """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
+        partition_key = checks.check_partition_key(partition_key, "partition_key", required=True)
+        most = self.config.max_payload_bytes
+        jobs = []
+        for index, (item, fresh_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
+            where = f"{path}[{index}]" if path else ""
+            job = new_job(
+                task.name, item, partition_key, fresh_id=fresh_id, max_bytes=most, path=where
+            )
+            task.check_call(item.get("args", ()), item.get("kwargs", {}), where)
+            jobs.append(job)
+        return store(self, jobs, on_commit) if jobs else []
+
+    def put_each(self, name: str, items: Sequence[tuple[str, Mapping[str, Any]]]) -> list[str]:
+        """Validate jobs for many tenants, enqueue them in batches and return their ids.
+
+        Args:
+            name: The task or message name. Arguments are not checked against its signature.
+            items: Pairs of a validated partition key and a dict as in :meth:`Task.queue`.
+
+        Raises:
+            ValidationError: An item is invalid. Nothing was stored.
+            StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
+        """
+        most = self.config.max_payload_bytes
+        jobs = [
+            new_job(name, item, key, fresh_id=fresh_id, max_bytes=most)
+            for (key, item), fresh_id in zip(items, new_job_ids(len(items)), strict=True)
+        ]
+        return [job_id for batch in parts(jobs, BATCH) for job_id in store(self, batch, None)]
+
+    def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
+        """Atomically enqueue jobs for any tasks and tenants, and return their ids.
+
+        Args:
+            items: Dicts as in :meth:`Task.queue`, each with a ``task`` name and an optional
+                ``partition_key``. The task doesn't have to be registered in this process.
+            path: The name of the list in error messages. Leave it empty for a single item.
+
+        Raises:
+            ValidationError: An item is invalid. Nothing was stored.
+            DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
+            StoreUnavailable: The database or Redis is unavailable.
+        """
+        jobs = jobs_from_items(items, max_bytes=self.config.max_payload_bytes, path=path)
+        return store(self, jobs, None) if jobs else []
+
+    def take_over(self, task_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        """Import a vtrr-queue job for tenant ``""`` immediately and return its id.
+
+        Raises:
+            ValidationError: The arguments cannot be stored as JSON.
+        """
+        item = {"args": args, "kwargs": kwargs}
+        most = self.config.max_payload_bytes
+        job = new_job(task_name, item, "", fresh_id=new_job_id(), max_bytes=most)
+        return store(self, [job], on_commit=False)[0]
+
+    # -- running -------------------------------------------------------------------
+
+    def lease(
+        self, n: int = 1, worker_id: Key | None = None, *, lease_seconds: Duration | None = None
+    ) -> list[LeasedJob]:
+        """Lease up to ``n`` jobs in fair order. Return an empty list if none can run.
+
+        Call :meth:`ack`, :meth:`fail`, :meth:`retry`, :meth:`snooze`, :meth:`release` or
+        :meth:`renew` for each job before its lease expires. Otherwise it is reclaimed.
+
+        Args:
+            n: The maximum number of jobs, 1 to 1,000.
+            worker_id: The worker name to record. Defaults to a name for this process.
+            lease_seconds: The length of the leases. Defaults to ``LEASE_SECONDS``.
+        """
+        checks.check_integer(n, "n", 1, MOST_PER_LEASE)
+        worker_id, seconds = self._own_id(worker_id), self._lease_seconds(lease_seconds)
+        jobs = self.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
+        self.recorder.leased(jobs, worker_id, seconds)
+        return jobs
+
+    def _lease_seconds(self, given: Duration | None) -> float:
+        if given is None:
+            return self.config.lease_seconds
+        return checks.check_seconds(given, "lease_seconds", 1, checks.MAX_DELAY)
+
+    def _own_id(self, worker_id: Key | None) -> str:
+        if worker_id is None:
+            return process_worker_id()
+        return checks.check_worker_id(worker_id, "worker_id")
+
+    def renew(
+        self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
+    ) -> bool:
+        """Make a lease expire ``lease_seconds`` from now. Return False if it was lost.
+
+        ``lease_seconds`` defaults to ``LEASE_SECONDS``.
+        """
+        return self.renew_many([renewal(job, runtime)], self._lease_seconds(lease_seconds))[0]
+
+    def renew_many(
+        self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
+    ) -> list[bool]:
+        """Renew several leases in one transaction. See :meth:`renew`."""
+        seconds = (
+            self.config.lease_seconds if lease_seconds is None else checks.as_seconds(lease_seconds)
+        )
+        done = self.engine.renew(renewals, lease_seconds=seconds)
+        self.recorder.renewed(renewals, done, seconds)
+        return done
+
+    def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
+        """Save job outcomes. Return a boolean for each, which is False if its lease was lost."""
+        done = self.engine.finish(outcomes)
+        names = self.recorder.finished(outcomes, done)
+        events.finished(self, outcomes, done, names, worker_id="")
+        self.dispatch_after(outcomes, done)
+        return done
+
+    def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
+        """Send Celery triggers for jobs that can run now that these leases have ended.
+
+        :meth:`finish_and_lease` doesn't do this, because its caller may run those jobs itself.
+        """
+        ended = [outcome for outcome, accepted in zip(outcomes, done, strict=True) if accepted]
+        if not ended or (dispatcher := self.dispatcher) is None:
+            return
+        # Whatever the end, it may have freed a place below a partition's limit.
+        self._after_commit(partial(dispatcher.dispatch, len(ended)))
+        for delay in sorted({outcome.delay for outcome in ended if outcome.delay}):
+            self._after_commit(partial(dispatcher.wake, delay))
+
+    def _after_commit(self, call: Callable[[], object]) -> None:
+        after_commit(self.engine.transaction_alias, call)
+
+    def finish_and_lease(
+        self,
+        outcomes: Sequence[Outcome],
+        n: int,
+        *,
+        worker_id: str,
+        lease_seconds: Duration | None = None,
+    ) -> tuple[list[bool], list[LeasedJob]]:
+        """Save outcomes and lease up to ``n`` more jobs in one transaction. Workers call this."""
+        seconds = self._lease_seconds(lease_seconds)
+        done, jobs = self.engine.finish_and_lease(
+            outcomes, n, worker_id=worker_id, lease_seconds=seconds
+        )
+        names = self.recorder.finished(outcomes, done)
+        self.recorder.leased(jobs, worker_id, seconds)
+        events.finished(self, outcomes, done, names, worker_id=worker_id)
+        return done, jobs
+
+    def job_started(self, job: LeasedJob, worker_id: str) -> None:
+        """Send the ``job_started`` signal. Workers call this."""
+        events.started(self, job, worker_id)
+
+    def worker(
+        self,
+        *,
+        concurrency: int = 1,
+        poll_interval: Duration = 0.5,
+        backoff_interval: Duration = 2.0,
+        max_empty: int = 4,
+        **more: Any,
+    ) -> Worker:
+        """Return a worker for this queue.
+
+        Args:
+            concurrency: The number of threads that run jobs.
+            poll_interval: Seconds between polls while the queue is empty.
+            backoff_interval: Seconds between polls after ``max_empty`` empty polls.
+            max_empty: The number of empty polls before the worker slows down.
+            more: Other arguments for :class:`~vtrr_django.worker.worker.Worker`.
+        """
+        more.setdefault("hooks", DjangoHooks())
+        return Worker(
+            [self],
+            concurrency=concurrency,
+            poll_interval=poll_interval,
+            backoff_interval=backoff_interval,
+            max_empty=max_empty,
+            **more,
+        )
+
+    # -- upkeep --------------------------------------------------------------------
+
+    def reclaim(self) -> int:
+        """Reclaim expired leases and make due jobs ready. Return the number of expired leases."""
+        reclaimed = self.engine.reclaim()
+        self.recorder.looked()
+        return len(reclaimed)
+
+    def reclaim_and_dispatch(self) -> int:
+        """Call :meth:`reclaim`, then send triggers for ready jobs if Celery runs the queue.
+
+        Return the number of expired leases.
+        """
+        _ = self.dispatcher  # what it may lack is said before the first write; so below
+        reclaimed = self.reclaim()
+        self._dispatch_waiting()
+        return reclaimed
+
+    def _dispatch_waiting(self) -> None:
+        if (dispatcher := self.dispatcher) is not None:
+            self._after_commit(dispatcher.dispatch_waiting)
+
+    def archive(self) -> int:
+        """Move finished jobs from Redis to the history tables and return their number.
+
+        Workers call this every second. Database queues write their history immediately.
+        """
+        return self.engine.archive()
+
+    def prune(self) -> dict[str, int]:
+        """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
+        return self.engine.prune()
+
+    def measure(self, worker_id: Key = "", *, beat: bool = False) -> None:
+        """Save this process's statistics, and sample the queue's size once a minute.
+
+        The admin, metrics and health checks use this data. Workers call this every few seconds,
+        and ``vtrr_reclaim`` and Celery beat call it on each run.
+
+        Args:
+            worker_id: A worker to record as alive, if any.
+            beat: Whether Celery beat caused the call.
+
+        Raises:
+            StoreUnavailable: The database or Redis is unavailable. Unsaved statistics are kept
+                for the next call.
+        """
+        # Not at the top: a queue is imported before models may be.
+        from vtrr_django.stats.writer import TOP_BACKLOGS, Told, Writer
+
+        worker_id = (
+            checks.check_worker_id(worker_id, "worker_id") if checks.as_text(worker_id) else ""
+        )
+        keeper = Writer(self.name, self._database())
+        holding = self.recorder.holding()
+        counted = self.recorder.take()
+        try:
+            minute = keeper.add(
+                Told(counted=counted, holding=holding, worker_id=worker_id, beat=beat)
+            )
+        except BaseException:
+            self.recorder.put_back(counted)
+            raise
+        if minute is not None:
+            engine = self.engine
+            keeper.note(minute, engine.depth(), engine.partitions(limit=TOP_BACKLOGS))
+
+    # -- steering ------------------------------------------------------------------
+
+    def pause(self, partition_key: Key | None = None) -> None:
+        """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
+        key = _checked_key(partition_key)
+        lock_for_writing(self.engine)
+        self.engine.pause(key, shares=self._shares_of(key))
+
+    def resume(self, partition_key: Key | None = None) -> None:
+        """Resume the queue, or one tenant, after :meth:`pause`."""
+        key, _ = _checked_key(partition_key), self.dispatcher
+        lock_for_writing(self.engine)
+        held = holds_back(self.engine, key)
+        self.engine.resume(key, shares=self._shares_of(key))
+        self._go_on(key, held=held)
+
+    def set_partition(
+        self,
+        partition_key: Key,
+        *,
+        share: float | Decimal | Unset | None = UNSET,
+        limit: int | Unset | None = UNSET,
+    ) -> None:
+        """Set a tenant's share or concurrency limit. The change also applies to waiting jobs.
+
+        Args:
+            partition_key: The tenant.
+            share: Its share relative to other tenants. None restores the ``SHARES`` setting.
+            limit: Its maximum number of running jobs. None restores ``PARTITION_LIMIT``.
+        """
+        if share is not None and not isinstance(share, Unset):
+            share = checks.check_share(share, "share")
+        if not isinstance(limit, Unset):
+            limit = checks.check_limit(limit, "limit")
+        key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        _ = self.dispatcher
+        lock_for_writing(self.engine)
+        held = not isinstance(limit, Unset) and holds_back(self.engine, key)
+        self.engine.set_partition(key, share=share, limit=limit, shares=self._shares_of(key))
+        self._go_on(key, held=held)
+
+    def _go_on(self, key: str | None, *, held: bool) -> None:
+        """Have jobs run that may run from now on; ``held``: some could not until now."""
+        if held:
+            self._after_commit(partial(self._note_resumed, key))
+        self._dispatch_waiting()
+
+    def _note_resumed(self, key: str | None) -> None:
+        from vtrr_django.stats.writer import Writer  # as in measure()
+
+        try:
+            if goes_on(self.engine, key):
+                Writer(self.name, self._database()).note_resumed()
+        except StoreUnavailable as error:
+            # It is done all the same: a health check may blame workers for a few seconds.
+            logger.warning(
+                "Jobs on queue %s were resumed, but the time could not be recorded for health "
+                "checks: %s",
+                self.name,
+                error,
+            )
+
+    def _shares_of(self, key: str | None) -> dict[str, float]:
+        return {} if key is None else self._declared_shares([key])
+
+    def _declared_shares(self, partition_keys: Collection[str]) -> dict[str, float]:
+        """Return what ``SHARES`` says in the midst of other work, which does not fail over it.
+
+        The next enqueue asks again, and fails over it.
+        """
+        try:
+            return declared_shares(self.config.shares, partition_keys)
+        except (ConfigurationError, ValidationError) as error:
+            logger.error(
+                "Could not read SHARES for queue %s. Tenants keep their previous share, or 1, "
+                "until their next enqueue. Error: %s",
+                self.name,
+                error,
+                exc_info=error,
+            )
+            return {}
+
+    def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
+        """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
+        return self.engine.cancel(_checked_ids(ids))
+
+    def purge(self, partition_key: Key | None = None) -> int:
+        """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
+        return self.engine.purge(_checked_key(partition_key))
+
+    def requeue(
+        self,
+        ids: Key | Iterable[Key] | None = None,
+        *,
+        limit: int = 1000,
+        partition_key: Key | None = None,
+    ) -> list[str]:
+        """Requeue failed jobs with their retry counts reset, and return their ids.
+
+        Jobs keep their ids. A job loses its ``msg_id`` if a waiting or running job has the same
+        one. If a job with the same id is already waiting or running, the failed job is deleted
+        and its id is not returned. Jobs that another process is requeuing are skipped.
+
+        Args:
+            ids: The failed jobs to requeue. Other ids are ignored. By default, the oldest failed
+                jobs are requeued.
+            limit: The maximum number of jobs to requeue without ``ids``, 1 to 1,000,000.
+            partition_key: Requeue only this tenant's jobs. Cannot be combined with ``ids``.
+
+        Raises:
+            ValidationError: An argument is invalid, or ``SHARES`` returned an invalid share.
+            ConfigurationError: The ``SHARES`` function raised an exception.
+            StoreUnavailable: The database or Redis is unavailable. The exception's ``done`` is
+                the number of jobs already requeued.
+        """
+        checks.check_integer(limit, "limit", 1, MAX_PER_REQUEUE)
+        key = _checked_key(partition_key)
+        if ids is not None and key is not None:
+            raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
+        requeued = bring_back(self, None if ids is None else _checked_ids(ids), limit, key)
+        if requeued and (dispatcher := self.dispatcher) is not None:
+            self._after_commit(partial(dispatcher.dispatch, len(requeued)))
+        return requeued
+
+    def discard(self, ids: Key | Iterable[Key]) -> list[str]:
+        """Permanently delete failed jobs and return the deleted ids.
+
+        A job that is waiting or running again stays in the queue, and its id is not returned.
+        The record of its earlier failure is deleted.
+        """
+        return self.engine.discard(_checked_ids(ids))
+
+    def copy(self, ids: Key | Iterable[Key], *, once: Key | None = None) -> list[str]:
+        """Enqueue copies of failed jobs and return the new ids. The failed jobs are kept.
+
+        A copy has the original's task, arguments, tenant, weight and priority. Its
+        ``parent_id`` is the original's id, and it has no ``msg_id``. Transactions work as for
+        any enqueue.
+
+        Args:
+            ids: The failed jobs to copy. Other ids are ignored, and so are jobs that are waiting
+                or running again.
+            once: An idempotency key. Copying a job again with the same key returns the first
+                copy, as long as that copy is in the queue or its history.
+
+        Raises:
+            ValidationError: A failed job's data is corrupt. Nothing was enqueued.
+            DuplicateJobError: A failed job has changed since it was copied with this key.
+        """
+        wanted = _checked_ids(ids)
+        lock_for_writing(self.engine)
+        live = self.engine.live_ids(wanted)
+        letters = self.engine.dead_letters([job_id for job_id in wanted if job_id not in live])
+        copies = [
+            copy_of(letter, fresh_id, once)
+            for letter, fresh_id in zip(letters, new_job_ids(len(letters)), strict=True)
+        ]
+        return store_once(self, copies, None) if copies else []
+
+    # -- looking -------------------------------------------------------------------
+
+    def jobs(
+        self,
+        state: str = "ready",
+        *,
+        partition_key: Key | None = None,
+        after: str | None = None,
+        limit: int = 50,
+    ) -> JobPage:
+        """Return a page of ready, scheduled or running jobs.
+
+        Ready jobs are grouped by tenant, in the order they will run. Scheduled jobs are ordered
+        by due time, and running jobs by lease expiry. A page takes bounded time in a queue of
+        any size. Jobs that change state between pages may be missed or repeated. A page of one
+        tenant's scheduled or running jobs can be short or empty and still have a next page.
+
+        Args:
+            state: "ready", "scheduled" or "leased" (running).
+            partition_key: Return only this tenant's jobs.
+            after: The ``next`` value of the previous page. Omit it for the first page.
+            limit: The maximum page size, 1 to 1,000.
+
+        Raises:
+            ValidationError: An argument is invalid.
+        """
+        if not isinstance(state, str) or state not in _LIVE:
+            raise ValidationError(
+                "state", f"Must be one of {', '.join(_LIVE)}, not {checks.describe(state)}."
+            )
+        checks.check_integer(limit, "limit", 1, MOST_PER_PAGE)
+        key = _checked_key(partition_key)
+        return self.engine.jobs(_LIVE[state], partition_key=key, after=after, limit=limit)
+
+    def job(self, job_id: Key) -> JobInfo | None:
+        """Return the ready, scheduled or running job with this id, or None."""
+        return self.engine.job(checks.check_lookup_id(job_id, "job_id"))
+
+    def depth(self) -> QueueStats:
+        """Count ready, scheduled and running jobs, and the tenants that are waiting.
+
+        This doesn't query the history, so the fields for finished jobs are zero or empty.
+        """
+        return self.engine.depth()
+
+    def stats(self) -> dict[str, Any]:
+        """Return the queue's counts and most recent runs and failures.
+
+        Keys: ``queue engine paused ready claimed scheduled failed completed
+        partitions_waiting oldest_ready_at oldest_wait_seconds recent_failures recent_runs``.
+        """
+        stats = self.engine.stats()
+        return {
+            "queue": self.name,
+            "engine": self.config.engine,
+            "paused": stats.paused,
+            "ready": stats.ready,
+            "claimed": stats.leased,
+            "scheduled": stats.scheduled,
+            "failed": stats.failed,
+            "completed": stats.completed,
+            "partitions_waiting": stats.partitions_waiting,
+            "oldest_ready_at": stats.oldest_ready_at,
+            "oldest_wait_seconds": stats.oldest_wait_seconds,
+            "recent_failures": stats.recent_failures,
+            "recent_runs": stats.recent_runs,
+        }
+
+    @property
+    def figures(self) -> Reader:
+        """A reader for the statistics that :meth:`measure` has saved."""
+        from vtrr_django.stats.reader import Reader  # as in measure()
+
+        return Reader(self.name, self._database())
+
+    def partitions(
+        self, partition_key: Key | None = None, *, limit: int = 1000
+    ) -> list[PartitionStats]:
+        """Return tenants with unfinished jobs or their own settings, most ready jobs first."""
+        return self.engine.partitions(partition_key=_checked_key(partition_key), limit=limit)
+
+    async def apublish(self, message: object, **options: Any) -> str:
+        """Asynchronous version of :meth:`publish`."""
+        return await sync_to_async(self.publish)(message, **options)
+
+    async def astats(self) -> dict[str, Any]:
+        """Asynchronous version of :meth:`stats`."""
+        return await sync_to_async(self.stats)()
+
+
+_unattached: dict[Queue, None] = {}
+"""Queues of which something was declared before the apps were ready."""
+
+
+def attach_all() -> None:
+    """Make known to Celery what was declared before the apps were ready, now that they are.
+
+    Raises:
+        ValueError: Celery runs a queue that has several tasks.
+    """
+    while _unattached:
+        queue, _ = _unattached.popitem()
+        # What is wrong in settings is said by the checks, and at the queue's first use.
+        with suppress(ConfigurationError):
+            queue.attach()
+
+
+def _engine_class(name: str) -> type[Engine]:
+    try:
+        found = import_string(conf.ENGINES.get(name, name))
+    except ImportError as error:
+        raise ConfigurationError(
+            f"Could not import ENGINE {name!r}. Check its name and dependencies. Error: {error}"
+        ) from error
+    if not (isinstance(found, type) and issubclass(found, Engine)):
+        raise ConfigurationError(f"ENGINE {name!r} must be an Engine subclass, not {found!r}.")
+    return found
+
+
+def _checked_key(partition_key: Key | None) -> str | None:
+    if partition_key is None:
+        return None
+    return checks.check_partition_key(partition_key, "partition_key", required=False)
+
+
+def _checked_ids(ids: object) -> list[str]:
+    # Iterating over bytes would yield integers, and those are valid ids.
+    text = isinstance(ids, (str, bytes, bytearray, memoryview))
+    given = ids if isinstance(ids, Iterable) and not text else [ids]
+    checked = [checks.check_lookup_id(one, f"ids[{index}]") for index, one in enumerate(given)]
+    return list(dict.fromkeys(checked))

@@ -1,0 +1,156 @@
+"""The verbs that end a lease: of a queue of this process, or of one behind HTTP."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from typing import Protocol
+
+from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.values import Duration, as_text, check_delay, describe
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.execution.error_text import MAX_REASON, describe_exception, storable
+
+
+class Leased(Protocol):
+    """Anything that names a lease: its job and its token."""
+
+    @property
+    def id(self) -> str: ...
+    @property
+    def token(self) -> str: ...
+
+
+class FinishMixin(ABC):
+    """One verb for each way in which a lease may end."""
+
+    @abstractmethod
+    def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
+        """Save job outcomes. Return a boolean for each, which is False if its lease was lost."""
+
+    def ack(self, job: Leased, *, runtime: Duration | None = None) -> bool:
+        """Mark a leased job as completed. Return False if the lease was lost.
+
+        ``runtime`` is the job's run time in seconds. It defaults to the age of the lease.
+        """
+        return self.finish([_outcome(OutcomeKind.ACK, job, runtime=runtime)])[0]
+
+    def fail(
+        self, job: Leased, reason: str | BaseException, *, runtime: Duration | None = None
+    ) -> bool:
+        """Mark a leased job as failed, without retrying it. Return False if the lease was lost.
+
+        ``reason`` is a message or an exception. An exception's traceback is stored too.
+        """
+        return self.finish([_outcome(OutcomeKind.FAIL, job, reason=reason, runtime=runtime)])[0]
+
+    def retry(
+        self,
+        job: Leased,
+        delay: Duration = 0.0,
+        *,
+        reason: str | BaseException = "",
+        runtime: Duration | None = None,
+    ) -> bool:
+        """Retry a leased job in ``delay`` seconds. Return False if the lease was lost."""
+        outcome = _outcome(OutcomeKind.RETRY, job, delay=delay, reason=reason, runtime=runtime)
+        return self.finish([outcome])[0]
+
+    def snooze(
+        self, job: Leased, delay: Duration = 0.0, *, runtime: Duration | None = None
+    ) -> bool:
+        """Run a leased job again in ``delay`` seconds without using a retry.
+
+        Return False if the lease was lost.
+        """
+        return self.finish([_outcome(OutcomeKind.SNOOZE, job, delay=delay, runtime=runtime)])[0]
+
+    def release(self, job: Leased) -> bool:
+        """Put a leased job back at its previous position without using a retry.
+
+        Return False if the lease was lost.
+        """
+        return self.finish([_outcome(OutcomeKind.RELEASE, job)])[0]
+
+
+class AsyncFinishMixin(ABC):
+    """The same verbs, with an ``a`` in front, from async code."""
+
+    @abstractmethod
+    async def afinish(self, outcomes: Sequence[Outcome]) -> list[bool]:
+        """Asynchronous version of :meth:`Ending.finish`."""
+
+    async def aack(self, job: Leased, *, runtime: Duration | None = None) -> bool:
+        """Asynchronous version of :meth:`Ending.ack`."""
+        return (await self.afinish([_outcome(OutcomeKind.ACK, job, runtime=runtime)]))[0]
+
+    async def afail(
+        self, job: Leased, reason: str | BaseException, *, runtime: Duration | None = None
+    ) -> bool:
+        """Asynchronous version of :meth:`Ending.fail`."""
+        outcome = _outcome(OutcomeKind.FAIL, job, reason=reason, runtime=runtime)
+        return (await self.afinish([outcome]))[0]
+
+    async def aretry(
+        self,
+        job: Leased,
+        delay: Duration = 0.0,
+        *,
+        reason: str | BaseException = "",
+        runtime: Duration | None = None,
+    ) -> bool:
+        """Asynchronous version of :meth:`Ending.retry`."""
+        outcome = _outcome(OutcomeKind.RETRY, job, delay=delay, reason=reason, runtime=runtime)
+        return (await self.afinish([outcome]))[0]
+
+    async def asnooze(
+        self, job: Leased, delay: Duration = 0.0, *, runtime: Duration | None = None
+    ) -> bool:
+        """Asynchronous version of :meth:`Ending.snooze`."""
+        outcome = _outcome(OutcomeKind.SNOOZE, job, delay=delay, runtime=runtime)
+        return (await self.afinish([outcome]))[0]
+
+    async def arelease(self, job: Leased) -> bool:
+        """Asynchronous version of :meth:`Ending.release`."""
+        return (await self.afinish([_outcome(OutcomeKind.RELEASE, job)]))[0]
+
+
+def renewal(job: Leased, runtime: Duration | None) -> Renewal:
+    """Return the renewal for a leased job.
+
+    Raises:
+        ValidationError: ``job`` is not a leased job, or ``runtime`` is not a duration.
+    """
+    return Renewal(job_id=_leased_id(job), token=job.token, runtime=_runtime(runtime))
+
+
+def _leased_id(job: object) -> str:
+    job_id = as_text(getattr(job, "id", None))
+    if not isinstance(job_id, str) or not isinstance(getattr(job, "token", None), str):
+        raise ValidationError(
+            "job",
+            f"Must be a leased job or an object with its id and token, not {describe(job)}.",
+        )
+    return job_id
+
+
+def _runtime(runtime: Duration | None) -> float | None:
+    return None if runtime is None else check_delay(runtime, "runtime")
+
+
+def _outcome(
+    kind: OutcomeKind,
+    job: Leased,
+    *,
+    delay: Duration = 0.0,
+    reason: str | BaseException = "",
+    runtime: Duration | None = None,
+) -> Outcome:
+    job_id = _leased_id(job)
+    delay = check_delay(delay, "delay")
+    runtime = _runtime(runtime)
+    if isinstance(reason, BaseException):
+        told = describe_exception(reason)
+    else:
+        told = {"reason": storable(str(reason), MAX_REASON)}
+    return Outcome(kind=kind, job_id=job_id, token=job.token, delay=delay, runtime=runtime, **told)

@@ -1,0 +1,138 @@
+"""Declaring tasks and handlers on a queue: on one of this process, or on one behind HTTP."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, overload
+
+from asgiref.sync import sync_to_async
+
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.values import Key, describe
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
+
+
+class TaskRegistry(ABC):
+    """The tasks and handlers of one queue, by name."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self._runnables: dict[str, Runnable] = {}
+
+    @property
+    @abstractmethod
+    def config(self) -> QueueConfig:
+        """The queue's settings."""
+
+    @abstractmethod
+    def put(
+        self,
+        task: Task,
+        items: Sequence[Mapping[str, Any]],
+        partition_key: Key,
+        *,
+        path: str = "",
+        on_commit: bool | None = None,
+    ) -> list[str]:
+        """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
+
+    async def aput(
+        self,
+        task: Task,
+        items: Sequence[Mapping[str, Any]],
+        partition_key: Key,
+        *,
+        path: str = "",
+        on_commit: bool | None = None,
+    ) -> list[str]:
+        """Asynchronous version of :meth:`put`."""
+        put = sync_to_async(self.put)
+        return await put(task, items, partition_key, path=path, on_commit=on_commit)
+
+    @property
+    def runnables(self) -> Mapping[str, Runnable]:
+        """The tasks and handlers that are registered in this process, by name."""
+        return self._runnables
+
+    def resolve(self, task_name: str) -> Runnable | None:
+        """Return the task or handler of that name, or None."""
+        return self._runnables.get(task_name)
+
+    @overload
+    def task(self, function: Callable[..., Any], /) -> Task: ...
+    @overload
+    def task(self, /, **options: Any) -> Callable[[Callable[..., Any]], Task]: ...
+    def task(
+        self, function: Callable[..., Any] | None = None, /, **options: Any
+    ) -> Task | Callable[[Callable[..., Any]], Task]:
+        """Register a function as a task. Its first argument must be ``self``.
+
+        Use it as ``@queue.task``, or with options, as in ``@queue.task(max_retries=5)``.
+
+        Raises:
+            TypeError: An option is not supported, or the function has no ``self`` argument.
+            ValidationError: An option has an invalid value.
+            ValueError: The name is already registered, or Celery runs the queue and it already
+                has a task. During startup, ``django.setup()`` raises the latter error.
+        """
+        checked = TaskOptions.of(options)
+
+        def decorate(function: Callable[..., Any]) -> Task:
+            task = Task(self, function, checked)
+            self._register(task)
+            return task
+
+        return decorate if function is None else decorate(function)
+
+    def handler(
+        self,
+        function: Callable[[Any], Any] | None = None,
+        /,
+        *,
+        fn: Callable[[Any], Any] | None = None,
+        policy: RetryPolicy | None = None,
+        **options: Any,
+    ) -> Any:
+        """Register a function as the handler for the dataclass that annotates its argument.
+
+        Args:
+            function: The function, when the decorator is used without parentheses.
+            fn: The function as a keyword argument, as in liteworks.
+            policy: The retry policy. Defaults to the queue's ``RETRY`` setting.
+            options: Task options, such as ``time_limit``.
+
+        Raises:
+            TypeError: An option is not supported, or the argument is not annotated.
+            ValidationError: An option or the policy is invalid, or a field of the dataclass
+                cannot be stored as JSON.
+            ValueError: The dataclass already has a handler.
+        """
+        if fn is not None:
+            if function is not None:
+                raise TypeError("Pass the handler either positionally or as fn, not both.")
+            function = fn
+        checked = TaskOptions.of(options)
+        if policy is not None and not isinstance(policy, RetryPolicy):
+            raise ValidationError(
+                "policy", f"Must be a RetryPolicy or None, not {describe(policy)}."
+            )
+
+        def decorate(function: Callable[[Any], Any]) -> Handler:
+            handler = Handler(self, function, checked, policy)
+            self._register(handler)
+            return handler
+
+        return decorate if function is None else decorate(function)
+
+    def _register(self, runnable: Runnable) -> None:
+        known = self._runnables.get(runnable.name)
+        if known is not None and not same_function(known, runnable):
+            raise ValueError(
+                f"A task or handler named {runnable.name!r} is already registered on queue "
+                f"{self.name!r}. Rename one of them or use another queue."
+            )
+        self._runnables[runnable.name] = runnable

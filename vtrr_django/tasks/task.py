@@ -1,0 +1,408 @@
+"""The objects that ``@queue.task`` and ``@queue.handler`` return."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import is_dataclass, replace
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, get_type_hints
+
+from asgiref.sync import sync_to_async
+
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.ids import new_job_id
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job_options import ITEM_KEYS, JOB_OPTIONS
+from vtrr_django.domain.messages import check_message, decode
+from vtrr_django.domain.parameters import Parameters, celery_hint
+from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.values import Duration, Key, Timestamp, child_path, describe
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.execution import coroutines
+from vtrr_django.execution.context import TaskContext
+from vtrr_django.tasks.options import TaskOptions
+
+
+class Owner(Protocol):
+    """What a task or a handler needs of its queue, which may be one behind HTTP."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def config(self) -> QueueConfig: ...
+
+    def put(
+        self,
+        task: Task,
+        items: Sequence[Mapping[str, Any]],
+        partition_key: Key,
+        *,
+        path: str = "",
+        on_commit: bool | None = None,
+    ) -> list[str]:
+        """Validate and enqueue jobs of one task; return their ids, in order."""
+
+    async def aput(
+        self,
+        task: Task,
+        items: Sequence[Mapping[str, Any]],
+        partition_key: Key,
+        *,
+        path: str = "",
+        on_commit: bool | None = None,
+    ) -> list[str]:
+        """Do :meth:`put` from async code."""
+
+
+class Runnable:
+    """Base class for tasks and handlers."""
+
+    def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
+        self.owner = queue
+        self.name = name
+        self.options = options
+        self.time_limit = options.time_limit
+        self.soft_time_limit = options.soft_time_limit
+        self.max_retries = options.max_retries
+        self.default_retry_delay = options.default_retry_delay
+
+    def run(self, context: TaskContext, job: LeasedJob) -> object:
+        """Run one job. Workers call this."""
+        raise NotImplementedError
+
+    def policy(self, exc: BaseException) -> RetryPolicy | None:
+        """Return the retry policy for an exception, or None if it is not retried.
+
+        ``autoretry_for`` takes precedence over the queue's ``RETRY`` setting. If the task sets
+        ``max_retries`` to a number, that number also replaces the limit in ``RETRY``.
+        """
+        options, policy = self.options, self.owner.config.retry
+        if options.autoretry_for and isinstance(exc, options.autoretry_for):
+            return options.autoretry_policy()
+        if policy is None or options.max_retries is None or "max_retries" not in options.given:
+            return policy
+        return replace(policy, max_retries=options.max_retries)
+
+    def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
+        """Return the number of seconds until the next retry, or None if the job should fail."""
+        policy = self.policy(exc)
+        if policy is None or not policy.allows(job.delivery_count):
+            return None
+        return policy.delay(job.delivery_count)
+
+
+_Method = TypeVar("_Method", bound=Callable[..., str])
+
+
+def _reports_mistakes(enqueue: _Method) -> _Method:
+    """Check the keywords of an ``enqueue()`` call before Python fills in their defaults."""
+
+    @functools.wraps(enqueue)
+    def wrapper(self: Task, *args: Any, **keywords: Any) -> str:
+        if "partition_key" not in keywords and (hint := self._parameters.celery_hint(keywords)):
+            raise TypeError(f"enqueue() requires partition_key, the job's tenant.{hint}")
+        self._parameters.warn_shadowed([{**keywords, "args": args}])
+        return enqueue(self, *args, **keywords)
+
+    return cast("_Method", wrapper)
+
+
+class Task(Runnable):
+    """A function that is registered with ``@queue.task``.
+
+    Use :meth:`enqueue` or :meth:`queue` to run it in the background. Calling the task directly
+    runs the function immediately, without the queue.
+    """
+
+    def __init__(self, queue: Owner, function: Callable[..., Any], options: TaskOptions) -> None:
+        super().__init__(queue, f"{function.__module__}.{function.__qualname__}", options)
+        self.function = function
+        self._call = synchronous(function, self.name)
+        self._signature = _signature_behind_self(function, self.name)
+        self._parameters = Parameters(
+            self.name,
+            self._signature,
+            ("partition_key", "on_commit", *JOB_OPTIONS),
+        )
+        functools.update_wrapper(self, function)
+
+    def __repr__(self) -> str:
+        return f"<Task {self.name} on queue {self.owner.name!r}>"
+
+    if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
+
+        def __getattr__(self, name):
+            if name.removesuffix("_on_commit") not in ("delay", "apply_async"):
+                return object.__getattribute__(self, name)
+            raise AttributeError(
+                f"Tasks have no {name}() method. Use {self.name.rpartition('.')[2]}.enqueue(..., "
+                "partition_key=...), with delay= or scheduled_at= to run the job later."
+            )
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self.function(
+            TaskContext(self, unqueued_job(self, args, kwargs), "direct", called_directly=True),
+            *args,
+            **kwargs,
+        )
+
+    def run(self, context: TaskContext, job: LeasedJob) -> object:
+        """Call the function with the job's arguments."""
+        return _finished(self._call(context, *job.args, **job.kwargs), self.name)
+
+    def check_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
+        """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
+        self._parameters.check(args, kwargs, path)
+
+    @_reports_mistakes
+    def enqueue(
+        self,
+        *args: Any,
+        partition_key: Key,
+        weight: int = 1,
+        priority: int = 0,
+        delay: Duration | None = None,
+        scheduled_at: Timestamp | None = None,
+        msg_id: Key | None = None,
+        parent_id: Key | None = None,
+        id: Key | None = None,
+        on_commit: bool | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        **task_kwargs: Any,
+    ) -> str:
+        """Enqueue one job and return its id.
+
+        Args:
+            args: The task's positional arguments.
+            partition_key: The job's tenant: a string of 1 to 255 characters, an integer or a UUID.
+            weight: The job's cost in fair scheduling, 1 to 1,000,000.
+            priority: -100 to 100. Within a tenant, higher priorities run first.
+            delay: How long to wait before the job is ready, in seconds or as a timedelta.
+            scheduled_at: When the job is ready, as an aware datetime or Unix time. Cannot be
+                combined with ``delay``.
+            msg_id: An idempotency key. Repeating it returns the first job's id.
+            parent_id: The id of the job that created this one.
+            id: A custom job id of 1 to 64 printable ASCII characters. Defaults to a UUIDv7.
+            on_commit: Whether to wait for the current transaction to commit, if the queue is
+                stored outside that database. Defaults to ``ENQUEUE_ON_COMMIT``.
+            kwargs: Keyword arguments for the task whose names clash with these options.
+            task_kwargs: The task's other keyword arguments.
+
+        Raises:
+            ValidationError: An argument is invalid. Nothing was stored.
+            DuplicateJobError: ``id`` belongs to a different job.
+            StoreUnavailable: The database or Redis is unavailable.
+        """
+        item = _item(
+            args,
+            kwargs=kwargs,
+            weight=weight,
+            priority=priority,
+            delay=delay,
+            scheduled_at=scheduled_at,
+            msg_id=msg_id,
+            parent_id=parent_id,
+            id=id,
+            **task_kwargs,
+        )
+        return self.owner.put(self, [item], partition_key, on_commit=on_commit)[0]
+
+    def queue(
+        self,
+        partition_key: Key,
+        tasks: Iterable[Mapping[str, Any]],
+        *,
+        on_commit: bool | None = None,
+    ) -> list[str]:
+        """Enqueue many jobs for one tenant and return their ids in order.
+
+        Args:
+            partition_key: The tenant: a string of 1 to 255 characters, an integer or a UUID.
+            tasks: One dict per job, with any of the keys ``args``, ``kwargs``, ``weight``,
+                ``priority``, ``id``, ``msg_id``, ``parent_id``, ``delay`` and ``scheduled_at``.
+            on_commit: See :meth:`enqueue`.
+
+        Raises:
+            ValidationError: An item is invalid. Nothing was stored.
+            DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
+            StoreUnavailable: The database or Redis is unavailable.
+        """
+        tasks = _checked_items(tasks)
+        self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
+        return self.owner.put(self, tasks, partition_key, path="tasks", on_commit=on_commit)
+
+    async def aenqueue(
+        self, *args: Any, partition_key: Key, on_commit: bool | None = None, **more: Any
+    ) -> str:
+        """Asynchronous version of :meth:`enqueue`."""
+        item = _item(args, **more)
+        self._parameters.warn_shadowed([item], partition_key=partition_key, on_commit=on_commit)
+        return (await self.owner.aput(self, [item], partition_key, on_commit=on_commit))[0]
+
+    async def aqueue(
+        self,
+        partition_key: Key,
+        tasks: Iterable[Mapping[str, Any]],
+        *,
+        on_commit: bool | None = None,
+    ) -> list[str]:
+        """Asynchronous version of :meth:`queue`."""
+        if isinstance(tasks, Sequence):
+            tasks = _checked_items(tasks)
+        else:  # a generator or a QuerySet may query the database
+            tasks = await sync_to_async(_checked_items)(tasks)
+        self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
+        return await self.owner.aput(self, tasks, partition_key, path="tasks", on_commit=on_commit)
+
+
+class Handler(Runnable):
+    """A function that takes one message, an instance of a dataclass."""
+
+    def __init__(
+        self,
+        queue: Owner,
+        function: Callable[[Any], Any],
+        options: TaskOptions,
+        policy: RetryPolicy | None,
+    ) -> None:
+        self.message_type = message_type_of(function)
+        super().__init__(queue, check_message(self.message_type), options)
+        self.function = function
+        self._call = synchronous(function, self.name)
+        self._policy = policy
+        functools.update_wrapper(self, function)
+
+    def __repr__(self) -> str:
+        return f"<Handler of {self.name} on queue {self.owner.name!r}>"
+
+    def __call__(self, message: Any) -> Any:
+        return self.function(message)
+
+    def run(self, context: TaskContext, job: LeasedJob) -> object:
+        """Decode the job's message and call the function with it."""
+        return _finished(self._call(decode(self.message_type, job.kwargs)), self.name)
+
+    def policy(self, exc: BaseException) -> RetryPolicy | None:
+        """Return the handler's own policy, or the queue's."""
+        return self._policy if self._policy is not None else super().policy(exc)
+
+
+def _item(
+    args: Sequence[Any], /, *, kwargs: Mapping[str, Any] | None = None, **more: Any
+) -> dict[str, Any]:
+    """Return a call of :meth:`Task.enqueue` as an item; ``more``: options, and task's keywords."""
+    if kwargs is not None and not isinstance(kwargs, Mapping):
+        raise ValidationError("kwargs", f"Must be a dict, not {describe(kwargs)}.")
+    options = {name: more.pop(name) for name in JOB_OPTIONS if name in more}
+    return {"args": list(args), "kwargs": {**(kwargs or {}), **more}, **options}
+
+
+def _checked_items(tasks: object) -> list[Mapping[str, Any]]:
+    if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Iterable):
+        raise ValidationError("tasks", f"Must be a list of dicts, not {describe(tasks)}.")
+    items = list(tasks)
+    for index, item in enumerate(items):
+        if not isinstance(item, Mapping):
+            raise ValidationError(f"tasks[{index}]", f"Must be a dict, not {describe(item)}.")
+        unknown = item.keys() - set(ITEM_KEYS)
+        if unknown:
+            raise ValidationError(
+                child_path(f"tasks[{index}]", min(map(str, unknown))),
+                f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}.{celery_hint(unknown)}",
+            )
+    return items
+
+
+def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
+    """Return what a worker's thread calls to run ``function`` to its end.
+
+    Raises:
+        TypeError: it is a generator, whose body nobody would run.
+    """
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(
+            f"{name} is a generator function, so its body would never run. Remove the yield."
+        )
+    if inspect.iscoroutinefunction(function):
+        return functools.partial(coroutines.run, function)
+    return function
+
+
+def _finished(result: object, name: str) -> object:
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise TypeError(
+            f"{name} returned an awaitable that would never run. Define the function with async "
+            "def and await the result."
+        )
+    return result
+
+
+def unqueued_job(task: Runnable, args: Sequence[Any], kwargs: Mapping[str, Any]) -> LeasedJob:
+    """Return what stands for the job when a task is called like a function."""
+    now = datetime.now(UTC)
+    return LeasedJob(
+        id=new_job_id(),
+        queue=task.owner.name,
+        task_name=task.name,
+        args=list(args),
+        kwargs=dict(kwargs),
+        partition_key="",
+        weight=1,
+        priority=0,
+        token="",
+        delivery_count=0,
+        timeouts=0,
+        enqueued_at=now,
+        lease_expires_at=now,
+    )
+
+
+def _signature_behind_self(function: Callable[..., Any], name: str) -> inspect.Signature:
+    signature = inspect.signature(function)
+    parameters = list(signature.parameters.values())
+    positional = (
+        inspect.Parameter.POSITIONAL_ONLY,
+        inspect.Parameter.POSITIONAL_OR_KEYWORD,
+        inspect.Parameter.VAR_POSITIONAL,
+    )
+    if not parameters or parameters[0].kind not in positional:
+        raise TypeError(
+            f"Task {name}{signature} must take self as its first argument, as in def task(self, "
+            "...)."
+        )
+    if parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
+        parameters = parameters[1:]
+    return signature.replace(parameters=parameters)
+
+
+def message_type_of(function: Callable[..., Any]) -> type:
+    """Return the dataclass that annotates a handler's only required argument.
+
+    Raises:
+        TypeError: there is none.
+    """
+    name = f"{function.__module__}.{function.__qualname__}"
+    parameters = list(inspect.signature(function).parameters.values())
+    hints = get_type_hints(function)
+    found = hints.get(parameters[0].name) if parameters else None
+    if not (inspect.isclass(found) and is_dataclass(found)):
+        raise TypeError(
+            f"Handler {name}{inspect.signature(function)} must take one argument annotated with a "
+            "dataclass, as in def handler(message: MyDataclass)."
+        )
+    return found
+
+
+def same_function(one: Runnable, other: Runnable) -> bool:
+    """Return whether two runnables wrap the same source, as after a module was reloaded."""
+    codes = [getattr(getattr(r, "function", None), "__code__", None) for r in (one, other)]
+    if None in codes:
+        return False
+    return all(
+        getattr(codes[0], part) == getattr(codes[1], part)
+        for part in ("co_filename", "co_firstlineno", "co_qualname")
+    )
