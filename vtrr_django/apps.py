@@ -1,4 +1,4 @@
-"""The app as Django knows it."""
+"""The Django app configuration."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ from django.utils.translation import gettext_lazy
 
 
 class VTRRConfig(AppConfig):
-    """``INSTALLED_APPS += ["vtrr_django"]`` finds this class by itself."""
+    """The default configuration for ``vtrr_django``."""
 
     name = "vtrr_django"
     verbose_name = gettext_lazy("Fair queues")
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        """Register the system checks; connect what logs; tell Celery about tasks."""
+        """Register the system checks, the signal receivers and the Celery tasks."""
         from vtrr_django import checks
         from vtrr_django.queues import job_log
-        from vtrr_django.queues.queue import attach_all
+        from vtrr_django.queues.base import attach_all
 
         checks.register()
         job_log.connect()
         attach_all()
-        if sys.modules.get("celery"):  # without it there is no app, and it is slow to import
+        if sys.modules.get("celery"):  # Celery is slow to import, and any app would have loaded it.
             from vtrr_django.contrib.beat import periodic
 
             periodic.connect()
         if apps.is_installed("django_celery_beat"):
-            from vtrr_django.contrib.beat import hook
+            from vtrr_django.contrib.beat import post_migrate
 
-            hook.connect(self)
+            post_migrate.connect(self)

@@ -1,9 +1,8 @@
-"""Connections of workers and of views: open while they work, replaced when they break.
+"""Manage the database connections of workers and the HTTP server.
 
-``close_old_connections()`` is made for requests that take long: with ``CONN_MAX_AGE = 0``, Django's
-default, it closes the connection after every one, and would do so after every job, which costs a
-fast job more than twice its own time. A worker keeps its connections and checks them after a rest;
-a server of ours keeps them as Django does where it is told to.
+With Django's default ``CONN_MAX_AGE = 0``, ``close_old_connections()`` would reconnect for every
+job, which more than doubles the cost of a short one. Workers keep their connections open instead,
+and check them after an idle period.
 """
 
 from __future__ import annotations
@@ -19,68 +18,52 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from vtrr_django.engines.sql import failover
-from vtrr_django.execution.source import NoHooks
-from vtrr_django.worker.process import WorkerError
+from vtrr_django.exceptions import WorkerError
+from vtrr_django.execution.hooks import NoHooks
 
 KEPT: Final = 60
-"""Seconds for which the threads of a server keep a connection."""
+"""The HTTP server's default ``CONN_MAX_AGE``."""
 
 View = TypeVar("View", bound=Callable[..., Any])
 
 
 def outside_transactions(view: View) -> View:
-    """Mark a view whose requests are no transactions, in any database; return it.
+    """Exempt a view from ``ATOMIC_REQUESTS`` on every database.
 
-    With ``ATOMIC_REQUESTS`` Django begins one in each database that has it before the view is
-    called: one that is down would keep the view from saying so, and from all the others. And
-    queues have transactions of their own.
+    Queues manage their own transactions, and the view must work while a database is unavailable.
     """
     for alias in connections:
         view = transaction.non_atomic_requests(using=alias)(view)
     return view
 
 
-class _Thread(threading.local):
-    """This thread.
-
-    Attributes:
-        lent: how many times over its connections are somebody else's.
-        prepared: it has what it keeps from one job to the next.
-    """
-
-    lent = 0
+class _ThreadState(threading.local):
+    borrowed = 0
     prepared = False
 
 
-_thread = _Thread()
+_thread = _ThreadState()
 
 
 @contextmanager
-def lent_connections() -> Iterator[None]:
-    """Have no hook touch the connections of this thread, which runs jobs and is no worker's.
-
-    They are the caller's, and so is a transaction that is open in them.
-    """
-    _thread.lent += 1
+def borrowed_connections() -> Iterator[None]:
+    """Keep the hooks away from the caller's connections and transaction during an eager job."""
+    _thread.borrowed += 1
     try:
         yield
     finally:
-        _thread.lent -= 1
+        _thread.borrowed -= 1
 
 
 def _own_connections() -> Sequence[BaseDatabaseWrapper]:
-    return () if _thread.lent else connections.all(initialized_only=True)
+    return () if _thread.borrowed else connections.all(initialized_only=True)
 
 
 class DjangoHooks(NoHooks):
-    """What a worker's threads do about Django's connections."""
+    """Worker hooks that keep Django's database connections usable."""
 
     def before_run(self) -> None:
-        """Refuse to run jobs in threads that cannot see what the caller did.
-
-        Raises:
-            WorkerError: the calling thread has a transaction open, as in a ``TestCase``.
-        """
+        """Raise WorkerError inside a transaction, which the worker's threads could not see."""
         for connection in connections.all(initialized_only=True):
             if connection.in_atomic_block:
                 raise WorkerError(
@@ -91,7 +74,7 @@ class DjangoHooks(NoHooks):
                 )
 
     def before_job(self) -> None:
-        """Give connections back to their pool: a job may run long, and renewals need one."""
+        """Return pooled connections, because lease renewals need one during a long job."""
         for connection in _own_connections():
             if connection.connection is None or connection.in_atomic_block:
                 continue
@@ -99,22 +82,22 @@ class DjangoHooks(NoHooks):
                 connection.close()
 
     def after_job(self) -> None:
-        """Undo what a job left behind: an open transaction, a broken or read-only connection."""
+        """Clean up an open transaction, or a broken or read-only connection."""
         for connection in _own_connections():
             if connection.connection is not None:
-                _tidy(connection)
+                _clean_up(connection)
 
     def before_store(self) -> None:
-        """Have connections replaced that broke, or grew older than ``CONN_MAX_AGE``, meanwhile."""
-        if not (_thread.prepared or _thread.lent):
+        """Replace connections that are broken or older than ``CONN_MAX_AGE``."""
+        if not (_thread.prepared or _thread.borrowed):
             _thread.prepared = True
-            _make_caches()
+            _create_caches()
             for connection in _own_connections():
                 _watch_for_failover(connection)
         for connection in _own_connections():
             if connection.connection is None or connection.in_atomic_block:
                 continue
-            _ask_when_used(connection)
+            _schedule_health_check(connection)
             if connection.settings_dict["CONN_MAX_AGE"] != 0:
                 connection.close_if_unusable_or_obsolete()
 
@@ -144,63 +127,53 @@ def _expire_if_read_only(
         raise
 
 
-def _make_caches() -> None:
-    """Make this thread's caches, before its first job: they are kept in a context variable.
-
-    Made by a job, each would be gone with it, and its connections with it.
-    """
+def _create_caches() -> None:
+    """Create the thread's caches outside a job's context, so their connections are reused."""
     for alias in caches:
-        with suppress(Exception):  # who asks for it is told
+        with suppress(Exception):  # Code that uses a broken cache gets the error then.
             caches[alias]
 
 
 class PersistentConnections:
-    """The connections that the threads of a server keep from one request to the next.
-
-    Each is asked before it serves another request whether it still lives, as Django does with
-    ``CONN_HEALTH_CHECKS``: a database that was restarted costs no request its answer.
-    """
+    """Keeps the HTTP server's connections open between requests, with health checks."""
 
     def __init__(self) -> None:
         self._known: set[BaseDatabaseWrapper] = set()
 
     def begin(self) -> None:
-        """Have this process keep them; it has opened none.
+        """Enable persistence, unless a ``CONN_MAX_AGE`` or a pool is configured.
 
-        A ``CONN_MAX_AGE`` that settings choose stays, and a pool keeps its connections itself.
+        Call this before any connection is opened.
         """
         for settings in connections.settings.values():
             if settings["CONN_MAX_AGE"] == 0 and not settings["OPTIONS"].get("pool"):
                 settings |= {"CONN_MAX_AGE": KEPT, "CONN_HEALTH_CHECKS": True}
-        connection_created.connect(self._note)
+        connection_created.connect(self._track)
 
-    def _note(self, connection: BaseDatabaseWrapper, **_: Any) -> None:
-        self._known.add(connection)  # one for each thread and database, however often it connects
+    def _track(self, connection: BaseDatabaseWrapper, **_: Any) -> None:
+        self._known.add(connection)  # Reconnecting reuses the same wrapper.
 
     def close(self) -> None:
-        """Close them all; the threads that used them have ended."""
+        """Close all connections after their threads have exited."""
         for connection in self._known:
             connection.inc_thread_sharing()
             connection.close()
 
 
 def pool_size(connection: BaseDatabaseWrapper) -> int | None:
-    """Return how many connections the pool of a database has; None: it has no pool.
-
-    psycopg's pool has 4 unless ``OPTIONS["pool"]`` says otherwise.
-    """
+    """Return the maximum size of a psycopg connection pool, or None if there is no pool."""
     pool = connection.settings_dict.get("OPTIONS", {}).get("pool")
     if not pool:
         return None
-    said = pool if isinstance(pool, dict) else {}
-    least = int(said.get("min_size", 4))
-    most = said.get("max_size")
-    return least if most is None else int(most)
+    options = pool if isinstance(pool, dict) else {}
+    min_size = int(options.get("min_size", 4))
+    max_size = options.get("max_size")
+    return min_size if max_size is None else int(max_size)
 
 
-def _tidy(connection: BaseDatabaseWrapper) -> None:
+def _clean_up(connection: BaseDatabaseWrapper) -> None:
     if connection.in_atomic_block or not connection.get_autocommit():
-        # Left by a job that entered a transaction by hand. Closing rolls it back.
+        # The job left a transaction open. Closing rolls it back.
         connection.needs_rollback = False
         connection.in_atomic_block = False
         connection.savepoint_ids = []
@@ -209,14 +182,11 @@ def _tidy(connection: BaseDatabaseWrapper) -> None:
     elif failover.is_expired(connection):
         failover.discard(connection)
     elif connection.errors_occurred:
-        _ask_when_used(connection)
+        _schedule_health_check(connection)
 
 
-def _ask_when_used(connection: BaseDatabaseWrapper) -> None:
-    """Have Django ask a connection whether it works before it is used, as with its health checks.
-
-    Not now: it may lead to another store than the one that is wanted, which hangs.
-    """
+def _schedule_health_check(connection: BaseDatabaseWrapper) -> None:
+    """Check a connection on its next use. Checking now could block on an unrelated database."""
     connection.errors_occurred = False
     connection.health_check_enabled = True
     connection.health_check_done = False

@@ -67,6 +67,10 @@ class StoreUnavailable(VTRRError):
     """The database or Redis is unavailable or rejected a write."""
 
 
+class WorkerError(VTRRError):
+    """A worker was used incorrectly or had an internal error."""
+
+
 class Snooze(Exception):
     """Raise this in a task to run the job again later without using a retry.
 

@@ -1,168 +1,141 @@
-"""Upkeep: reclaiming leases, writing history and figures, trimming, in threads of its own.
+"""The periodic maintenance of a queue: its steps, their order and their intervals.
 
-Not in the thread that supervises, so that a hung store keeps no signal waiting; and one for
-each store, so that it keeps no other queue waiting.
+``vtrr_worker``, Celery workers, the HTTP server, Celery beat and ``vtrr_reclaim`` all use this
+module. Any one of them is enough, and it is safe for several to run at once.
 """
 
 from __future__ import annotations
 
 import logging
-import math
-import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from vtrr_django.domain.values import pluralize
-from vtrr_django.execution.leases import Lane
-from vtrr_django.execution.logs import Outage, call_hook, logger
-from vtrr_django.execution.source import WorkerHooks
-from vtrr_django.worker.fetcher import Rota
+from vtrr_django.execution.hooks import WorkerHooks
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.logs import Outage
+from vtrr_django.execution.source import JobSource
+from vtrr_django.execution.threads import BackgroundThread
 
+STEPS: Final = {
+    "reclaim": "reclaiming leases",
+    "archive": "saving history",
+    "measure": "saving statistics",
+    "prune": "pruning history",
+}
+"""The steps in order. Each is named after the ``Queue`` method that does the work."""
+
+OPTIONAL_STEPS: Final = {"measure"}
+"""Jobs run without these, so beat and ``vtrr_reclaim`` do the other steps even if they fail."""
+
+# Seconds. The RECLAIM_INTERVAL setting controls reclaiming.
 ARCHIVE_INTERVAL = 1.0
-FIRST_PRUNE = 5.0
+MEASURE_INTERVAL = 10.0
 PRUNE_INTERVAL = 60.0
 FIRST_MEASURE = 1.0
-MEASURE_INTERVAL = 10.0
+FIRST_PRUNE = 5.0
+
+BEAT_INTERVAL: Final = 60.0
+"""How often Celery beat maintains the queues that ``vtrr_worker`` runs."""
 
 
-class Chore:
-    """Something to do for one lane, again and again.
+@dataclass
+class Step:
+    """One step for one queue. ``due`` is a ``time.monotonic()`` timestamp."""
 
-    Args:
-        what: for the log, e.g. ``"pruning queue uploads"``.
-        do: does it.
-        interval: seconds between two times.
-        due: ``time.monotonic()`` of the first time.
+    action: Callable[[], object]
+    interval: float
+    due: float
+    outage: Outage
+    hooks: WorkerHooks | None
+
+    @property
+    def is_due(self) -> bool:
+        return self.due <= time.monotonic()
+
+    def run(self) -> object:
+        """Run the step now and schedule the next run."""
+        self.due = time.monotonic() + self.interval
+        if self.hooks is not None:
+            self.hooks.before_store()
+        return self.action()
+
+    def try_run(self) -> float:
+        """Run the step and log any error. Return the seconds to back off, or 0 on success."""
+        try:
+            self.run()
+        except Exception as error:  # noqa: BLE001 - the next run tries again
+            return self.outage.failed(error)
+        self.outage.recovered()
+        return 0.0
+
+
+def create_steps(
+    queue: JobSource,
+    *,
+    reclaim: Callable[[], object],
+    measure: Callable[[], object],
+    hooks: WorkerHooks | None = None,
+    log_extra: dict[str, str] | None = None,
+) -> dict[str, Step]:
+    """Return a queue's steps by name, in order.
+
+    The caller provides ``reclaim`` and ``measure``, because each kind of process has its own way
+    to start reclaimed jobs and to identify itself in the statistics.
     """
+    now = time.monotonic()
+    extra = log_extra or {"queue": queue.name}
+    schedule: dict[str, tuple[Callable[[], object], float, float]] = {
+        "reclaim": (reclaim, 0.0, queue.config.reclaim_interval),
+        "archive": (queue.archive, 0.0, ARCHIVE_INTERVAL),
+        "measure": (measure, FIRST_MEASURE, MEASURE_INTERVAL),
+        "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
+    }
+    steps = {}
+    for name, description in STEPS.items():
+        action, first_delay, interval = schedule[name]
+        outage = Outage(f"{description} for queue {queue.name}", extra, logging.WARNING)
+        steps[name] = Step(action, interval, now + first_delay, outage, hooks)
+    return steps
 
-    def __init__(
-        self,
-        what: str,
-        lane: Lane,
-        do: Callable[[], object],
-        hooks: WorkerHooks,
-        *,
-        interval: float,
-        due: float,
-    ) -> None:
-        self._do = do
-        self._hooks = hooks
-        self._interval = interval
-        self.due = due
-        self._outage = Outage(
-            what, {"queue": lane.name, "worker_id": lane.worker_id}, logging.WARNING
+
+def log_reclaimed(logger: logging.Logger, count: int, extra: dict[str, str]) -> None:
+    """Log the number of reclaimed leases, if there were any."""
+    if count:
+        leases = pluralize(count, "expired lease")
+        logger.info("Reclaimed %s on queue %s.", leases, extra["queue"], extra=extra)
+
+
+class MaintenanceThread(BackgroundThread):
+    """Runs steps when they are due, and runs ``final_steps`` once more when it stops."""
+
+    def __init__(self, tracker: LeaseTracker) -> None:
+        super().__init__(f"vtrr-maintenance-{tracker.name}", tracker.hooks, tracker.worker_id)
+        self.steps: list[Step] = []
+        self.final_steps: list[Step] = []
+
+    def add_queue(self, tracker: LeaseTracker, reclaim: Callable[[], object]) -> dict[str, Step]:
+        """Maintain a worker's queue, and return its steps."""
+        steps = create_steps(
+            tracker.source,
+            reclaim=reclaim,
+            measure=partial(tracker.source.measure, self.worker_id),
+            hooks=self.hooks,
+            log_extra=tracker.log_extra,
         )
+        self.steps += steps.values()
+        return steps
 
-    def run(self) -> None:
-        """Do it now, and be due again."""
-        self.due = time.monotonic() + self._interval
-        try:
-            self._hooks.before_store()
-            self._do()
-        except BaseException as exc:  # noqa: BLE001 - logged once; the thread must live
-            self._outage.failed(exc)
-        else:
-            self._outage.recovered()
+    def tick(self) -> float:
+        for step in self.steps:
+            if step.is_due and not self.stopping:
+                self.busy_since = time.monotonic()
+                step.try_run()
+        return min(step.due for step in self.steps)
 
-
-class Upkeep(threading.Thread):
-    """The thread that does the chores of the lanes of one store.
-
-    Args:
-        lanes: those of the store.
-        rota: told of jobs that came back.
-        hooks: of the worker.
-        worker_id: of the worker.
-        prune_last: whether to prune once more at the end, for bursts that end before the
-            first time. History and figures are written at the end in any case.
-        name: of the thread.
-    """
-
-    def __init__(
-        self,
-        lanes: Sequence[Lane],
-        rota: Rota,
-        hooks: WorkerHooks,
-        worker_id: str,
-        *,
-        prune_last: bool,
-        name: str = "vtrr-upkeep",
-    ) -> None:
-        super().__init__(name=name, daemon=True)
-        self._rota = rota
-        self._hooks = hooks
-        self._worker_id = worker_id
-        self._prune_last = prune_last
-        self._ended = threading.Event()
-        self.calling_since = math.inf
-        """``time.monotonic()`` when the chore at hand began; infinite: it rests."""
-        now = time.monotonic()
-
-        def chore(
-            what: str, lane: Lane, do: Callable[[], object], interval: float, first: float
-        ) -> Chore:
-            what = f"{what} for queue {lane.name}"
-            return Chore(what, lane, do, hooks, interval=interval, due=now + first)
-
-        self._reclaims = [
-            chore("reclaiming leases", one, self._reclaim_of(one), one.config.reclaim_interval, 0.0)
-            for one in lanes
-        ]
-        self._archives = [
-            chore("saving history", one, one.source.archive, ARCHIVE_INTERVAL, ARCHIVE_INTERVAL)
-            for one in lanes
-        ]
-        self._prunes = [
-            chore("pruning history", one, one.source.prune, PRUNE_INTERVAL, FIRST_PRUNE)
-            for one in lanes
-        ]
-        self._measures = [
-            chore(
-                "saving statistics",
-                one,
-                partial(one.source.measure, worker_id),
-                MEASURE_INTERVAL,
-                FIRST_MEASURE,
-            )
-            for one in lanes
-        ]
-
-    def end(self) -> None:
-        """Let the thread end."""
-        self._ended.set()
-
-    def run(self) -> None:
-        """Do chores until :meth:`end`."""
-        chores = self._reclaims + self._archives + self._prunes + self._measures
-        try:
-            while not self._ended.is_set():
-                for chore in chores:
-                    if chore.due <= time.monotonic() and not self._ended.is_set():
-                        self._do(chore)
-                due = min(chore.due for chore in chores)
-                self._ended.wait(max(0.0, due - time.monotonic()))
-            last = self._archives + (self._prunes if self._prune_last else [])
-            for chore in last + self._measures:
-                self._do(chore)
-        finally:
-            call_hook(self._hooks.thread_exit, self._worker_id)
-
-    def _do(self, chore: Chore) -> None:
-        self.calling_since = time.monotonic()
-        chore.run()
-        self.calling_since = math.inf
-
-    def _reclaim_of(self, lane: Lane) -> Callable[[], object]:
-        def reclaim() -> None:
-            count = lane.source.reclaim()
-            if count:
-                logger.info(
-                    "Reclaimed %s on queue %s.",
-                    pluralize(count, "expired lease"),
-                    lane.name,
-                    extra={"queue": lane.name, "worker_id": self._worker_id},
-                )
-                self._rota.stir(lane)
-
-        return reclaim
+    def finalize(self) -> None:
+        for step in self.final_steps:
+            step.try_run()

@@ -1,4 +1,4 @@
-"""What people may see of a job's arguments: ``VTRR["REDACT"]`` decides."""
+"""Apply ``VTRR["REDACT"]`` to a job's arguments before they are displayed."""
 
 from __future__ import annotations
 
@@ -14,15 +14,11 @@ HIDDEN: Final = "(Hidden because VTRR['REDACT'] failed for this job. See the log
 
 
 def arguments_for_people(task_name: str, payload: str) -> str:
-    """Return a job's arguments as indented JSON, without what ``REDACT`` hides.
+    """Return a job's redacted arguments as indented JSON.
 
-    ``REDACT`` is called as ``redact(task_name, args, kwargs)`` with copies, and returns the
-    ``(args, kwargs)`` that may be seen, which JSON must be able to carry. Should it raise or
-    return something else, nothing is shown.
-
-    Args:
-        task_name: the job's task.
-        payload: the JSON text ``{"args": [...], "kwargs": {...}}``.
+    ``payload`` is the JSON text ``{"args": [...], "kwargs": {...}}``. The ``REDACT`` function
+    receives the task name and copies of the arguments, and returns JSON-serializable ``(args,
+    kwargs)``. If it fails, all arguments are hidden.
     """
     redact = get_settings().redact
     if redact is None:
@@ -34,8 +30,8 @@ def arguments_for_people(task_name: str, payload: str) -> str:
         body = json.loads(payload)
         args, kwargs = redact(task_name, body["args"], body["kwargs"])
         return _indented({"args": list(args), "kwargs": dict(kwargs)})
-    except Exception as error:  # noqa: BLE001 - the project's code; nothing may get past it
-        # Neither its text nor its traceback: they may quote what is to be hidden.
+    except Exception as error:  # noqa: BLE001 - any failure must hide the arguments
+        # The message and traceback are omitted because they may quote the arguments.
         logger.error(
             "VTRR['REDACT'] raised %s for task %s. The job's arguments are hidden.",
             type(error).__name__,

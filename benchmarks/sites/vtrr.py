@@ -22,7 +22,7 @@ from vtrr_django import get_queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.states import State
 from vtrr_django.models import Job
-from vtrr_django.worker.executor import Slot
+from vtrr_django.worker.executor import Executor
 
 __all__ = ["prepare", "waits"]
 
@@ -290,7 +290,7 @@ def profile_lease(n: int) -> str:
 
 
 def profile_worker(n: int) -> str:
-    """Return where the time of the worker's slot, the thread that runs jobs, goes."""
+    """Return where the time of the worker's executor, the thread that runs jobs, goes."""
     fill(tenants=1, each=n)
     profile = cProfile.Profile()
     with _slots_profiled(profile):
@@ -300,18 +300,18 @@ def profile_worker(n: int) -> str:
 
 @contextmanager
 def _slots_profiled(profile: cProfile.Profile) -> Iterator[None]:
-    run = Slot.run
+    run = Executor.run
     only_one = threading.Lock()
 
-    def profiled(slot: Slot) -> None:
+    def profiled(executor: Executor) -> None:
         with only_one:
-            profile.runcall(run, slot)
+            profile.runcall(run, executor)
 
-    Slot.run = profiled  # type: ignore[method-assign]
+    Executor.run = profiled  # type: ignore[method-assign]
     try:
         yield
     finally:
-        Slot.run = run  # type: ignore[method-assign]
+        Executor.run = run  # type: ignore[method-assign]
 
 
 def _enqueue_fresh() -> None:

@@ -29,7 +29,7 @@ from tests.worker.fakes import (
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution import coroutines
-from vtrr_django.execution.leases import Lane, Lease
+from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker import NoHooks, TaskContext
 
@@ -172,7 +172,7 @@ def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(overru
 def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker():
     """They end about when their soft limits pass, and some begin only then."""
     source = MemorySource()
-    lane = Lane(source, "w", NoHooks())
+    tracker = LeaseTracker(source, "w", NoHooks())
     source.put()
     watchdog = Watchdog(lambda lease: None, NoHooks(), "w")
     watchdog.start()
@@ -199,7 +199,7 @@ def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker():
                 coroutines.run(work, number, began + limit + rng.gauss(0, 0.001))
 
             task = FakeTask(job, soft_time_limit=limit)
-            lease = Lease(source.ready[0], lane, time.monotonic())
+            lease = Lease(source.ready[0], tracker, time.monotonic())
             try:
                 watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
                 completed += 1
@@ -208,7 +208,7 @@ def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker():
             assert active == []
             for _ in range(200):
                 len("worker")
-    watchdog.end()
+    watchdog.stop()
     watchdog.join()
     assert coroutines.depth() == 0
     assert interrupted
@@ -216,10 +216,10 @@ def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker():
 
 
 def test_an_interruption_that_comes_before_there_is_a_loop_is_not_lost():
-    led = coroutines._Led()
+    led = coroutines._Coroutine()
     led.interrupt(SoftTimeLimitExceeded)
     with pytest.raises(SoftTimeLimitExceeded):
-        async_to_sync(led.lead)(for_ever, (), {})
+        async_to_sync(led.run)(for_ever, (), {})
     led.interrupt(SoftTimeLimitExceeded)  # and one that comes after it does nothing
 
 
@@ -227,15 +227,15 @@ def test_an_interruption_that_comes_too_early_for_a_coroutine_that_never_waits_d
     async def quick() -> int:
         return 7
 
-    led = coroutines._Led()
+    led = coroutines._Coroutine()
     led.interrupt(SoftTimeLimitExceeded)
-    assert async_to_sync(led.lead)(quick, (), {}) == 7
+    assert async_to_sync(led.run)(quick, (), {}) == 7
 
 
 def test_a_coroutine_within_another_is_interrupted_alone():
     """As where a job enqueues one that runs eagerly: the limits of each are its own."""
     source = MemorySource()
-    lane = Lane(source, "w", NoHooks())
+    tracker = LeaseTracker(source, "w", NoHooks())
     source.put()
     watchdog = Watchdog(lambda lease: None, NoHooks(), "w")
     watchdog.start()
@@ -243,7 +243,7 @@ def test_a_coroutine_within_another_is_interrupted_alone():
 
     def inner() -> None:
         task = FakeTask(lambda context: coroutines.run(for_ever), soft_time_limit=0.02)
-        lease = Lease(source.ready[0], lane, time.monotonic())
+        lease = Lease(source.ready[0], tracker, time.monotonic())
         with pytest.raises(SoftTimeLimitExceeded):
             watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
         told.append("inner")
@@ -253,9 +253,9 @@ def test_a_coroutine_within_another_is_interrupted_alone():
         told.append("outer")
 
     task = FakeTask(lambda context: coroutines.run(outer), soft_time_limit=60.0)
-    lease = Lease(source.ready[0], lane, time.monotonic())
+    lease = Lease(source.ready[0], tracker, time.monotonic())
     watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
-    watchdog.end()
+    watchdog.stop()
     watchdog.join()
     assert told == ["inner", "outer"]
 

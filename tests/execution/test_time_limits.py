@@ -23,7 +23,7 @@ from tests.worker.fakes import (
 )
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import SoftTimeLimitExceeded
-from vtrr_django.execution.leases import Lane, Lease
+from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.time_limits import Guard, Watchdog
 from vtrr_django.worker import NoHooks, TaskContext, Worker
 
@@ -100,7 +100,7 @@ def eager_switching() -> Iterator[None]:
 def test_the_exception_never_reaches_the_worker():
     """Jobs end within microseconds of their soft limit, thousands of times."""
     source = MemorySource()
-    lane = Lane(source, "w", NoHooks())
+    tracker = LeaseTracker(source, "w", NoHooks())
     source.put()
     watchdog = Watchdog(lambda lease: None, NoHooks(), "w")
     watchdog.start()
@@ -117,7 +117,7 @@ def test_the_exception_never_reaches_the_worker():
                     pass
 
             task = FakeTask(job, soft_time_limit=limit)
-            lease = Lease(source.ready[0], lane, time.monotonic())
+            lease = Lease(source.ready[0], tracker, time.monotonic())
             try:
                 watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
                 completed += 1
@@ -126,7 +126,7 @@ def test_the_exception_never_reaches_the_worker():
             # Worker code: nothing may arrive here. It would end this test.
             for _ in range(200):
                 len("worker")
-    watchdog.end()
+    watchdog.stop()
     watchdog.join()
     assert interrupted
     assert completed
@@ -165,14 +165,14 @@ def test_an_exception_that_comes_while_closing_is_dropped_and_the_guard_closed()
 
     source = MemorySource()
     source.put()
-    lane = Lane(source, "w", NoHooks())
+    tracker = LeaseTracker(source, "w", NoHooks())
     for function in (lambda context: None, fail):
-        lease = Lease(source.ready[0], lane, time.monotonic())
+        lease = Lease(source.ready[0], tracker, time.monotonic())
         task = FakeTask(function)
         guard = Late(lease, 60.0, 60.0)
         with suppress(ZeroDivisionError):
             guard.call(task, TaskContext(task, lease.job, "w"))
-        assert not guard.write_off(), "the job has ended"
+        assert not guard.mark_overdue(), "the job has ended"
         assert not lease.overdue
 
 
@@ -218,12 +218,12 @@ def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropp
         wait_until(other.began.is_set)  # no job begins once the other is stuck
         late = source.put()
         wait_until(stuck.began.is_set)
-        wait_until(lambda: run.internals.tally.stuck)
+        wait_until(lambda: run.internals.trackers[0].counts()["stuck"])
         before = len(source.renewals)
         wait_until(lambda: len(source.renewals) > before + 5, "renewals of the other job")
         assert {renewal.job_id for renewal in source.renewals[before + 2 :]} == {held}
         stuck.go.set()
-        wait_until(lambda: not any(slot.is_stuck for slot in run.internals._slots))
+        wait_until(lambda: not any(executor.is_stuck for executor in run.internals._executors))
         other.go.set()
         summary = run.end()
     assert source.kinds_of(late) == []
@@ -276,9 +276,9 @@ def test_stop_after_a_hard_limit_lets_the_others_finish(stuck):
     with running([source], concurrency=2, replace=replaced.set, replace_grace=600.0) as run:
         wait_until(other.began.is_set)  # no job begins once the other is stuck
         source.put()
-        wait_until(lambda: run.internals._deadline)
+        wait_until(lambda: run.internals._deadline < math.inf)
         run.worker.stop()
-        wait_until(lambda: run.internals._deadline is None)
+        wait_until(lambda: run.internals._deadline == math.inf)
         other.go.set()
         summary = run.end()
     assert source.kinds_of(held) == [OutcomeKind.ACK]

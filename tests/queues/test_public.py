@@ -563,7 +563,7 @@ def test_requeueing_asks_for_the_share_anew(store, chosen):
 @pytest.mark.stores("sqlite", "redis")
 def test_requeueing_all_goes_on_behind_letters_that_are_none(store, monkeypatch):
     """Whose jobs are live, more of them than are asked for a share at once."""
-    monkeypatch.setattr("vtrr_django.queues.enqueue._CHUNK", 2)
+    monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
     name = store.new_name()
     with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES={"gold": 3.0})}}):
         queue = get_queue(name)

@@ -79,7 +79,7 @@ def test_jobs_that_fail_again_and_an_outage(make_queue, monkeypatch):
         fail_ready(queue)
         return done
 
-    monkeypatch.setattr("vtrr_django.queues.enqueue._CHUNK", 2)
+    monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
     monkeypatch.setattr(queue.engine, "requeue", requeue_and_fail)
     assert numbers(command(queue, "--partition=acme")) == [3]
     with pytest.raises(StoreUnavailable) as caught:

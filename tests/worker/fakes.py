@@ -29,10 +29,10 @@ def wait_until(condition: Callable[[], object], what: str = "") -> None:
 
 # The worker's constants and clocks that no setting controls.
 INTERNALS = {
-    "abort_seconds": "worker.supervisor.ABORT_SECONDS",
+    "abort_seconds": "worker.shutdown.ABORT_SECONDS",
     "join_seconds": "worker.supervisor.JOIN_SECONDS",
     "progress_interval": "worker.supervisor.PROGRESS_INTERVAL",
-    "shutdown_pause": "handing.FIRST_PAUSE",
+    "shutdown_pause": "worker.shutdown.FIRST_PAUSE",
     "suspect_pause": "execution.leases.SUSPECT_PAUSE",
     "limit_clock": "execution.time_limits.time",
     "first_pause": "execution.logs.FIRST_PAUSE",
@@ -289,8 +289,8 @@ class Running:
     @property
     def internals(self) -> Any:
         """The private state of the run, for conditions that can't be observed from outside."""
-        wait_until(lambda: self.worker._crew)
-        return self.worker._crew
+        wait_until(lambda: self.worker._supervisor)
+        return self.worker._supervisor
 
     def end(self) -> WorkerSummary:
         self._thread.join(PATIENCE)

@@ -27,8 +27,8 @@ from tests.worker.fakes import (
 )
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 from vtrr_django.worker import TaskContext, Worker, heartbeat_file
-from vtrr_django.worker.executor import Slot
-from vtrr_django.worker.heartbeat_file import HeartbeatFile, problem_of
+from vtrr_django.worker.executor import Executor
+from vtrr_django.worker.heartbeat_file import HeartbeatFile, find_problem
 
 
 @pytest.fixture
@@ -212,20 +212,20 @@ def test_a_thread_that_is_dead_is_found():
     source = MemorySource()
     with running([source]) as run_of_it:
         wait_until(lambda: source.calls)
-        watched = run_of_it.internals._watched()
-        assert problem_of(watched, time.monotonic()) == ""
+        watched = run_of_it.internals._monitored_threads()
+        assert find_problem(watched, time.monotonic()) == ""
         assert len(watched) == 4  # Jobs, lease renewal, maintenance and time limits.
     for thread in watched:
-        assert thread.name in problem_of([thread], time.monotonic())
+        assert thread.name in find_problem([thread], time.monotonic())
 
 
 def test_a_slot_that_failed_is_missed_while_others_go_on(path, counted, monkeypatch):
     began, go = threading.Event(), threading.Event()
-    source, take, slots = MemorySource(), Slot._take, []
+    source, take, executors = MemorySource(), Executor._take_turn, []
 
-    def fail(self: Slot, turn: Any) -> None:
-        slots.append(self)
-        if self is not slots[0]:
+    def fail(self: Executor, turn: Any) -> None:
+        executors.append(self)
+        if self is not executors[0]:
             began.wait(60)
             raise RuntimeError("a bug")
         take(self, turn)
@@ -234,7 +234,7 @@ def test_a_slot_that_failed_is_missed_while_others_go_on(path, counted, monkeypa
         began.set()
         go.wait(60)
 
-    monkeypatch.setattr(Slot, "_take", fail)
+    monkeypatch.setattr(Executor, "_take_turn", fail)
     source.task(job)
     source.put()
     worker = Running(Worker([source], concurrency=2, heartbeat_file=path))
@@ -279,12 +279,12 @@ def test_a_probe_that_every_container_can_run(path):
 
     assert not probe()
     file = HeartbeatFile(path, "me")
-    file.begin()
+    file.create()
     assert probe()
     said, who = path.read_text().split(" ")
     path.write_text(f"{int(said) - 31} {who}")
     assert not probe()
-    file.end()
+    file.remove()
     assert not probe()
 
 

@@ -130,7 +130,7 @@ def test_what_a_job_raises_is_logged_in_its_context(caplog):
 
 def test_caches_are_kept_from_one_job_to_the_next(monkeypatch):
     """They are kept in a context variable, and have connections of their own."""
-    monkeypatch.setattr(connections, "_thread", connections._Thread())  # of all threads anew
+    monkeypatch.setattr(connections, "_thread", connections._ThreadState())  # of all threads anew
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
     source.task(lambda context: seen.append(caches["default"]))
     for _ in range(3):

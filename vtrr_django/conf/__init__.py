@@ -24,27 +24,17 @@ ENGINES: Final = parsers.ENGINES
 TenantNames = Mapping[Any, object] | Callable[[list[str]], Mapping[Any, object]]
 
 MAX_METRICS_TENANTS = 100
-"""Each is three lines of ``/metrics`` for each queue, read every few seconds."""
+"""Each tenant adds three lines per queue to every scrape of ``/metrics``."""
 
-_MOST_LONG_POLLS = 1000
-"""Each occupies a thread of the server's process, and while it looks a connection."""
+_MAX_LONG_POLLS = 1000
+"""Each long poll occupies a server thread, and a connection while it checks for jobs."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Settings:
-    """The whole of ``settings.VTRR``.
+    """The parsed ``settings.VTRR``. The settings reference describes each value.
 
-    Attributes:
-        queues: the configuration of each queue, by its name.
-        secret: shared secret of the HTTP API; None: staff only, or who ``allow_loopback`` lets in.
-        allow_loopback: whether the API, without a secret, lets in whoever is on this machine.
-        redact: callable that hides parts of a payload from people, or None.
-        metrics_tenants: how many tenants of each queue have metrics of their own.
-        long_polls: how many claims of a process may wait at once; None: as its server says.
-        tenant_names: display names by tenant key, or a callable that returns them for a list
-            of keys.
-        standalone: Whether this is the ``vtrr`` command, which sets ``VTRR`` to an instance of
-            this class whose queues are created on demand.
+    ``standalone`` is set by the ``vtrr`` command, whose queues are created on demand.
     """
 
     queues: Mapping[str, QueueConfig]
@@ -61,7 +51,7 @@ def get_settings() -> Settings:
     """Return the parsed settings.
 
     Raises:
-        ConfigurationError: ``settings.VTRR`` is wrong.
+        ConfigurationError: ``settings.VTRR`` is invalid.
     """
     return _parsed()
 
@@ -70,8 +60,8 @@ def get_config(name: str) -> QueueConfig:
     """Return the configuration of one queue.
 
     Raises:
-        UnknownQueueError: no queue has that name.
-        ConfigurationError: ``settings.VTRR`` is wrong.
+        UnknownQueueError: The queue is not configured.
+        ConfigurationError: ``settings.VTRR`` is invalid.
     """
     queues = get_settings().queues
     try:
@@ -101,7 +91,7 @@ COMMON: Mapping[str, Parser] = {
     "ENQUEUE_ON_COMMIT": parsers.boolean,
     "MAX_PAYLOAD_BYTES": parsers.integer(100),
 }
-"""Keys that count for all queues and may be overruled by one."""
+"""Keys that apply to all queues, and that a queue can override."""
 
 _QUEUE_KEYS: Mapping[str, Parser] = {
     **COMMON,
@@ -143,7 +133,7 @@ _TOP_KEYS: Mapping[str, Parser] = {
     "REDACT": parsers.function,
     "TENANT_NAMES": parsers.mapping_or_callable,
     "METRICS_TENANTS": parsers.integer(0, MAX_METRICS_TENANTS),
-    "LONG_POLLS": parsers.integer(0, _MOST_LONG_POLLS, optional=True),
+    "LONG_POLLS": parsers.integer(0, _MAX_LONG_POLLS, optional=True),
 }
 
 
@@ -206,7 +196,7 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
     fields = {key.lower(): one for key, one in parsed.items() if key in _QUEUE_KEYS}
     options = {key: one for key, one in parsed.items() if key in _ENGINE_OPTIONS}
     if fields.get("celery_queue") is not None:
-        # On Celery-run queues Celery's own retry options rule unless RETRY is given.
+        # Under Celery, only Celery's retry options apply unless RETRY is set.
         fields.setdefault("retry", None)
     config = QueueConfig(**fields, options=options)
     comparable = "MAX_CONCURRENCY" in parsed or "MAX_CONCURRENCY" not in value

@@ -35,7 +35,9 @@ class Errors:
         combined = ConfigurationError("\n".join(map(str, self._errors)))
         # Keep the traceback of a failed import.
         causes = (error.__cause__ for error in self._errors)
-        raise combined from next((one for one in causes if isinstance(one, ImportError)), None)
+        raise combined from next(
+            (candidate for candidate in causes if isinstance(candidate, ImportError)), None
+        )
 
 
 def split(error: ConfigurationError) -> list[str]:
@@ -45,6 +47,6 @@ def split(error: ConfigurationError) -> list[str]:
 
 def did_you_mean(name: str, known: Iterable[str]) -> str:
     """Return a sentence that suggests the closest known name, or ""."""
-    by_lower = {one.lower(): one for one in known}
+    by_lower = {candidate.lower(): candidate for candidate in known}
     close = difflib.get_close_matches(name.lower(), list(by_lower), n=1)
     return f" Did you mean {by_lower[close[0]]!r}?" if close else ""

@@ -1,16 +1,31 @@
-"""The ``self`` of a task under ``vtrr_worker``: what a bound Celery task offers there."""
+"""A task's ``self`` under ``vtrr_worker``, which imitates a bound Celery task."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, Protocol
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, ValidationError, VTRRError
-from vtrr_django.execution.source import Runnable
+
+
+class Runnable(Protocol):
+    """A task or a handler. ``TaskOptions`` describes the limits and retry options."""
+
+    name: str
+    time_limit: float | None
+    soft_time_limit: float | None
+    max_retries: int | None
+    default_retry_delay: float
+
+    def run(self, context: TaskContext, job: LeasedJob) -> object:
+        """Decode the payload and run the job in this thread. The result is ignored."""
+
+    def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
+        """Return the number of seconds until the next retry, or None if the job should fail."""
 
 
 class MaxRetriesExceeded(VTRRError):
@@ -19,19 +34,15 @@ class MaxRetriesExceeded(VTRRError):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TaskRequest:
-    """What ``self.request`` tells a task about this run, under Celery's names.
+    """The value of ``self.request``, with Celery's attribute names.
 
     Attributes:
-        id: the job's id.
-        task: the task's name.
-        args: positional arguments.
-        kwargs: keyword arguments.
-        retries: how often the job was retried: its ``delivery_count``.
-        hostname: the worker's id.
-        timelimit: ``(hard, soft)`` in seconds, as in Celery's messages.
-        parent_id: the job that made this one, or None.
-        vtrr_timeouts: how often the job's lease ran out.
-        vtrr_job: the job itself.
+        id: The job's id.
+        retries: The number of retries so far.
+        hostname: The worker's id.
+        timelimit: The hard and soft time limits in seconds.
+        vtrr_timeouts: The number of times the job's lease has expired.
+        vtrr_job: The job itself.
     """
 
     id: str
@@ -59,14 +70,7 @@ class TaskRequest:
 
 
 class TaskContext:
-    """A task's first argument. Made for every job, so it does nothing until it is asked.
-
-    Args:
-        runnable: the task.
-        job: what it runs.
-        worker_id: who runs it.
-        called_directly: the task was called like a function, outside any queue.
-    """
+    """A task's first argument. One is created for every job, so ``request`` is lazy."""
 
     __slots__ = (
         "_called_directly",
@@ -89,7 +93,7 @@ class TaskContext:
         self.given_up: BaseException | None = None
         """The exception that :meth:`retry` raised because no retry is left."""
         self.pending_retry: Retry | None = None
-        """What :meth:`retry` returned instead of raising it."""
+        """The result of ``retry(throw=False)``."""
 
     @property
     def name(self) -> str:
@@ -98,17 +102,17 @@ class TaskContext:
 
     @property
     def max_retries(self) -> int | None:
-        """Most retries by :meth:`retry`; None: no end."""
+        """The maximum number of retries, or None for no limit."""
         return self._runnable.max_retries
 
     @property
     def default_retry_delay(self) -> float:
-        """Seconds :meth:`retry` waits unless it is told otherwise."""
+        """The default ``countdown`` of :meth:`retry`, in seconds."""
         return self._runnable.default_retry_delay
 
     @property
     def request(self) -> TaskRequest:
-        """This run."""
+        """Details of the current attempt."""
         if self._request is None:
             job = self.job
             self._request = TaskRequest(
@@ -159,8 +163,7 @@ class TaskContext:
             ValidationError: The arguments differ from the job's.
         """
         job = self.job
-        refuse_change("args", None if args is None else list(args), job.args)
-        refuse_change("kwargs", None if kwargs is None else dict(kwargs), job.kwargs)
+        check_same_arguments(job, args, kwargs)
         delay = self.default_retry_delay if countdown is None else as_seconds(countdown)
         if self._called_directly:
             raise exc or Retry(max(0.0, delay))
@@ -171,8 +174,7 @@ class TaskContext:
             )
             raise self.given_up
         if eta is not None:
-            aware = eta if eta.tzinfo is not None else eta.replace(tzinfo=UTC)
-            delay = (aware - datetime.now(UTC)).total_seconds()
+            delay = seconds_until(eta)
         retry = Retry(max(0.0, delay), exc)
         if throw:
             raise retry
@@ -180,14 +182,19 @@ class TaskContext:
         return retry
 
 
-def refuse_change(name: str, given: object, own: object) -> None:
-    """Refuse other arguments for a retry than the job's.
+def check_same_arguments(
+    job: LeasedJob, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None
+) -> None:
+    """Raise a ValidationError if a retry would change the job's arguments."""
+    problem = "A retry cannot change the job's arguments. Enqueue a new job instead."
+    if args is not None and list(args) != job.args:
+        raise ValidationError("retry.args", problem)
+    if kwargs is not None and dict(kwargs) != job.kwargs:
+        raise ValidationError("retry.kwargs", problem)
 
-    Raises:
-        ValidationError: ``given`` is not ``own``, nor None.
-    """
-    if given is not None and given != own:
-        raise ValidationError(
-            f"retry.{name}",
-            "A retry cannot change the job's arguments. Enqueue a new job instead.",
-        )
+
+def seconds_until(when: datetime | float | None) -> float:
+    """Convert a retry's ``eta`` or ``countdown`` to a delay. A naive datetime is treated as UTC."""
+    if isinstance(when, datetime):
+        when = (when.replace(tzinfo=when.tzinfo or UTC) - datetime.now(UTC)).total_seconds()
+    return max(0.0, when or 0.0)

@@ -1,11 +1,9 @@
-"""Coroutines that run for a thread, and what interrupts the one or the other.
+"""Run async tasks, and interrupt a thread or its coroutine at a soft time limit.
 
-``async_to_sync`` runs a coroutine in the event loop of another thread, while the thread that called
-it waits, and runs what ``sync_to_async`` gives it: so the connections that the coroutine uses are
-those of this thread. An exception raised in the waiting thread would end the wait and nothing else:
-the coroutine would go on beside the job's next run. So what a thread is to be interrupted by
-reaches the coroutine instead, as :func:`asyncio.timeout` does it: its task is cancelled, and what
-leaves it is the exception.
+``async_to_sync`` runs a coroutine in another thread while the job's thread waits and serves its
+``sync_to_async`` calls. An exception in the waiting thread would leave the coroutine running. The
+coroutine is therefore cancelled, and the cancellation is converted to the exception, as in
+:func:`asyncio.timeout`.
 """
 
 from __future__ import annotations
@@ -24,17 +22,16 @@ from asgiref.sync import async_to_sync
 from vtrr_django.domain.forks import at_fork
 
 JUMPS = 10
-"""One is enough for a pending exception to be raised."""
+"""Iterations of an empty loop that lets Python deliver a pending exception. One would do."""
 
-# By subscript, for a function object of our own: the attribute is shared with other callers,
-# and those who pass a c_long would fail over these argtypes.
+# Subscripting creates a private function object, so these argtypes don't affect other callers.
 _set_async_exc = ctypes.pythonapi["PyThreadState_SetAsyncExc"]
 _set_async_exc.argtypes = (ctypes.c_ulong, ctypes.py_object)
 _set_async_exc.restype = ctypes.c_int
 
 
-class _Led:
-    """One coroutine, from before its loop begins until after its loop has ended."""
+class _Coroutine:
+    """A coroutine that can be interrupted at any time, even before its loop starts."""
 
     def __init__(self) -> None:
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -42,15 +39,14 @@ class _Led:
         self._exception: type[BaseException] | None = None
         self._cancelled = self._ended = False
 
-    async def lead(
+    async def run(
         self, function: Callable[..., Awaitable[object]], args: Any, kwargs: Any
     ) -> object:
-        """Await the function in the running loop; raise what it was interrupted by."""
-        _let_go()
+        _skip_join_at_exit()
         self._task = asyncio.current_task()
         self._loop = asyncio.get_running_loop()
-        if self._exception is not None:  # it came before there was a loop to tell
-            # Not here and now: a task that ends without waiting would be cancelled as a whole.
+        if self._exception is not None:  # It was interrupted before the loop started.
+            # Cancelling immediately would also cancel a task that finishes without awaiting.
             self._loop.call_soon(self._cancel)
         try:
             return await function(*args, **kwargs)
@@ -62,7 +58,7 @@ class _Led:
             self._ended = True
 
     def interrupt(self, exception: type[BaseException]) -> None:
-        """Cancel the coroutine; from any thread, and from a signal handler of its own."""
+        """Cancel the coroutine. This is safe in any thread and in a signal handler."""
         self._exception = exception
         if self._loop is not None:
             with suppress(RuntimeError):  # the loop is closed: the coroutine has ended
@@ -74,108 +70,97 @@ class _Led:
             self._task.cancel()
 
 
-class _Thread:
-    """What runs for a thread: coroutines, one within the other where jobs run eagerly.
+class _ThreadState:
+    """The coroutines that a thread is waiting for. Eager Celery jobs can nest them.
 
-    A thread that begins with a coroutine and another that interrupts it take no lock: the
-    exception may come between any two instructions, and a lock would stay taken.
+    There is no lock, because an asynchronous exception could leave it locked.
     """
 
     def __init__(self) -> None:
-        self.led: list[_Led] = []
-        self.deciding = False
+        self.stack: list[_Coroutine] = []
+        self.being_interrupted = False
 
-    def settle(self) -> None:
-        """Raise here what was raised in this thread before a coroutine was there for it."""
-        while self.deciding:
+    def deliver_pending_exception(self) -> None:
+        """Raise an exception that was sent to this thread before the coroutine was registered."""
+        while self.being_interrupted:
             time.sleep(0)
         for _ in range(JUMPS):
             pass
 
 
-_threads: dict[int, _Thread] = {}
+_threads: dict[int, _ThreadState] = {}
 _interrupting = threading.Lock()
-"""Held by those who interrupt other threads, whom nobody interrupts."""
+"""Only watchdog threads take this lock, and they are never interrupted."""
 
 
 def run(function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any) -> object:
-    """Run a coroutine function to its end, in a loop of its own, while this thread waits.
-
-    Raises:
-        BaseException: what it raises, or what it was interrupted by.
-    """
-    thread, led = _threads.setdefault(threading.get_ident(), _Thread()), _Led()
+    """Run a coroutine function in a new event loop and return its result."""
+    thread, coroutine = _threads.setdefault(threading.get_ident(), _ThreadState()), _Coroutine()
     try:
-        thread.led.append(led)  # from here on it is interrupted, and not the thread
-        thread.settle()
-        return async_to_sync(led.lead)(function, args, kwargs)
+        thread.stack.append(coroutine)  # Interrupts now go to the coroutine.
+        thread.deliver_pending_exception()
+        return async_to_sync(coroutine.run)(function, args, kwargs)
     except BaseException:
-        # Raised in this thread, as by a handler of signals: it must not go on by itself.
-        led.interrupt(asyncio.CancelledError)
+        # If a signal handler interrupted this thread, the coroutine must not keep running.
+        coroutine.interrupt(asyncio.CancelledError)
         raise
     finally:
-        if led in thread.led:
-            thread.led.remove(led)
+        if coroutine in thread.stack:
+            thread.stack.remove(coroutine)
 
 
 def depth() -> int:
-    """Return how many coroutines run for this thread, one within the other."""
+    """Return the number of nested coroutines that this thread is waiting for."""
     thread = _threads.get(threading.get_ident())
-    return 0 if thread is None else len(thread.led)
+    return 0 if thread is None else len(thread.stack)
 
 
 def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> None:
-    """Raise an exception in another thread, or in the coroutine that runs for it.
+    """Raise an exception in another thread, or in the coroutine that it is waiting for.
 
-    Args:
-        ident: of the thread.
-        exception: is raised without arguments.
-        outer: how many coroutines ran for the thread when what is meant began.
+    ``outer`` is the thread's :func:`depth` when the job started.
     """
-    thread = _threads.setdefault(ident, _Thread())
+    thread = _threads.setdefault(ident, _ThreadState())
     with _interrupting:
-        thread.deciding = True
+        thread.being_interrupted = True
         try:
             if not _interrupt_coroutine(thread, exception, outer):
                 _set_async_exc(ident, ctypes.py_object(exception))
         finally:
-            thread.deciding = False
+            thread.being_interrupted = False
 
 
 def interrupt_own(exception: type[BaseException]) -> bool:
-    """Interrupt the coroutine that runs for this thread; False: none does."""
+    """Interrupt this thread's coroutine. Return False if there is none."""
     thread = _threads.get(threading.get_ident())
     return thread is not None and _interrupt_coroutine(thread, exception, 0)
 
 
-def _interrupt_coroutine(thread: _Thread, exception: type[BaseException], outer: int) -> bool:
-    led = thread.led[outer : outer + 1]
-    for one in led:
-        one.interrupt(exception)
-    return bool(led)
+def _interrupt_coroutine(thread: _ThreadState, exception: type[BaseException], outer: int) -> bool:
+    selected = thread.stack[outer : outer + 1]  # Slicing is atomic.
+    for coroutine in selected:
+        coroutine.interrupt(exception)
+    return bool(selected)
 
 
-def _let_go() -> None:
-    """Let the process end without this thread, if it may end without the one that waits.
+def _skip_join_at_exit() -> None:
+    """Keep a stuck coroutine from blocking the worker's exit.
 
-    A thread that runs jobs for a worker is a daemon, and so are those that it starts; but an
-    executor's are waited for nevertheless, and a coroutine that never ends would keep a worker
-    from ending, which a function does not.
+    Python joins the threads of a ``ThreadPoolExecutor`` at exit, even if they are daemon threads.
     """
     thread, executors = threading.current_thread(), concurrent.futures.thread
     if thread.daemon:
-        # Who started this thread holds the lock until it is among those that are waited for.
-        # (Both are Python's own business, so a release may do without them.)
+        # The executor holds this lock until it has registered the thread. Both attributes are
+        # private, so a Python release may lack them.
         with suppress(AttributeError), executors._global_shutdown_lock:
-            waited_for: Any = executors._threads_queues
-            waited_for.pop(thread, None)
+            registered: Any = executors._threads_queues
+            registered.pop(thread, None)
 
 
-def _forget() -> None:
-    """Begin anew in a forked process: no coroutine of the parent's runs here."""
-    global _interrupting  # noqa: PLW0603 - it may be held by a thread that was not forked
+def _reset_after_fork() -> None:
+    global _interrupting  # noqa: PLW0603 - another thread may have held it during the fork
     _interrupting = threading.Lock()
     _threads.clear()
 
 
-at_fork(after_in_child=_forget)
+at_fork(after_in_child=_reset_after_fork)

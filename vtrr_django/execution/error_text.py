@@ -1,4 +1,4 @@
-"""Exceptions as text that any store can keep, whatever the exception does to prevent it."""
+"""Convert any exception to text that every store can save."""
 
 from __future__ import annotations
 
@@ -10,8 +10,6 @@ MAX_REASON = 1_000
 MAX_ERROR_CLASS = 255
 MAX_TRACEBACK = 50_000
 
-RETRY_ASKED = "The task requested a retry."
-"""The reason where there was no exception."""
 
 # PostgreSQL refuses NUL in text; no database encodes lone surrogates.
 _UNSTORABLE = re.compile("[\x00\ud800-\udfff]")
@@ -19,17 +17,17 @@ _OWN_MODULES = "vtrr_django."
 
 
 def storable(text: str, limit: int) -> str:
-    """Return ``text`` as UTF-8 can carry it, its middle cut out beyond ``limit`` characters."""
+    """Replace characters that cannot be stored, and cut out the middle of text that is too long."""
     if len(text) > limit:
-        mark = f" ... [{len(text) - limit:,} characters omitted] ... "
-        keep = max(0, limit - len(mark))
-        text = text[: keep - keep // 2] + mark + text[len(text) - keep // 2 :]
+        marker = f" ... [{len(text) - limit:,} characters omitted] ... "
+        keep = max(0, limit - len(marker))
+        text = text[: keep - keep // 2] + marker + text[len(text) - keep // 2 :]
         text = text[:limit]
     return _UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", text)
 
 
 def describe_exception(exc: BaseException) -> dict[str, str]:
-    """Return the three texts of an ``Outcome``: ``reason``, ``error_class``, ``traceback``."""
+    """Return the fields of an ``Outcome`` that describe an exception."""
     return {
         "reason": reason(exc),
         "error_class": error_class(exc),
@@ -37,14 +35,18 @@ def describe_exception(exc: BaseException) -> dict[str, str]:
     }
 
 
-def error_class(exc: BaseException) -> str:
-    """Return the dotted name of the exception's class."""
+def error_class(exc: BaseException | None) -> str:
+    """Return the dotted name of the exception's class, or "" if there is no exception."""
+    if exc is None:
+        return ""
     kind = type(exc)
     return storable(f"{kind.__module__}.{kind.__qualname__}", MAX_ERROR_CLASS)
 
 
-def reason(exc: BaseException) -> str:
-    """Return ``Name: message``, for people."""
+def reason(exc: BaseException | None) -> str:
+    """Return ``Name: message``. Without an exception, return the reason for a requested retry."""
+    if exc is None:
+        return "The task requested a retry."
     name = type(exc).__name__
     try:
         text = str(exc)
@@ -54,7 +56,7 @@ def reason(exc: BaseException) -> str:
 
 
 def format_traceback(exc: BaseException) -> str:
-    """Return the formatted traceback from the job's own first frame on."""
+    """Format the traceback, starting at the task's first frame."""
     try:
         text = "".join(traceback.format_exception(type(exc), exc, _job_frames(exc.__traceback__)))
     except BaseException as failure:  # noqa: BLE001 - as in reason(); also RecursionError, MemoryError
@@ -63,19 +65,18 @@ def format_traceback(exc: BaseException) -> str:
 
 
 def format_frames(exc: BaseException) -> str:
-    """Return where an exception and those before it came from, without what they say.
-
-    For logs: their texts may quote anything, a payload or an address with its password.
-    """
-    told: list[str] = []
+    """Format a chain of exceptions without their messages, which may contain secrets."""
+    parts: list[str] = []
     seen: set[int] = set()
-    one: BaseException | None = exc
-    while one is not None and id(one) not in seen:
-        seen.add(id(one))
-        frames = "".join(traceback.format_tb(one.__traceback__))
-        told.append(f"Traceback (most recent call last):\n{frames}{error_class(one)}\n")
-        one = one.__cause__ or (None if one.__suppress_context__ else one.__context__)
-    return storable("\n".join(reversed(told)), MAX_TRACEBACK)
+    current: BaseException | None = exc
+    while current is not None and id(current) not in seen:
+        seen.add(id(current))
+        frames = "".join(traceback.format_tb(current.__traceback__))
+        parts.append(f"Traceback (most recent call last):\n{frames}{error_class(current)}\n")
+        current = current.__cause__ or (
+            None if current.__suppress_context__ else current.__context__
+        )
+    return storable("\n".join(reversed(parts)), MAX_TRACEBACK)
 
 
 def _job_frames(frames: TracebackType | None) -> TracebackType | None:

@@ -1,4 +1,4 @@
-"""The worker's logger, what its records carry, and saying an outage once."""
+"""The worker's logger, and helpers for its records."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import logging
 import random
 import threading
 import time
-from collections.abc import Callable
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import pluralize
@@ -33,7 +32,7 @@ def label(job: LeasedJob) -> str:
 
 
 def job_extra(job: LeasedJob, worker_id: str) -> dict[str, str]:
-    """Return the ``extra`` of every record about ``job``; never its args or kwargs."""
+    """Return the ``extra`` of a log record about a job. It never includes the job's arguments."""
     return {
         "queue": job.queue,
         "job_id": job.id,
@@ -43,28 +42,14 @@ def job_extra(job: LeasedJob, worker_id: str) -> dict[str, str]:
     }
 
 
-def call_hook(hook: Callable[[], None], worker_id: str, job: LeasedJob | None = None) -> None:
-    """Call one of the caller's hooks; log what it raises."""
-    try:
-        hook()
-    except BaseException:  # a hook ends no thread, not even with SystemExit
-        extra = job_extra(job, worker_id) if job is not None else {"worker_id": worker_id}
-        logger.exception("Worker hook %r raised an exception.", hook, extra=extra)
-
-
 class Outage:
-    """One activity that may stop working: says so once, and once when it works again.
+    """Logs once when an activity, such as "renewing leases", fails, and once when it recovers.
 
-    Several threads may fail at the same thing at once.
-
-    Args:
-        what: what does not work, e.g. ``"leasing from queue uploads"``.
-        extra: of the log records.
-        level: of the record that says it stopped.
+    It also computes the backoff. Several threads can share one.
     """
 
-    def __init__(self, what: str, extra: dict[str, str], level: int = logging.ERROR) -> None:
-        self._what = what[:1].upper() + what[1:]
+    def __init__(self, activity: str, extra: dict[str, str], level: int = logging.ERROR) -> None:
+        self._activity = activity[:1].upper() + activity[1:]
         self._extra = extra
         self._level = level
         self._since = 0.0
@@ -74,30 +59,30 @@ class Outage:
         self.failures = 0
 
     def failed(self, exc: BaseException) -> float:
-        """Note a failure; return the seconds to wait: exponential, with jitter, at most 5.
+        """Record a failure and return the seconds to wait, using exponential backoff with jitter.
 
-        Failures before the last pause is over, those of other threads, make the next no longer.
+        Failures in other threads during the current pause don't lengthen the next one.
         """
         with self._lock:
             now = time.monotonic()
             self.failures += 1
-            is_news = self.failures == 1
-            if is_news:
+            is_first = self.failures == 1
+            if is_first:
                 self._since = now
-            is_next = now >= self._paused_until
-            if is_next:
+            pause_is_over = now >= self._paused_until
+            if pause_is_over:
                 self._pauses += 1
             pause = min(LONGEST_PAUSE, FIRST_PAUSE * 2.0 ** min(self._pauses - 1, 16))
-            pause *= random.uniform(0.5, 1.0)  # noqa: S311 - spreads workers, hides nothing
-            if is_next:
+            pause *= random.uniform(0.5, 1.0)  # noqa: S311 - jitter
+            if pause_is_over:
                 self._paused_until = now + pause
-        if is_news:
-            # What an unreachable store raises is expected; anything else is a bug to find.
+        if is_first:
+            # Only an unexpected error needs a traceback.
             trace = None if isinstance(exc, StoreUnavailable) else exc
             logger.log(
                 self._level,
                 "%s failed (%s: %s). Retrying at intervals of up to %d s.",
-                self._what,
+                self._activity,
                 type(exc).__name__,
                 exc,
                 LONGEST_PAUSE,
@@ -107,7 +92,7 @@ class Outage:
         return pause
 
     def recovered(self) -> None:
-        """Note a success."""
+        """Record a success."""
         if not self.failures:
             return
         with self._lock:
@@ -116,7 +101,7 @@ class Outage:
         if failures:
             logger.info(
                 "%s recovered after %.1f s and %s.",
-                self._what,
+                self._activity,
                 time.monotonic() - self._since,
                 pluralize(failures, "failure"),
                 extra=self._extra,

@@ -1,12 +1,10 @@
-"""Soft and hard time limits of jobs that run in threads.
+"""Enforce soft and hard time limits on jobs that run in threads.
 
-A soft limit raises ``SoftTimeLimitExceeded`` in the running thread, between two of its
-bytecodes: it cannot interrupt a C call such as ``time.sleep`` or a read from a socket, and
-it may hit a library in the middle of something; in a finalizer (``__del__``) or a callback of the
-garbage collector it is lost, as any exception there. A coroutine that runs for the thread is
-cancelled instead, at its next ``await``, and ends in ``SoftTimeLimitExceeded``. A hard limit cannot
-end a thread at all: the job is written off (its lease is left to run out) and the process is asked
-to replace itself.
+A soft limit raises ``SoftTimeLimitExceeded`` in the job's thread between two bytecodes. It cannot
+interrupt a C call such as ``time.sleep()`` or a socket read, and it is lost if it arrives in a
+finalizer. A coroutine is cancelled at its next ``await`` instead.
+
+A hard limit cannot stop a thread. The lease is left to expire, and the process has to restart.
 """
 
 from __future__ import annotations
@@ -18,36 +16,34 @@ from collections.abc import Callable
 
 from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution import coroutines
-from vtrr_django.execution.context import TaskContext
+from vtrr_django.execution.context import Runnable, TaskContext
+from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.leases import Lease
-from vtrr_django.execution.logs import call_hook
-from vtrr_django.execution.source import Runnable, WorkerHooks
+from vtrr_django.execution.threads import MAX_SLEEP
 
-LONGEST_WAIT = 3600.0
-NOT_YET = 0.01
-"""Seconds until the next look at a job whose limit passed before its first instruction."""
+RECHECK_SECONDS = 0.01
+"""How soon to check again if a job's soft limit passes before the job has started."""
 
 
 class Guard:
-    """One run under limits, and the handshake that keeps a late exception out of the worker.
+    """The time limits of one job. It keeps a late exception from reaching the worker's own code.
 
-    The watchdog raises only between ``_open`` and ``_closed``, and decides under the lock
-    that the runner takes to close. An exception that was raised but not yet delivered is
-    waited for there: it comes at the next jump or call. It comes only once, so what it
-    interrupts can simply be done again. (Taking it back, with NULL, is not an option: up to
-    Python 3.12 that makes every thread look for it for ever, and 3.11 hangs if it is traced.)
+    The watchdog raises only between ``_open`` and ``_closed``, and checks them under the lock.
+    ``_close()`` waits for an undelivered exception, which arrives once, at the next jump or call.
+    Clearing it with NULL is unsafe: up to Python 3.12, every thread then checks for it forever, and
+    3.11 hangs under a tracer.
 
-    The lock is reentrant because the interruption may fall between taking it and entering
-    the ``with`` block, and then it stays taken; nobody else needs it any more.
+    The lock is reentrant because the exception can arrive between acquiring it and entering the
+    ``with`` block, which leaves it locked.
     """
 
     __slots__ = (
         "_closed",
+        "_depth",
         "_exception",
         "_fired",
         "_lock",
         "_open",
-        "_outer",
         "_thread",
         "hard_at",
         "lease",
@@ -67,17 +63,17 @@ class Guard:
         self.soft_at = math.inf if soft is None else now + soft
         self.hard_at = math.inf if hard is None else now + hard
         self._thread = threading.get_ident()
-        self._outer = coroutines.depth()
+        self._depth = coroutines.depth()
         self._lock = threading.RLock()
         self._open = self._closed = self._fired = False
 
     @property
     def due(self) -> float:
-        """When the watchdog must look again."""
+        """The time of the next limit."""
         return min(self.soft_at, self.hard_at)
 
     def call(self, runnable: Runnable, context: TaskContext) -> None:
-        """Run the job; raise what it raises, and no ``SoftTimeLimitExceeded`` later than that."""
+        """Run the job. ``SoftTimeLimitExceeded`` is never raised after this method ends."""
         returned = False
         failure: BaseException | None = None
         try:
@@ -89,7 +85,7 @@ class Guard:
                 failure = exc
             self._close()
         except SoftTimeLimitExceeded as late:
-            # It came after the job, in one of the lines above or inside _close().
+            # The exception arrived after the job ended, in the lines above or in _close().
             self._close()
             if not returned and failure is None:
                 failure = late
@@ -110,15 +106,15 @@ class Guard:
         """Raise ``SoftTimeLimitExceeded`` in the job, unless it ended."""
         with self._lock:
             if not self._open:
-                self.soft_at = now + NOT_YET
+                self.soft_at = now + RECHECK_SECONDS
                 return
             self.soft_at = math.inf
             if not self._closed:
                 self._fired = True
-                coroutines.interrupt(self._thread, self._exception, self._outer)
+                coroutines.interrupt(self._thread, self._exception, self._depth)
 
-    def write_off(self) -> bool:
-        """Mark the job as overdue; False: it ended just in time."""
+    def mark_overdue(self) -> bool:
+        """Mark the job as overdue. Return False if it has already finished."""
         with self._lock:
             self.hard_at = self.soft_at = math.inf
             self.lease.overdue = not self._closed
@@ -126,13 +122,9 @@ class Guard:
 
 
 class Watchdog(threading.Thread):
-    """The thread that enforces limits. It does no I/O, so a hung store delays no limit.
+    """The thread that enforces time limits. It does no I/O, so an outage cannot delay it.
 
-    Args:
-        on_overdue: called in this thread with the lease of a job beyond its hard limit.
-        hooks: of the worker.
-        worker_id: of the worker.
-        exception: what a soft limit raises.
+    It raises ``exception`` at a soft limit and calls ``on_overdue`` at a hard limit.
     """
 
     def __init__(
@@ -150,15 +142,14 @@ class Watchdog(threading.Thread):
         self._changed = threading.Condition()
         self._guards: set[Guard] = set()
         self._wakes_at = math.inf
-        self._ended = False
-        self.calling_since = math.inf
-        """It never calls the store."""
+        self._stopping = False
+        self.busy_since = math.inf  # This thread cannot block on a store.
 
     def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> None:
-        """Run a job under the limits of ``runnable``; ``lease.overdue`` tells afterwards.
+        """Run a job in the calling thread, under its time limits.
 
-        The lock here is taken only while the guard cannot raise: in an interrupted
-        ``Condition.__exit__`` it would stay locked.
+        The lock is only taken while the guard cannot raise, because an interrupted
+        ``Condition.__exit__`` would leave it locked.
         """
         guard = Guard(lease, runnable.soft_time_limit, runnable.time_limit, self._exception)
         with self._changed:
@@ -172,28 +163,27 @@ class Watchdog(threading.Thread):
             with self._changed:
                 self._guards.discard(guard)
 
-    def end(self) -> None:
-        """Let the thread end."""
+    def stop(self) -> None:
+        """Ask the thread to exit."""
         with self._changed:
-            self._ended = True
+            self._stopping = True
             self._changed.notify()
 
     def run(self) -> None:
-        """Enforce limits until :meth:`end`."""
         try:
             with self._changed:
-                while not self._ended:
+                while not self._stopping:
                     now = time.monotonic()
                     for guard in [guard for guard in self._guards if guard.due <= now]:
                         self._enforce(guard, now)
                     self._wakes_at = min((guard.due for guard in self._guards), default=math.inf)
-                    self._changed.wait(min(LONGEST_WAIT, max(0.0, self._wakes_at - now)))
+                    self._changed.wait(min(MAX_SLEEP, max(0.0, self._wakes_at - now)))
         finally:
             call_hook(self._hooks.thread_exit, self._worker_id)
 
     def _enforce(self, guard: Guard, now: float) -> None:
         if guard.hard_at <= now:
-            if guard.write_off():
+            if guard.mark_overdue():
                 self._on_overdue(guard.lease)
         elif guard.soft_at <= now:
             guard.fire_soft(now)

@@ -1,15 +1,10 @@
-"""Telling those who run a queue that it has jobs: the seam between a queue and Celery.
-
-``vtrr_worker`` polls and is told nothing. A queue with a ``CELERY_QUEUE`` has a
-:class:`Dispatcher`; what implements it is found by its dotted path, so that nothing here
-needs Celery to be installed.
-"""
+"""Notify Celery of new jobs, without importing it. ``vtrr_worker`` polls instead."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final, Protocol, cast
+from typing import Final, Protocol, cast
 
 from django.db import connections, transaction
 from django.utils import timezone
@@ -17,47 +12,36 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.domain.job import NewJob
 from vtrr_django.exceptions import ConfigurationError
-
-if TYPE_CHECKING:
-    from vtrr_django.queues.queue import Queue
-    from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.registry import TaskRegistry
+from vtrr_django.tasks.task import Runnable
 
 CELERY: Final = "vtrr_django.contrib.celery.CeleryDispatcher"
-"""What dispatches the queues that have a ``CELERY_QUEUE``."""
 
-LONGEST_CALL = 60
-"""Seconds. A job due later than that is left to the reclaim, which looks every few seconds."""
+MAX_WAKE_DELAY = 60
+"""A job with a longer delay, in seconds, gets its trigger from the periodic reclaim."""
 
 LOOK_BACK = 4
-"""How many callbacks of a transaction are looked at to find a call that can be added to."""
+"""The number of recent ``on_commit`` callbacks to search for a pending dispatch."""
 
 
 class Dispatcher(Protocol):
-    """Starts runs of a queue's jobs. Its verbs raise nothing over a broker that is down."""
+    """Notifies workers of a queue's jobs. Its methods don't raise if the broker is unavailable."""
 
     def attach(self, runnable: Runnable) -> None:
-        """Make ``runnable`` known to those who will run it.
-
-        Raises:
-            ValueError: the queue has its one task already.
-        """
+        """Register the queue's task. Raise ValueError if it already has a different one."""
 
     def dispatch(self, count: int) -> int:
-        """Have up to ``count`` jobs run that are ready; return how many runs were started."""
+        """Send triggers for up to ``count`` ready jobs, and return the number sent."""
 
     def dispatch_waiting(self) -> int:
-        """Have the jobs run that are ready, however many; return how many runs were started."""
+        """Send triggers for all ready jobs, and return the number sent."""
 
     def wake(self, delay: float) -> None:
-        """Have a job run that is due in ``delay`` seconds."""
+        """Send a trigger for a job that is due in ``delay`` seconds."""
 
 
-def load_dispatcher(queue: Queue) -> Dispatcher:
-    """Return the dispatcher of a queue that has a ``CELERY_QUEUE``.
-
-    Raises:
-        ConfigurationError: Celery is not installed.
-    """
+def load_dispatcher(queue: TaskRegistry) -> Dispatcher:
+    """Create the dispatcher for a queue that has a ``CELERY_QUEUE``."""
     try:
         return cast("Dispatcher", import_string(CELERY)(queue))
     except ImportError as error:
@@ -68,14 +52,14 @@ def load_dispatcher(queue: Queue) -> Dispatcher:
         ) from error
 
 
-class Call:
-    """What a transaction owes the dispatcher once it is committed."""
+class PendingDispatch:
+    """An ``on_commit`` callback that sends the triggers for a transaction's jobs."""
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self.dispatcher = dispatcher
         self.ready = 0
         self.due: set[int] = set()
-        # What Django calls a callback that failed, which it takes for a function.
+        # Django logs this attribute if the callback fails.
         self.__qualname__ = type(self).__qualname__
 
     def __call__(self) -> None:
@@ -85,34 +69,33 @@ class Call:
             self.dispatcher.wake(delay)
 
     def add(self, jobs: Iterable[NewJob]) -> None:
-        """Count jobs in."""
         for job in jobs:
             delay = _delay_of(job)
             if delay <= 0:
                 self.ready += 1
-            elif delay <= LONGEST_CALL:
+            elif delay <= MAX_WAKE_DELAY:
                 self.due.add(math.ceil(delay))
 
 
-def call_for(dispatcher: Dispatcher, jobs: Iterable[NewJob], alias: str | None) -> None:
-    """Call the dispatcher for new jobs, after the commit of the transaction they are part of.
+def dispatch_on_commit(dispatcher: Dispatcher, jobs: Iterable[NewJob], alias: str | None) -> None:
+    """Send triggers for new jobs after their transaction commits.
 
-    All enqueues of one transaction make one call. (Adding to an earlier one is safe: Django
-    drops it with its savepoint, and then the later enqueue was in that savepoint too.)
+    Enqueues in one transaction share a callback. If a rollback removes that callback, it also
+    undoes the later enqueues that were added to it.
     """
     if alias is None:
-        call = Call(dispatcher)
-        call.add(jobs)
-        call()
+        pending = PendingDispatch(dispatcher)
+        pending.add(jobs)
+        pending()
         return
     for entry in reversed(connections[alias].run_on_commit[-LOOK_BACK:]):
-        known = entry[1]
-        if isinstance(known, Call) and known.dispatcher is dispatcher:
-            known.add(jobs)
+        callback = entry[1]
+        if isinstance(callback, PendingDispatch) and callback.dispatcher is dispatcher:
+            callback.add(jobs)
             return
-    call = Call(dispatcher)
-    call.add(jobs)
-    transaction.on_commit(call, using=alias, robust=True)
+    pending = PendingDispatch(dispatcher)
+    pending.add(jobs)
+    transaction.on_commit(pending, using=alias, robust=True)
 
 
 def _delay_of(job: NewJob) -> float:

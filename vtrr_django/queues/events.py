@@ -1,27 +1,27 @@
-"""Sending the signals: once for every verb, and for nothing when nobody listens."""
+"""Send the job signals, skipping the work if they have no receivers."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.dispatch import Signal
 
 from vtrr_django import signals
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind, Reclaimed
 from vtrr_django.engines.sql.transactions import after_commit
-
-if TYPE_CHECKING:
-    from vtrr_django.queues.queue import Queue
-    from vtrr_django.stats.recorder import JobNames
+from vtrr_django.stats.recorder import JobNames
+from vtrr_django.tasks.registry import TaskRegistry
 
 logger = logging.getLogger("vtrr_django.signals")
 
 _STATUS = {OutcomeKind.ACK: "completed", OutcomeKind.FAIL: "failed"}
 
 
-def enqueued(queue: Queue, jobs: Sequence[NewJob], ids: Sequence[str], alias: str | None) -> None:
+def enqueued(
+    queue: TaskRegistry, jobs: Sequence[NewJob], ids: Sequence[str], alias: str | None
+) -> None:
     """Send ``job_enqueued``, after the commit of the transaction the jobs are part of."""
     if not signals.job_enqueued.has_listeners(queue):
         return
@@ -39,14 +39,14 @@ def enqueued(queue: Queue, jobs: Sequence[NewJob], ids: Sequence[str], alias: st
     after_commit(alias, send)
 
 
-def started(queue: Queue, job: LeasedJob, worker_id: str) -> None:
+def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
     """Send ``job_started``."""
     if signals.job_started.has_listeners(queue):
         _send(signals.job_started, queue, job=job, worker_id=worker_id)
 
 
 def finished(
-    queue: Queue,
+    queue: TaskRegistry,
     outcomes: Sequence[Outcome],
     done: Sequence[bool],
     names: JobNames,
@@ -54,45 +54,32 @@ def finished(
     worker_id: str,
 ) -> None:
     """Send ``job_finished`` or ``job_retried`` for each outcome the store accepted."""
-    ends = signals.job_finished.has_listeners(queue)
-    retries = signals.job_retried.has_listeners(queue)
-    if not (ends or retries):
-        return
+    send_finished = signals.job_finished.has_listeners(queue)
+    send_retried = signals.job_retried.has_listeners(queue)
     for outcome, accepted in zip(outcomes, done, strict=True):
-        if not accepted:
+        is_final = outcome.kind in _STATUS
+        if not (accepted and (send_finished if is_final else send_retried)):
             continue
-        if outcome.kind in _STATUS:
-            if ends:
-                task_name, partition_key = names.get(outcome.token, (None, None))
-                _send(
-                    signals.job_finished,
-                    queue,
-                    job_id=outcome.job_id,
-                    task_name=task_name,
-                    partition_key=partition_key,
-                    status=_STATUS[outcome.kind],
-                    reason=outcome.reason,
-                    error_class=outcome.error_class,
-                    worker_id=worker_id,
-                )
-        elif retries:
-            task_name, partition_key = names.get(outcome.token, (None, None))
-            _send(
-                signals.job_retried,
-                queue,
-                job_id=outcome.job_id,
-                task_name=task_name,
-                partition_key=partition_key,
-                kind=outcome.kind.value,
-                delay=outcome.delay,
-                reason=outcome.reason,
-                error_class=outcome.error_class,
-                worker_id=worker_id,
-            )
+        if is_final:
+            details: dict[str, Any] = {"status": _STATUS[outcome.kind]}
+        else:
+            details = {"kind": outcome.kind.value, "delay": outcome.delay}
+        task_name, partition_key = names.get(outcome.token, (None, None))
+        _send(
+            signals.job_finished if is_final else signals.job_retried,
+            queue,
+            job_id=outcome.job_id,
+            task_name=task_name,
+            partition_key=partition_key,
+            reason=outcome.reason,
+            error_class=outcome.error_class,
+            worker_id=worker_id,
+            **details,
+        )
 
 
-def reclaimed(queue: Queue, jobs: Sequence[Reclaimed]) -> None:
-    """Send ``job_reclaimed`` for each lease that ran out."""
+def reclaimed(queue: TaskRegistry, jobs: Sequence[Reclaimed]) -> None:
+    """Send ``job_reclaimed`` for each expired lease."""
     if not signals.job_reclaimed.has_listeners(queue):
         return
     for job in jobs:
@@ -107,7 +94,7 @@ def reclaimed(queue: Queue, jobs: Sequence[Reclaimed]) -> None:
         )
 
 
-def _send(signal: Signal, queue: Queue, **details: Any) -> None:
+def _send(signal: Signal, queue: TaskRegistry, **details: Any) -> None:
     for receiver, response in signal.send_robust(queue, queue=queue, **details):
         if isinstance(response, Exception):
             logger.error(

@@ -1,13 +1,7 @@
-"""Logging what happens to jobs, as a receiver of the signals like any other.
+"""The ``vtrr_django.jobs`` logger, for expired leases and jobs finished outside a worker.
 
-A worker says itself how the jobs it runs end: failures at ERROR with the traceback, retries
-at WARNING, the rest at DEBUG, all as ``vtrr_django.worker``. What is said here, as
-``vtrr_django.jobs``, is what no worker sees or says: leases that ran out, jobs that other
-code leased and ended, and at DEBUG the way of every single job.
-
-A connected ``job_finished`` or ``job_started`` costs 5 to 6 microseconds a job, 4 to 5 % of
-one that does nothing (SQLite, CPU time; ``job_retried`` costs 0.2). So these and
-``job_enqueued`` are connected only where the logger is at DEBUG when the app starts.
+At DEBUG, it also logs every enqueue and start. A receiver adds about 5% to the cost of an empty
+job, so the frequent ones are only connected if the level is DEBUG at startup.
 """
 
 from __future__ import annotations
@@ -20,7 +14,7 @@ from django.dispatch import Signal
 
 from vtrr_django import signals
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.execution.logs import job_label, label
+from vtrr_django.execution.logs import job_extra, job_label, label
 
 if TYPE_CHECKING:
     from vtrr_django.queues.queue import Queue
@@ -31,7 +25,7 @@ Receivers = dict[Signal, Callable[..., None]]
 
 
 def connect() -> None:
-    """Connect the receivers; again after the logger's level has changed."""
+    """Connect the receivers. Call this again after changing the logger's level."""
     rare: Receivers = {signals.job_reclaimed: on_reclaimed, signals.job_retried: on_retried}
     frequent: Receivers = {
         signals.job_enqueued: on_enqueued,
@@ -55,34 +49,23 @@ def on_enqueued(
     partition_keys: Sequence[str],
     **more: Any,
 ) -> None:
-    """Say which jobs came in."""
+    """Log each new job."""
     for job_id, task_name, partition_key in zip(ids, task_names, partition_keys, strict=True):
         logger.debug(
             "Job %s was enqueued on queue %s.",
             job_label(job_id, task_name, partition_key),
             queue.name,
-            extra={
-                "queue": queue.name,
-                "job_id": job_id,
-                "task_name": task_name,
-                "partition_key": partition_key,
-            },
+            extra=_extra(queue, job_id, task_name, partition_key),
         )
 
 
 def on_started(*, queue: Queue, job: LeasedJob, worker_id: str, **more: Any) -> None:
-    """Say that a job begins."""
+    """Log the start of an attempt."""
     logger.debug(
         "Job %s started (attempt %d).",
         label(job),
         job.delivery_count + 1,
-        extra={
-            "queue": queue.name,
-            "job_id": job.id,
-            "task_name": job.task_name,
-            "partition_key": job.partition_key,
-            "worker_id": worker_id,
-        },
+        extra=job_extra(job, worker_id),
     )
 
 
@@ -124,12 +107,7 @@ def _label_and_extra(
     partition_key: str | None = None,
     **more: Any,
 ) -> tuple[str, dict[str, str | None]]:
-    extra = {
-        "queue": queue.name,
-        "job_id": job_id,
-        "task_name": task_name,
-        "partition_key": partition_key,
-    }
+    extra = _extra(queue, job_id, task_name, partition_key)
     return f"{job_label(job_id, task_name, partition_key)} on queue {queue.name}", extra
 
 
@@ -143,13 +121,8 @@ def on_reclaimed(
     dead: bool,
     **more: Any,
 ) -> None:
-    """Say that a lease ran out: its worker died, or lost the store for too long."""
-    extra = {
-        "queue": queue.name,
-        "job_id": job_id,
-        "task_name": task_name,
-        "partition_key": partition_key,
-    }
+    """Log an expired lease."""
+    extra = _extra(queue, job_id, task_name, partition_key)
     if dead:
         logger.error(
             "Job %s failed: Its lease expired and it reached MAX_TIMEOUTS (%d). Check whether it "
@@ -165,3 +138,14 @@ def on_reclaimed(
             timeouts,
             extra=extra,
         )
+
+
+def _extra(
+    queue: Queue, job_id: str, task_name: str | None, partition_key: str | None
+) -> dict[str, str | None]:
+    return {
+        "queue": queue.name,
+        "job_id": job_id,
+        "task_name": task_name,
+        "partition_key": partition_key,
+    }

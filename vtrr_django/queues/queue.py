@@ -1,30 +1,17 @@
-"""The queue: the one caller of engines.
-
-What cuts across engines happens here, once: validation, ids, waiting for the caller's
-transaction, signals. Verbs say what they did.
-"""
+"""The public ``Queue`` class. It validates input, calls the engine and sends signals."""
 
 from __future__ import annotations
 
-import logging
-import threading
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import partial
 from typing import TYPE_CHECKING, Any
-from weakref import WeakSet
 
 from asgiref.sync import sync_to_async
-from django.apps import apps
-from django.utils.module_loading import import_string
 
-from vtrr_django import conf
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import parts
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.ids import new_job_id, new_job_ids
 from vtrr_django.domain.job import (
     JobInfo,
@@ -33,189 +20,50 @@ from vtrr_django.domain.job import (
     Outcome,
     PartitionStats,
     QueueStats,
-    Reclaimed,
     Renewal,
 )
 from vtrr_django.domain.messages import encode, message_name
 from vtrr_django.domain.states import State
 from vtrr_django.domain.values import Duration, Key, Timestamp
-from vtrr_django.engines.base import UNSET, Engine, Unset
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.exceptions import (
-    ConfigurationError,
     StoreUnavailable,
-    UnknownQueueError,
     ValidationError,
 )
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues import events
-from vtrr_django.queues.dispatch import Dispatcher, load_dispatcher
-from vtrr_django.queues.enqueue import bring_back, lock_for_writing, store, store_once
+from vtrr_django.queues.base import BaseQueue, logger
+from vtrr_django.queues.enqueue import lock_for_writing, store, store_once
+from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
 from vtrr_django.stats.held import goes_on, holds_back
-from vtrr_django.stats.recorder import Recorder
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
-from vtrr_django.tasks.registry import TaskRegistry
-from vtrr_django.tasks.task import Runnable, Task
-from vtrr_django.tasks.validation import copy_of, declared_shares, jobs_from_items, new_job
+from vtrr_django.tasks.task import Task
+from vtrr_django.tasks.validation import jobs_from_items, new_job
 from vtrr_django.worker.worker import Worker
 
 if TYPE_CHECKING:
     from vtrr_django.stats.reader import Reader
 
-logger = logging.getLogger("vtrr_django.queue")
 
-MOST_PER_LEASE = 1000
+MAX_PER_LEASE = 1000
 MAX_PER_REQUEUE = 1_000_000
 
 BATCH = 500
-"""Jobs of many partitions that are stored at once."""
+"""The number of jobs that :meth:`Queue.put_each` stores at a time."""
 
-MOST_PER_PAGE = 1000
-"""Jobs in one page of :meth:`Queue.jobs`."""
+MAX_PER_PAGE = 1000
 
-_LIVE = {state.name.lower(): state for state in (State.READY, State.SCHEDULED, State.LEASED)}
-
-
-_queues: WeakSet[Queue] = WeakSet()
+_LIVE_STATES = {state.name.lower(): state for state in (State.READY, State.SCHEDULED, State.LEASED)}
 
 
-def _begin_anew() -> None:
-    """Renew the locks in a forked process: a thread may have held one that was not forked."""
-    for queue in list(_queues):
-        queue._lock = threading.Lock()
-
-
-at_fork(after_in_child=_begin_anew)
-
-
-class Queue(TaskRegistry, FinishMixin):
+class Queue(BaseQueue, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.
     """
 
-    def __init__(self, name: str, config: QueueConfig | None = None) -> None:
-        super().__init__(name)
-        self._fixed_config = config
-        self._engine: Engine | None = None
-        self._dispatcher: Dispatcher | None = None
-        self._lock = threading.Lock()
-        self.recorder = Recorder()
-        _queues.add(self)
-
-    def __repr__(self) -> str:
-        return f"<Queue {self.name!r}>"
-
-    # -- settings and store --------------------------------------------------------
-
-    @property
-    def config(self) -> QueueConfig:
-        """The queue's current settings.
-
-        Raises:
-            UnknownQueueError: The queue is not configured.
-            ConfigurationError: ``settings.VTRR`` is invalid.
-        """
-        return self._fixed_config or conf.get_config(self.name)
-
-    @property
-    def engine(self) -> Engine:
-        """The storage engine. It is recreated when the settings change."""
-        config = self.config
-        engine = self._engine
-        if engine is None or engine.config is not config:
-            with self._lock:  # another thread may have come first
-                engine = self._engine
-                if engine is None or engine.config is not config:
-                    engine = self._adopt(_engine_class(config.engine)(self.name, config))
-        return engine
-
-    def _database(self) -> Store:
-        """Return the database that holds the queue's statistics."""
-        return Store(self.config.database)
-
-    def _adopt(self, engine: Engine) -> Engine:
-        """Make an engine the queue's; nobody sees it without its hooks."""
-        engine.on_reclaimed = self._on_reclaimed
-        engine.on_left_undone = self._on_left_undone
-        engine.shares_of = self._declared_shares
-        self._engine = engine
-        return engine
-
-    def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
-        self.recorder.reclaimed(jobs)
-        events.reclaimed(self, jobs)
-
-    def _on_left_undone(self, error: Exception) -> None:
-        logger.warning(
-            "Cleanup failed on queue %s after jobs were leased or finished. The next reclaim "
-            "will complete it. Error: %s",
-            self.name,
-            error,
-            exc_info=error,
-        )
-
-    @property
-    def dispatcher(self) -> Dispatcher | None:
-        """The object that sends Celery triggers, or None if ``vtrr_worker`` runs the queue.
-
-        Raises:
-            ConfigurationError: The queue needs Celery, which is not installed.
-        """
-        if self.config.celery_queue is None:
-            return None
-        if self._dispatcher is None:
-            with self._lock:
-                if self._dispatcher is None:
-                    self._dispatcher = load_dispatcher(self)
-        return self._dispatcher
-
-    def attach(self) -> None:
-        """Register the queue's task with Celery, if Celery runs the queue.
-
-        This happens automatically once the apps are ready. It is safe to call again.
-
-        Raises:
-            ValueError: Celery runs the queue and it has more than one task.
-        """
-        dispatcher = None if self._celery_queue() is None else self.dispatcher
-        if dispatcher is not None:
-            self._refuse_several(self._runnables)
-            for runnable in list(self._runnables.values()):
-                dispatcher.attach(runnable)
-
-    # -- declaring -----------------------------------------------------------------
-
-    def _register(self, runnable: Runnable) -> None:
-        if not apps.ready:
-            # An import reads no settings: they may name what the module that declares imports.
-            super()._register(runnable)
-            _unattached[self] = None
-            return
-        self._refuse_several([*self._runnables, runnable.name])
-        super()._register(runnable)
-        self.attach()
-
-    def _refuse_several(self, names: Iterable[str]) -> None:
-        first, *others = dict.fromkeys(names) or [""]
-        celery_queue = self._celery_queue() if others else None
-        if celery_queue is not None:
-            raise ValueError(
-                f"Cannot register {others[0]!r} because queue {self.name!r} already has the task "
-                f"{first!r}. A queue that Celery runs (CELERY_QUEUE={celery_queue!r}) can have "
-                "only one task. Use a separate queue, or set CELERY_QUEUE to None and run "
-                "vtrr_worker."
-            )
-
-    def _celery_queue(self) -> str | None:
-        try:
-            return self.config.celery_queue
-        except UnknownQueueError:
-            # Said at the queue's first use; an import must not fail over it.
-            return None
-
-    # -- coming in -----------------------------------------------------------------
+    # Enqueuing
 
     def publish(
         self,
@@ -268,12 +116,12 @@ class Queue(TaskRegistry, FinishMixin):
     ) -> list[str]:
         """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
         partition_key = checks.check_partition_key(partition_key, "partition_key", required=True)
-        most = self.config.max_payload_bytes
+        max_bytes = self.config.max_payload_bytes
         jobs = []
         for index, (item, fresh_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
             where = f"{path}[{index}]" if path else ""
             job = new_job(
-                task.name, item, partition_key, fresh_id=fresh_id, max_bytes=most, path=where
+                task.name, item, partition_key, fresh_id=fresh_id, max_bytes=max_bytes, path=where
             )
             task.check_call(item.get("args", ()), item.get("kwargs", {}), where)
             jobs.append(job)
@@ -290,9 +138,9 @@ class Queue(TaskRegistry, FinishMixin):
             ValidationError: An item is invalid. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
-        most = self.config.max_payload_bytes
+        max_bytes = self.config.max_payload_bytes
         jobs = [
-            new_job(name, item, key, fresh_id=fresh_id, max_bytes=most)
+            new_job(name, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
             for (key, item), fresh_id in zip(items, new_job_ids(len(items)), strict=True)
         ]
         return [job_id for batch in parts(jobs, BATCH) for job_id in store(self, batch, None)]
@@ -320,11 +168,11 @@ class Queue(TaskRegistry, FinishMixin):
             ValidationError: The arguments cannot be stored as JSON.
         """
         item = {"args": args, "kwargs": kwargs}
-        most = self.config.max_payload_bytes
-        job = new_job(task_name, item, "", fresh_id=new_job_id(), max_bytes=most)
+        max_bytes = self.config.max_payload_bytes
+        job = new_job(task_name, item, "", fresh_id=new_job_id(), max_bytes=max_bytes)
         return store(self, [job], on_commit=False)[0]
 
-    # -- running -------------------------------------------------------------------
+    # Leasing
 
     def lease(
         self, n: int = 1, worker_id: Key | None = None, *, lease_seconds: Duration | None = None
@@ -339,8 +187,12 @@ class Queue(TaskRegistry, FinishMixin):
             worker_id: The worker name to record. Defaults to a name for this process.
             lease_seconds: The length of the leases. Defaults to ``LEASE_SECONDS``.
         """
-        checks.check_integer(n, "n", 1, MOST_PER_LEASE)
-        worker_id, seconds = self._own_id(worker_id), self._lease_seconds(lease_seconds)
+        checks.check_integer(n, "n", 1, MAX_PER_LEASE)
+        if worker_id is None:
+            worker_id = process_worker_id()
+        else:
+            worker_id = checks.check_worker_id(worker_id, "worker_id")
+        seconds = self._lease_seconds(lease_seconds)
         jobs = self.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
         self.recorder.leased(jobs, worker_id, seconds)
         return jobs
@@ -349,11 +201,6 @@ class Queue(TaskRegistry, FinishMixin):
         if given is None:
             return self.config.lease_seconds
         return checks.check_seconds(given, "lease_seconds", 1, checks.MAX_DELAY)
-
-    def _own_id(self, worker_id: Key | None) -> str:
-        if worker_id is None:
-            return process_worker_id()
-        return checks.check_worker_id(worker_id, "worker_id")
 
     def renew(
         self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
@@ -391,7 +238,7 @@ class Queue(TaskRegistry, FinishMixin):
         ended = [outcome for outcome, accepted in zip(outcomes, done, strict=True) if accepted]
         if not ended or (dispatcher := self.dispatcher) is None:
             return
-        # Whatever the end, it may have freed a place below a partition's limit.
+        # Any outcome may have brought a tenant below its concurrency limit.
         self._after_commit(partial(dispatcher.dispatch, len(ended)))
         for delay in sorted({outcome.delay for outcome in ended if outcome.delay}):
             self._after_commit(partial(dispatcher.wake, delay))
@@ -449,7 +296,7 @@ class Queue(TaskRegistry, FinishMixin):
             **more,
         )
 
-    # -- upkeep --------------------------------------------------------------------
+    # Maintenance
 
     def reclaim(self) -> int:
         """Reclaim expired leases and make due jobs ready. Return the number of expired leases."""
@@ -462,7 +309,7 @@ class Queue(TaskRegistry, FinishMixin):
 
         Return the number of expired leases.
         """
-        _ = self.dispatcher  # what it may lack is said before the first write; so below
+        _ = self.dispatcher  # Fail before the first write if Celery is missing.
         reclaimed = self.reclaim()
         self._dispatch_waiting()
         return reclaimed
@@ -496,17 +343,17 @@ class Queue(TaskRegistry, FinishMixin):
             StoreUnavailable: The database or Redis is unavailable. Unsaved statistics are kept
                 for the next call.
         """
-        # Not at the top: a queue is imported before models may be.
+        # This module can be imported before models are available.
         from vtrr_django.stats.writer import TOP_BACKLOGS, Told, Writer
 
         worker_id = (
             checks.check_worker_id(worker_id, "worker_id") if checks.as_text(worker_id) else ""
         )
-        keeper = Writer(self.name, self._database())
+        writer = Writer(self.name, self._database())
         holding = self.recorder.holding()
         counted = self.recorder.take()
         try:
-            minute = keeper.add(
+            minute = writer.add(
                 Told(counted=counted, holding=holding, worker_id=worker_id, beat=beat)
             )
         except BaseException:
@@ -514,9 +361,9 @@ class Queue(TaskRegistry, FinishMixin):
             raise
         if minute is not None:
             engine = self.engine
-            keeper.note(minute, engine.depth(), engine.partitions(limit=TOP_BACKLOGS))
+            writer.note(minute, engine.depth(), engine.partitions(limit=TOP_BACKLOGS))
 
-    # -- steering ------------------------------------------------------------------
+    # Administration
 
     def pause(self, partition_key: Key | None = None) -> None:
         """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
@@ -528,9 +375,9 @@ class Queue(TaskRegistry, FinishMixin):
         """Resume the queue, or one tenant, after :meth:`pause`."""
         key, _ = _checked_key(partition_key), self.dispatcher
         lock_for_writing(self.engine)
-        held = holds_back(self.engine, key)
+        was_blocked = holds_back(self.engine, key)
         self.engine.resume(key, shares=self._shares_of(key))
-        self._go_on(key, held=held)
+        self._after_resume(key, was_blocked=was_blocked)
 
     def set_partition(
         self,
@@ -553,24 +400,24 @@ class Queue(TaskRegistry, FinishMixin):
         key = checks.check_partition_key(partition_key, "partition_key", required=False)
         _ = self.dispatcher
         lock_for_writing(self.engine)
-        held = not isinstance(limit, Unset) and holds_back(self.engine, key)
+        was_blocked = not isinstance(limit, Unset) and holds_back(self.engine, key)
         self.engine.set_partition(key, share=share, limit=limit, shares=self._shares_of(key))
-        self._go_on(key, held=held)
+        self._after_resume(key, was_blocked=was_blocked)
 
-    def _go_on(self, key: str | None, *, held: bool) -> None:
-        """Have jobs run that may run from now on; ``held``: some could not until now."""
-        if held:
-            self._after_commit(partial(self._note_resumed, key))
+    def _after_resume(self, key: str | None, *, was_blocked: bool) -> None:
+        """Start the jobs that a change has unblocked."""
+        if was_blocked:
+            self._after_commit(partial(self._record_resume, key))
         self._dispatch_waiting()
 
-    def _note_resumed(self, key: str | None) -> None:
+    def _record_resume(self, key: str | None) -> None:
         from vtrr_django.stats.writer import Writer  # as in measure()
 
         try:
             if goes_on(self.engine, key):
                 Writer(self.name, self._database()).note_resumed()
         except StoreUnavailable as error:
-            # It is done all the same: a health check may blame workers for a few seconds.
+            # The queue has resumed, but health checks may briefly report idle workers.
             logger.warning(
                 "Jobs on queue %s were resumed, but the time could not be recorded for health "
                 "checks: %s",
@@ -580,23 +427,6 @@ class Queue(TaskRegistry, FinishMixin):
 
     def _shares_of(self, key: str | None) -> dict[str, float]:
         return {} if key is None else self._declared_shares([key])
-
-    def _declared_shares(self, partition_keys: Collection[str]) -> dict[str, float]:
-        """Return what ``SHARES`` says in the midst of other work, which does not fail over it.
-
-        The next enqueue asks again, and fails over it.
-        """
-        try:
-            return declared_shares(self.config.shares, partition_keys)
-        except (ConfigurationError, ValidationError) as error:
-            logger.error(
-                "Could not read SHARES for queue %s. Tenants keep their previous share, or 1, "
-                "until their next enqueue. Error: %s",
-                self.name,
-                error,
-                exc_info=error,
-            )
-            return {}
 
     def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
         """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
@@ -635,7 +465,7 @@ class Queue(TaskRegistry, FinishMixin):
         key = _checked_key(partition_key)
         if ids is not None and key is not None:
             raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
-        requeued = bring_back(self, None if ids is None else _checked_ids(ids), limit, key)
+        requeued = requeue_failed(self, None if ids is None else _checked_ids(ids), limit, key)
         if requeued and (dispatcher := self.dispatcher) is not None:
             self._after_commit(partial(dispatcher.dispatch, len(requeued)))
         return requeued
@@ -668,14 +498,14 @@ class Queue(TaskRegistry, FinishMixin):
         wanted = _checked_ids(ids)
         lock_for_writing(self.engine)
         live = self.engine.live_ids(wanted)
-        letters = self.engine.dead_letters([job_id for job_id in wanted if job_id not in live])
+        failed = self.engine.dead_letters([job_id for job_id in wanted if job_id not in live])
         copies = [
-            copy_of(letter, fresh_id, once)
-            for letter, fresh_id in zip(letters, new_job_ids(len(letters)), strict=True)
+            copy_failed_job(job, fresh_id, once)
+            for job, fresh_id in zip(failed, new_job_ids(len(failed)), strict=True)
         ]
         return store_once(self, copies, None) if copies else []
 
-    # -- looking -------------------------------------------------------------------
+    # Inspection
 
     def jobs(
         self,
@@ -701,13 +531,13 @@ class Queue(TaskRegistry, FinishMixin):
         Raises:
             ValidationError: An argument is invalid.
         """
-        if not isinstance(state, str) or state not in _LIVE:
+        if not isinstance(state, str) or state not in _LIVE_STATES:
             raise ValidationError(
-                "state", f"Must be one of {', '.join(_LIVE)}, not {checks.describe(state)}."
+                "state", f"Must be one of {', '.join(_LIVE_STATES)}, not {checks.describe(state)}."
             )
-        checks.check_integer(limit, "limit", 1, MOST_PER_PAGE)
+        checks.check_integer(limit, "limit", 1, MAX_PER_PAGE)
         key = _checked_key(partition_key)
-        return self.engine.jobs(_LIVE[state], partition_key=key, after=after, limit=limit)
+        return self.engine.jobs(_LIVE_STATES[state], partition_key=key, after=after, limit=limit)
 
     def job(self, job_id: Key) -> JobInfo | None:
         """Return the ready, scheduled or running job with this id, or None."""
@@ -765,35 +595,6 @@ class Queue(TaskRegistry, FinishMixin):
         return await sync_to_async(self.stats)()
 
 
-_unattached: dict[Queue, None] = {}
-"""Queues of which something was declared before the apps were ready."""
-
-
-def attach_all() -> None:
-    """Make known to Celery what was declared before the apps were ready, now that they are.
-
-    Raises:
-        ValueError: Celery runs a queue that has several tasks.
-    """
-    while _unattached:
-        queue, _ = _unattached.popitem()
-        # What is wrong in settings is said by the checks, and at the queue's first use.
-        with suppress(ConfigurationError):
-            queue.attach()
-
-
-def _engine_class(name: str) -> type[Engine]:
-    try:
-        found = import_string(conf.ENGINES.get(name, name))
-    except ImportError as error:
-        raise ConfigurationError(
-            f"Could not import ENGINE {name!r}. Check its name and dependencies. Error: {error}"
-        ) from error
-    if not (isinstance(found, type) and issubclass(found, Engine)):
-        raise ConfigurationError(f"ENGINE {name!r} must be an Engine subclass, not {found!r}.")
-    return found
-
-
 def _checked_key(partition_key: Key | None) -> str | None:
     if partition_key is None:
         return None
@@ -804,5 +605,5 @@ def _checked_ids(ids: object) -> list[str]:
     # Iterating over bytes would yield integers, and those are valid ids.
     text = isinstance(ids, (str, bytes, bytearray, memoryview))
     given = ids if isinstance(ids, Iterable) and not text else [ids]
-    checked = [checks.check_lookup_id(one, f"ids[{index}]") for index, one in enumerate(given)]
+    checked = [checks.check_lookup_id(value, f"ids[{index}]") for index, value in enumerate(given)]
     return list(dict.fromkeys(checked))

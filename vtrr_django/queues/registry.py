@@ -1,4 +1,4 @@
-"""Queues by name: one object per name and process."""
+"""Look up queues by name, and query several queues at once."""
 
 from __future__ import annotations
 
@@ -39,102 +39,80 @@ def get_queue(name: str = DEFAULT_QUEUE) -> Queue:
 
 
 def all_queues() -> list[Queue]:
-    """Return every queue that settings declare, in their order."""
+    """Return the configured queues, in the order of the settings."""
     return [get_queue(name) for name in get_settings().queues]
 
 
 def depths(queues: Iterable[Queue]) -> dict[str, QueueStats | VTRRError]:
-    """Return how many live jobs each queue has, or why that could not be found out, by name.
-
-    Those in one database are counted together; a store that does not answer is not waited
-    for again.
-    """
-    return _ask_each(queues, lambda engines: type(engines[0]).depths(engines))
+    """Return each queue's job counts, or the error that prevented counting, by name."""
+    return _query_each(queues, lambda engines: type(engines[0]).depths(engines))
 
 
 def dues(
     queues: Iterable[Queue], depths: Mapping[str, QueueStats | VTRRError]
 ) -> dict[str, Due | VTRRError]:
-    """Return what keeps the jobs of queues waiting, as :func:`depths` does what it returns.
+    """Return why jobs are waiting, for queues that :func:`depths` has counted successfully."""
 
-    Args:
-        queues: those not asked about in vain: it is known how they stand.
-        depths: how.
-    """
+    def query(engines: list[Engine]) -> list[Due]:
+        counts = [
+            depth for engine in engines if isinstance(depth := depths[engine.name], QueueStats)
+        ]
+        return type(engines[0]).dues(engines, counts)
 
-    def ask(engines: list[Engine]) -> list[Due]:
-        stand = [one for engine in engines if isinstance(one := depths[engine.name], QueueStats)]
-        return type(engines[0]).dues(engines, stand)
-
-    return _ask_each(queues, ask)
+    return _query_each(queues, query)
 
 
-def _ask_each(
-    queues: Iterable[Queue], ask: Callable[[list[Engine]], list[T]]
+def _query_each(
+    queues: Iterable[Queue], query: Callable[[list[Engine]], list[T]]
 ) -> dict[str, T | VTRRError]:
-    """Return what is said of each queue, or why nothing is, by name."""
-    groups, errors = _by_place(queues)
-    found: dict[str, T | VTRRError] = dict(errors)
-    away: dict[Hashable, StoreUnavailable] = {}
+    """Query the queues of each store together. Wait for an unavailable store only once."""
+    groups, errors = _group_engines(queues)
+    results: dict[str, T | VTRRError] = dict(errors)
+    unavailable: dict[Hashable, StoreUnavailable] = {}
     for engines in groups:
         place, names = store_key(engines[0].config), [engine.name for engine in engines]
-        known = place.known(away)
+        known = place.known(unavailable)
         if known is not None:
-            found |= dict.fromkeys(names, known)
+            results |= dict.fromkeys(names, known)
             continue
         try:
-            found |= zip(names, ask(engines), strict=True)
+            results |= zip(names, query(engines), strict=True)
         except StoreUnavailable as error:
-            away[place.lost(error)] = error
-            found |= dict.fromkeys(names, error)
+            unavailable[place.lost(error)] = error
+            results |= dict.fromkeys(names, error)
         except ConfigurationError as error:
-            found |= dict.fromkeys(names, error)
-    return found
+            results |= dict.fromkeys(names, error)
+    return results
 
 
 def store_key(config: QueueConfig) -> StoreKey:
-    """Return where the live jobs of a queue are kept."""
+    """Identify the store and server that hold a queue's unfinished jobs."""
     server = _server_of(config)
     return StoreKey(store=config.place, server=config.place if server is None else server)
 
 
 def _server_of(config: QueueConfig) -> Hashable | None:
     url, alias = config.options.get("URL"), config.options.get("CACHE")
-    where = url if alias is None else settings.CACHES.get(alias, {}).get("LOCATION")
-    if isinstance(where, str):
-        where = [where] if alias is None else re.split("[;,]", where)
-    if not isinstance(where, list | tuple):
+    location = url if alias is None else settings.CACHES.get(alias, {}).get("LOCATION")
+    if isinstance(location, str):
+        location = [location] if alias is None else re.split("[;,]", location)
+    if not isinstance(location, list | tuple):
         return None
-    server = server_of(map(str, where))
+    server = server_of(map(str, location))
     return None if server is None else (config.engine, server)
 
 
 def live_jobs(queues: Iterable[Queue], job_id: Key) -> list[JobInfo]:
-    """Return the live jobs of that id; in stores that do not answer there are none.
-
-    Raises:
-        ValidationError: it is no id.
-    """
+    """Return the unfinished jobs with this id, skipping queues that are unavailable."""
     job_id = check_lookup_id(job_id, "job_id")
-    found: list[JobInfo | None] = []
-    away: dict[Hashable, StoreUnavailable] = {}
-    for engines in _by_place(queues)[0]:
-        place = store_key(engines[0].config)
-        if place.known(away) is not None:
-            continue
-        try:
-            found += type(engines[0]).each_job(engines, job_id)
-        except StoreUnavailable as error:
-            away[place.lost(error)] = error
-        except ConfigurationError:
-            continue
-    return [one for one in found if one is not None]
+    results = _query_each(queues, lambda engines: type(engines[0]).each_job(engines, job_id))
+    return [job for job in results.values() if isinstance(job, JobInfo)]
 
 
-def _by_place(
+def _group_engines(
     queues: Iterable[Queue],
 ) -> tuple[list[list[Engine]], dict[str, VTRRError]]:
-    """Return the engines of queues, those together that are asked together; why some have none."""
+    """Group the engines that can be queried together, and collect configuration errors."""
     groups: dict[Hashable, list[Engine]] = {}
     errors: dict[str, VTRRError] = {}
     for queue in queues:
@@ -149,5 +127,5 @@ def _by_place(
 
 
 def known_queues() -> list[Queue]:
-    """Return every queue this process has asked for, declared or not."""
+    """Return every queue that this process has requested, even if it is not configured."""
     return list(_queues.values())

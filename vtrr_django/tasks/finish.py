@@ -1,4 +1,4 @@
-"""The verbs that end a lease: of a queue of this process, or of one behind HTTP."""
+"""The public methods that end a lease, shared by local and remote queues."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from vtrr_django.execution.error_text import MAX_REASON, describe_exception, sto
 
 
 class Leased(Protocol):
-    """Anything that names a lease: its job and its token."""
+    """Any object with a job's id and its lease token."""
 
     @property
     def id(self) -> str: ...
@@ -22,7 +22,7 @@ class Leased(Protocol):
 
 
 class FinishMixin(ABC):
-    """One verb for each way in which a lease may end."""
+    """Provides a method for each kind of outcome."""
 
     @abstractmethod
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
@@ -74,20 +74,20 @@ class FinishMixin(ABC):
 
 
 class AsyncFinishMixin(ABC):
-    """The same verbs, with an ``a`` in front, from async code."""
+    """Asynchronous versions of the methods in :class:`FinishMixin`."""
 
     @abstractmethod
     async def afinish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """Asynchronous version of :meth:`Ending.finish`."""
+        """Asynchronous version of :meth:`FinishMixin.finish`."""
 
     async def aack(self, job: Leased, *, runtime: Duration | None = None) -> bool:
-        """Asynchronous version of :meth:`Ending.ack`."""
+        """Asynchronous version of :meth:`FinishMixin.ack`."""
         return (await self.afinish([_outcome(OutcomeKind.ACK, job, runtime=runtime)]))[0]
 
     async def afail(
         self, job: Leased, reason: str | BaseException, *, runtime: Duration | None = None
     ) -> bool:
-        """Asynchronous version of :meth:`Ending.fail`."""
+        """Asynchronous version of :meth:`FinishMixin.fail`."""
         outcome = _outcome(OutcomeKind.FAIL, job, reason=reason, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
@@ -99,28 +99,24 @@ class AsyncFinishMixin(ABC):
         reason: str | BaseException = "",
         runtime: Duration | None = None,
     ) -> bool:
-        """Asynchronous version of :meth:`Ending.retry`."""
+        """Asynchronous version of :meth:`FinishMixin.retry`."""
         outcome = _outcome(OutcomeKind.RETRY, job, delay=delay, reason=reason, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
     async def asnooze(
         self, job: Leased, delay: Duration = 0.0, *, runtime: Duration | None = None
     ) -> bool:
-        """Asynchronous version of :meth:`Ending.snooze`."""
+        """Asynchronous version of :meth:`FinishMixin.snooze`."""
         outcome = _outcome(OutcomeKind.SNOOZE, job, delay=delay, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
     async def arelease(self, job: Leased) -> bool:
-        """Asynchronous version of :meth:`Ending.release`."""
+        """Asynchronous version of :meth:`FinishMixin.release`."""
         return (await self.afinish([_outcome(OutcomeKind.RELEASE, job)]))[0]
 
 
 def renewal(job: Leased, runtime: Duration | None) -> Renewal:
-    """Return the renewal for a leased job.
-
-    Raises:
-        ValidationError: ``job`` is not a leased job, or ``runtime`` is not a duration.
-    """
+    """Validate the arguments of ``renew()`` and build the renewal."""
     return Renewal(job_id=_leased_id(job), token=job.token, runtime=_runtime(runtime))
 
 
@@ -150,7 +146,9 @@ def _outcome(
     delay = check_delay(delay, "delay")
     runtime = _runtime(runtime)
     if isinstance(reason, BaseException):
-        told = describe_exception(reason)
+        details = describe_exception(reason)
     else:
-        told = {"reason": storable(str(reason), MAX_REASON)}
-    return Outcome(kind=kind, job_id=job_id, token=job.token, delay=delay, runtime=runtime, **told)
+        details = {"reason": storable(str(reason), MAX_REASON)}
+    return Outcome(
+        kind=kind, job_id=job_id, token=job.token, delay=delay, runtime=runtime, **details
+    )

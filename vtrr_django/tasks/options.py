@@ -1,6 +1,6 @@
-"""The options of ``@queue.task``, those of vtrr-queue, and what they mean for a retry.
+"""Validate the options of ``@queue.task``.
 
-The names and defaults are Celery's, so that a queue changes its runner by a setting.
+They have Celery's names and defaults, so that a task works under either runner.
 """
 
 from __future__ import annotations
@@ -23,32 +23,26 @@ _DURATIONS = ("retry_backoff", "retry_backoff_max", "soft_time_limit", "time_lim
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TaskOptions:
-    """The options of a task. Durations that are given as timedeltas are stored in seconds.
+    """The options of a task. Durations are stored in seconds.
 
     Attributes:
-        base: Celery task class to build on (Celery-run queues only).
-        max_retries: most retries by ``self.retry()`` and ``autoretry_for``; None: no end. Where it
-            is given, and not None, also by the queue's ``RETRY``.
-        default_retry_delay: seconds that ``self.retry()`` waits unless told, and ``autoretry_for``
-            without backoff; None: 0. ``RETRY`` has its own.
-        autoretry_for: exceptions after which the task is retried by itself.
-        retry_backoff: False, True (1 second) or the first delay of an exponential backoff, in
-            whole seconds, 1 or more.
-        retry_backoff_max: longest delay of that backoff, seconds.
-        retry_jitter: whether that backoff is random.
-        retry_kwargs: ``max_retries`` for ``autoretry_for``, instead of that above; and
-            ``countdown``, instead of ``default_retry_delay``. A backoff goes before it.
-        soft_time_limit: seconds after which ``SoftTimeLimitExceeded`` is raised in the job.
-        time_limit: seconds after which the job counts as dead.
-        acks_late: when Celery acks the trigger. A lease is always ended after its job, so
-            the trigger need not be: it is acked early by default.
-        reject_on_worker_lost: with ``acks_late``, whether Celery delivers the trigger of a
-            lost worker again.
-        given: the names of the options that were given; the others may be a Celery base
-            class's to say.
-
-    Raises:
-        ValidationError: a value is one that neither runner could use.
+        base: The Celery task class to extend. Only Celery uses it.
+        max_retries: The limit for ``self.retry()`` and ``autoretry_for``, or None for no limit. An
+            explicit number also limits the queue's ``RETRY`` policy.
+        default_retry_delay: The delay of ``self.retry()``, and of ``autoretry_for`` without
+            backoff.
+        autoretry_for: The exceptions that are retried automatically.
+        retry_backoff: The first delay of an exponential backoff, in whole seconds. True means 1.
+        retry_backoff_max: The longest delay of that backoff.
+        retry_jitter: Whether to randomize that backoff.
+        retry_kwargs: ``max_retries`` and ``countdown`` for ``autoretry_for``. Backoff takes
+            precedence over ``countdown``.
+        soft_time_limit: When ``SoftTimeLimitExceeded`` is raised in the job.
+        time_limit: When the job is treated as crashed.
+        acks_late: Whether Celery acknowledges the trigger after it has run. The lease protects the
+            job either way.
+        reject_on_worker_lost: With ``acks_late``, whether a lost worker's trigger is redelivered.
+        given: The names of the explicit options. The others may come from ``base``.
     """
 
     base: Any = None
@@ -71,7 +65,7 @@ class TaskOptions:
         self._check_limits()
         self._check_retries()
         for name in ("retry_jitter", "acks_late", "reject_on_worker_lost"):
-            object.__setattr__(self, name, _switch(getattr(self, name), name))
+            object.__setattr__(self, name, _boolean(getattr(self, name), name))
 
     def _check_limits(self) -> None:
         for name in ("soft_time_limit", "time_limit"):
@@ -86,16 +80,17 @@ class TaskOptions:
             )
 
     def _check_retries(self) -> None:
-        """Refuse what would fail when a job has; Celery finds it out no sooner."""
+        """Reject values that Celery would only notice when a job fails."""
         if not all(
-            inspect.isclass(one) and issubclass(one, BaseException) for one in self.autoretry_for
+            inspect.isclass(value) and issubclass(value, BaseException)
+            for value in self.autoretry_for
         ):
             raise ValidationError(
                 "autoretry_for", f"Must contain only exception classes, not {self.autoretry_for!r}."
             )
-        _check_most(self.max_retries, "max_retries")
+        _check_max_retries(self.max_retries, "max_retries")
         delay = self.default_retry_delay
-        # None is "at once" to Celery.
+        # Celery treats None as no delay.
         seconds = 0.0 if delay is None else check_delay(delay, "default_retry_delay")
         object.__setattr__(self, "default_retry_delay", seconds)
         if not isinstance(self.retry_backoff, bool):
@@ -105,12 +100,8 @@ class TaskOptions:
 
     @classmethod
     def of(cls, given: Mapping[str, Any]) -> TaskOptions:
-        """Build the options from a decorator's keywords.
-
-        Raises:
-            TypeError: for a keyword that is no option; it names the allowed ones.
-        """
-        allowed = [one.name for one in fields(cls) if one.name != "given"]
+        """Build the options from a decorator's keywords. Raise TypeError for an unknown one."""
+        allowed = [option.name for option in fields(cls) if option.name != "given"]
         unknown = sorted(set(given) - set(allowed))
         if unknown:
             raise TypeError(
@@ -119,25 +110,25 @@ class TaskOptions:
                 + (" Remove bind=True: tasks always receive self." if "bind" in unknown else "")
             )
         if "autoretry_for" in given:
-            one = given["autoretry_for"]
-            classes = tuple(one) if isinstance(one, (list, tuple, set, frozenset)) else (one,)
+            value = given["autoretry_for"]
+            classes = tuple(value) if isinstance(value, (list, tuple, set, frozenset)) else (value,)
             given = {**given, "autoretry_for": classes}
         return cls(**given, given=frozenset(given))
 
     def autoretry_policy(self) -> RetryPolicy:
         """Return Celery's automatic retry as a policy."""
-        most = self.retry_kwargs.get("max_retries", self.max_retries)
+        max_retries = self.retry_kwargs.get("max_retries", self.max_retries)
         if not self.retry_backoff:
             delay = self.retry_kwargs.get("countdown", self.default_retry_delay)
             return RetryPolicy(
-                max_retries=most,
+                max_retries=max_retries,
                 backoff="constant",
                 base_delay=delay,
                 max_delay=delay,
                 jitter=False,
             )
         return RetryPolicy(
-            max_retries=most,
+            max_retries=max_retries,
             backoff="exponential",
             base_delay=int(max(1.0, self.retry_backoff)),  # as Celery does
             max_delay=int(self.retry_backoff_max),
@@ -145,22 +136,22 @@ class TaskOptions:
         )
 
 
-def _switch(value: object, name: str) -> bool:
-    if value not in (None, False, True):  # 0 and 1 are those
+def _boolean(value: object, name: str) -> bool:
+    if value not in (None, False, True):  # This also accepts 0 and 1.
         raise ValidationError(name, f"Must be True or False, not {describe(value)}.")
     return bool(value)
 
 
-def _check_most(value: object, path: str) -> None:
-    whole = isinstance(value, int) and not isinstance(value, bool)
-    if value is not None and not (whole and 0 <= value <= MAX_INT32):  # type: ignore[operator]
+def _check_max_retries(value: object, path: str) -> None:
+    is_integer = isinstance(value, int) and not isinstance(value, bool)
+    if value is not None and not (is_integer and 0 <= value <= MAX_INT32):  # type: ignore[operator]
         raise ValidationError(
             path, f"Must be None or an integer from 0 to {MAX_INT32:,}, not {describe(value)}."
         )
 
 
 def _checked_kwargs(given: object) -> dict[str, Any]:
-    """Return what ``retry_kwargs`` says; None says nothing there, as with Celery."""
+    """Validate ``retry_kwargs``. As in Celery, a value of None is ignored."""
     if not isinstance(given, Mapping):
         raise ValidationError("retry_kwargs", f"Must be a dict, not {describe(given)}.")
     for name in given:
@@ -169,9 +160,9 @@ def _checked_kwargs(given: object) -> dict[str, Any]:
                 child_path("retry_kwargs", str(name)),
                 f"Unknown key. Valid keys are {', '.join(_RETRY_KWARGS)}.",
             )
-    said = {name: value for name, value in given.items() if value is not None}
-    _check_most(said.get("max_retries"), "retry_kwargs.max_retries")
-    if "countdown" in said:
-        said["countdown"] = as_seconds(said["countdown"])
-        check_delay(said["countdown"], "retry_kwargs.countdown")
-    return said
+    options = {name: value for name, value in given.items() if value is not None}
+    _check_max_retries(options.get("max_retries"), "retry_kwargs.max_retries")
+    if "countdown" in options:
+        options["countdown"] = as_seconds(options["countdown"])
+        check_delay(options["countdown"], "retry_kwargs.countdown")
+    return options

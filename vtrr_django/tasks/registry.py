@@ -1,4 +1,4 @@
-"""Declaring tasks and handlers on a queue: on one of this process, or on one behind HTTP."""
+"""The ``@queue.task`` and ``@queue.handler`` decorators."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ from vtrr_django.tasks.options import TaskOptions
 
 
 class Owner(Protocol):
-    """What a task or a handler needs of its queue, which may be one behind HTTP."""
+    """The local or remote queue that a task belongs to."""
 
     @property
     def name(self) -> str: ...
@@ -53,7 +53,7 @@ class Owner(Protocol):
         path: str = "",
         on_commit: bool | None = None,
     ) -> list[str]:
-        """Do :meth:`put` from async code."""
+        """Asynchronous version of :meth:`put`."""
 
 
 class Runnable:
@@ -120,7 +120,7 @@ class Task(Runnable):
         super().__init__(queue, f"{function.__module__}.{function.__qualname__}", options)
         self.function = function
         self._call = synchronous(function, self.name)
-        self._signature = _signature_behind_self(function, self.name)
+        self._signature = _signature_without_self(function, self.name)
         self._parameters = Parameters(
             self.name,
             self._signature,
@@ -150,7 +150,7 @@ class Task(Runnable):
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Call the function with the job's arguments."""
-        return _finished(self._call(context, *job.args, **job.kwargs), self.name)
+        return _reject_awaitable(self._call(context, *job.args, **job.kwargs), self.name)
 
     def check_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
         """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
@@ -282,7 +282,7 @@ class Handler(Runnable):
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Decode the job's message and call the function with it."""
-        return _finished(self._call(decode(self.message_type, job.kwargs)), self.name)
+        return _reject_awaitable(self._call(decode(self.message_type, job.kwargs)), self.name)
 
     def policy(self, exc: BaseException) -> RetryPolicy | None:
         """Return the handler's own policy, or the queue's."""
@@ -292,7 +292,7 @@ class Handler(Runnable):
 def _item(
     args: Sequence[Any], /, *, kwargs: Mapping[str, Any] | None = None, **more: Any
 ) -> dict[str, Any]:
-    """Return a call of :meth:`Task.enqueue` as an item; ``more``: options, and task's keywords."""
+    """Convert the arguments of :meth:`Task.enqueue` to an item of :meth:`Task.queue`."""
     if kwargs is not None and not isinstance(kwargs, Mapping):
         raise ValidationError("kwargs", f"Must be a dict, not {describe(kwargs)}.")
     options = {name: more.pop(name) for name in JOB_OPTIONS if name in more}
@@ -316,11 +316,7 @@ def _checked_items(tasks: object) -> list[Mapping[str, Any]]:
 
 
 def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
-    """Return what a worker's thread calls to run ``function`` to its end.
-
-    Raises:
-        TypeError: it is a generator, whose body nobody would run.
-    """
+    """Wrap an async function so that a thread can call it. Reject generator functions."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(
             f"{name} is a generator function, so its body would never run. Remove the yield."
@@ -330,7 +326,7 @@ def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
     return function
 
 
-def _finished(result: object, name: str) -> object:
+def _reject_awaitable(result: object, name: str) -> object:
     if inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
@@ -342,7 +338,7 @@ def _finished(result: object, name: str) -> object:
 
 
 def unqueued_job(task: Runnable, args: Sequence[Any], kwargs: Mapping[str, Any]) -> LeasedJob:
-    """Return what stands for the job when a task is called like a function."""
+    """Return a placeholder job for a task that is called directly."""
     now = datetime.now(UTC)
     return LeasedJob(
         id=new_job_id(),
@@ -361,7 +357,7 @@ def unqueued_job(task: Runnable, args: Sequence[Any], kwargs: Mapping[str, Any])
     )
 
 
-def _signature_behind_self(function: Callable[..., Any], name: str) -> inspect.Signature:
+def _signature_without_self(function: Callable[..., Any], name: str) -> inspect.Signature:
     signature = inspect.signature(function)
     parameters = list(signature.parameters.values())
     positional = (
@@ -380,11 +376,7 @@ def _signature_behind_self(function: Callable[..., Any], name: str) -> inspect.S
 
 
 def message_type_of(function: Callable[..., Any]) -> type:
-    """Return the dataclass that annotates a handler's only required argument.
-
-    Raises:
-        TypeError: there is none.
-    """
+    """Return the dataclass that annotates a handler's argument, or raise TypeError."""
     name = f"{function.__module__}.{function.__qualname__}"
     parameters = list(inspect.signature(function).parameters.values())
     hints = get_type_hints(function)
@@ -397,9 +389,9 @@ def message_type_of(function: Callable[..., Any]) -> type:
     return found
 
 
-def same_function(one: Runnable, other: Runnable) -> bool:
+def same_function(first: Runnable, second: Runnable) -> bool:
     """Return whether two runnables wrap the same source, as after a module was reloaded."""
-    codes = [getattr(getattr(r, "function", None), "__code__", None) for r in (one, other)]
+    codes = [getattr(getattr(r, "function", None), "__code__", None) for r in (first, second)]
     if None in codes:
         return False
     return all(

@@ -9,12 +9,13 @@ from functools import partial
 from typing import Any
 
 from vtrr_django.domain.job import JobInfo, NewJob
+from vtrr_django.domain.job_options import JOB_OPTIONS
 from vtrr_django.domain.messages import encode
 from vtrr_django.domain.payload import dump_payload, load_payload
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.queue import MOST_PER_PAGE, Queue
-from vtrr_django.tasks.task import JOB_OPTIONS, Handler, Task
+from vtrr_django.queues.queue import MAX_PER_PAGE, Queue
+from vtrr_django.tasks.task import Handler, Task
 from vtrr_django.tasks.validation import new_job
 from vtrr_django.testing.isolation import warn_unless_isolated
 
@@ -88,7 +89,7 @@ def _waiting(queue: Queue) -> Iterator[JobInfo]:
     for state in ("ready", "scheduled"):
         after = None
         while True:
-            page = queue.jobs(state, after=after, limit=MOST_PER_PAGE)
+            page = queue.jobs(state, after=after, limit=MAX_PER_PAGE)
             yield from page.jobs
             if (after := page.next) is None:
                 break

@@ -17,6 +17,7 @@ from django.test import TransactionTestCase
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.base import BaseQueue
 from vtrr_django.queues.dispatch import Dispatcher
 from vtrr_django.queues.queue import Queue
 from vtrr_django.routers import queue_databases
@@ -25,7 +26,7 @@ from vtrr_django.tasks.task import Runnable
 if TYPE_CHECKING:
     from vtrr_django.engines.sql.engine import SQLEngine
 
-_real_dispatcher = vars(Queue)["dispatcher"].fget
+_real_dispatcher = vars(BaseQueue)["dispatcher"].fget
 
 
 class NotIsolatedWarning(UserWarning):
@@ -77,7 +78,7 @@ class isolate_queues:  # noqa: N801 - named like Django's override_settings
             if queue not in self._engines or self._engines[queue][0] is not config:
                 engine = _orm_engine()(queue.name, replace(config, engine="orm", options={}))
                 real = queue._engine
-                self._engines[queue] = config, queue._adopt(engine)
+                self._engines[queue] = config, queue._set_engine(engine)
                 queue._engine = real
             return self._engines[queue][1]
 

@@ -6,16 +6,15 @@ from typing import TYPE_CHECKING, Any
 
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.execution.leases import Lane, Lease
+from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.run import Runner
-from vtrr_django.execution.source import NoHooks
-from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.testing.autocommit import simulate_autocommit
 from vtrr_django.testing.isolation import SilentDispatcher, database_engine, warn_unless_isolated
-from vtrr_django.worker.worker import WorkerSummary, summarize
 
 if TYPE_CHECKING:
     from vtrr_django.contrib.celery import VTRRQueue
@@ -49,33 +48,29 @@ def run_jobs(
     warn_unless_isolated(source)
     if engine is not None:
         engine.reclaim()  # New tenants normally get their turn on commit, which a test never does.
-    lane = Lane(source, new_worker_id(), NoHooks())
-    runner = _runner(source, lane.worker_id)
-    ended: list[Lease] = []
+    tracker = LeaseTracker(source, new_worker_id(), NoHooks())
+    runner = _runner(source)
+    finished: list[Lease] = []
     for _ in range(max_jobs):
-        leases = lane.exchange(ended, 1)
-        ended = []
+        leases = tracker.finish_and_lease(finished, 1)
+        finished = []
         while not leases and skip_delays and engine is not None and engine.skip_delay():
-            leases = lane.exchange([], 1)
+            leases = tracker.finish_and_lease([], 1)
         if not leases:
             break
         [lease] = leases
         with simulate_autocommit():
-            lease.outcome = runner.run(lease)
-        if lease.outcome is None:
-            lane.drop(lease, "died")
-        else:
-            ended = [lease]
-    lane.exchange(ended, 0)
-    return summarize(lane.tally, aborted=False)
+            runner.run(lease)
+        if lease.outcome is not None:
+            finished = [lease]
+    tracker.finish_and_lease(finished, 0)
+    return summarize([tracker])
 
 
-def _runner(queue: Queue, worker_id: str) -> Runner:
-    hooks = NoHooks()
-    watchdog = Watchdog(lambda lease: None, hooks, worker_id)  # Its thread is never started.
+def _runner(queue: Queue) -> Runner:
     dispatcher = getattr(queue, "dispatcher", None)
     if not isinstance(dispatcher, SilentDispatcher):
-        return Runner(worker_id, watchdog, hooks)
+        return Runner()
     from vtrr_django.contrib.celery.inline import InlineRunner  # noqa: PLC0415 - needs Celery
 
-    return InlineRunner(worker_id, watchdog, hooks, dispatcher.real)
+    return InlineRunner(dispatcher.real)

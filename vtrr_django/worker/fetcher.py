@@ -1,10 +1,9 @@
-"""Whose turn it is: which slot talks to which source, when, and for how many jobs.
+"""Decide which queue each executor leases from, when, and how many jobs it takes.
 
-A source *flows* while lease rounds find work: then any slot may lease from it. After an
-empty round it is *dry* until its next poll is due, and only one slot polls it; a slot that
-ends a batch from it leases with the same call nevertheless. While all sources are dry one
-waiting slot has set its alarm to the next poll; the others sleep until work is found. So
-more slots mean no more polls.
+A queue is active while leasing finds jobs, and any executor may then lease from it. After an empty
+result it is idle, and only one executor polls it. An executor that saves outcomes always leases in
+the same call. When all queues are idle, one executor waits on a timer for the next poll and the
+others sleep, so adding executors doesn't add polls.
 """
 
 from __future__ import annotations
@@ -15,291 +14,257 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from vtrr_django.execution.leases import Lane
+from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import Outage
 
 TURN_SECONDS = 0.05
-"""How long a slot stays with one source while others have work too.
+"""How long an executor stays on one queue while other queues also have work.
 
-Longer turns mean fewer calls that only hand in (a slot that moves on pays one), shorter
-ones a shorter wait for the other source.
+Switching costs an extra call to save the last outcomes. Longer turns delay the other queues.
 """
 
 
 @dataclass(slots=True, eq=False)
-class Flow:
-    """One source in the rota; guarded by the rota's lock."""
+class PollState:
+    """The polling state of one queue, guarded by the fetcher's lock."""
 
-    lane: Lane
+    tracker: LeaseTracker
     outage: Outage
-    flowing: bool = False
-    polled: bool = False
-    ready_at: float = 0.0
-    empty_rounds: int = 0
+    active: bool = False
+    polling: bool = False
+    poll_at: float = 0.0
+    empty_polls: int = 0
     empty_at: float = -math.inf
-    changes: int = 0
-    slots: int = 0
-    served: int = 0
+    version: int = 0
+    executors: int = 0
+    last_turn: int = 0
     empty_epoch: int = -1
 
 
 @dataclass(slots=True, eq=False)
-class Seat:
-    """A slot as the rota sees it.
+class ExecutorState:
+    """The fetcher's view of an executor, which sets the last three fields itself."""
 
-    Attributes:
-        holding: the slot has outcomes to hand in; set by the slot.
-        sizes: jobs to ask each source for; set by the slot.
-    """
-
-    flow: Flow | None = None
+    queue: PollState | None = None
     since: float = 0.0
     busy: bool = False
-    ran: bool = False
-    holding: bool = False
-    sizes: dict[Lane, int] = field(default_factory=dict)
+    ran_jobs: bool = False
+    has_outcomes: bool = False
+    batch_sizes: dict[LeaseTracker, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """Leave for one slot to make one call.
+    """Permission for an executor to make one call to a queue.
 
     Attributes:
-        flow: the source.
-        n: jobs to lease; 0: only hand in.
-        stale: the slot has waited.
-        counts: an empty answer means that the source is dry.
-        is_poll: the slot is the one that polls this dry source.
-        changes: state of the source when the turn began; an answer to an older state says
-            nothing about the present one.
-        epoch: likewise, of the whole worker: how many batches had ended.
+        count: The number of jobs to lease. With 0, the call only saves outcomes.
+        stale: The executor has been idle, so its connections need a check.
+        conclusive: An empty result means that the queue is idle.
+        is_poll: This is the only poll of an idle queue.
+        version: The queue's version at the start. A result for an older version is ignored.
+        epoch: The number of batches that the worker had finished at the start.
     """
 
-    flow: Flow
-    n: int
+    queue: PollState
+    count: int
     stale: bool
-    counts: bool
+    conclusive: bool
     is_poll: bool
-    changes: int
+    version: int
     epoch: int
 
 
-class Rota:
-    """Gives turns to slots.
-
-    Args:
-        lanes: the sources.
-        poll_interval: seconds between two polls of an idle source.
-        backoff_interval: the same after ``max_empty`` empty polls.
-        max_empty: see there.
-        burst: whether to end when nothing is ready and nothing runs.
-        max_jobs: jobs to lease at most; None: no end.
-        extra: of log records.
-    """
+class Fetcher:
+    """Assigns turns to executors. ``Worker`` describes the arguments."""
 
     def __init__(
         self,
-        lanes: Sequence[Lane],
+        trackers: Sequence[LeaseTracker],
         *,
         poll_interval: float,
         backoff_interval: float,
         max_empty: int,
         burst: bool,
         max_jobs: int | None,
-        extra: dict[str, str],
     ) -> None:
         self._poll_interval = poll_interval
         self._backoff_interval = backoff_interval
         self._max_empty = max_empty
         self._burst = burst
         self._budget = math.inf if max_jobs is None else max_jobs
-        self._flows = [
-            Flow(
-                lane, Outage(f"leasing jobs from queue {lane.name}", {**extra, "queue": lane.name})
-            )
-            for lane in lanes
-        ]
+        self._queues = [PollState(tracker, tracker.outage) for tracker in trackers]
         self._changed = threading.Condition()
-        self._alarm_at = math.inf
-        self._alarm: object = None
+        self._timer_at = math.inf
+        self._timer: object = None
         self._busy = 0
         self._turns = 0
         self._epoch = 0
         self.stopping = False
 
-    # -- slots ---------------------------------------------------------------------
+    def next_turn(self, executor: ExecutorState) -> Turn | None:
+        """Wait for a turn. Return None when the executor should exit.
 
-    def next_turn(self, seat: Seat) -> Turn | None:
-        """Wait for a turn; None: no more work, the slot may end.
-
-        A slot that holds outcomes gets a turn at once: at the source it comes from, and
-        with ``n=0`` when it must not lease there any more.
+        An executor with unsaved outcomes gets a turn on their queue immediately.
         """
         waited = False
         with self._changed:
-            self._rise(seat)
+            self._end_turn(executor)
             while True:
-                over = self._over()
+                finished = self._is_finished()
                 now = time.monotonic()
-                flow = None if over or self._budget <= 0 else self._choose(seat, now)
-                if seat.holding and seat.flow is not None and flow is not seat.flow:
-                    return self._sit(seat, seat.flow, 0, now, stale=waited)
-                if over:
+                queue = None if finished or self._budget <= 0 else self._choose(executor, now)
+                if (
+                    executor.has_outcomes
+                    and executor.queue is not None
+                    and queue is not executor.queue
+                ):
+                    return self._start_turn(executor, executor.queue, 0, now, stale=waited)
+                if finished:
                     self._changed.notify_all()
                     return None
-                if flow is not None:
-                    wanted = seat.sizes.get(flow.lane, 1)
-                    return self._sit(seat, flow, int(min(wanted, self._budget)), now, stale=waited)
+                if queue is not None:
+                    wanted = executor.batch_sizes.get(queue.tracker, 1)
+                    return self._start_turn(
+                        executor, queue, int(min(wanted, self._budget)), now, stale=waited
+                    )
                 waited = True
                 self._wait(now)
 
-    def answered(self, turn: Turn, found: int, *, unused: int = 0) -> None:
-        """Note that the call of ``turn`` went well and leased ``found`` jobs.
-
-        Args:
-            turn: what :meth:`next_turn` gave.
-            found: how many jobs were leased.
-            unused: how many jobs leased before were given back by the same call.
-        """
-        flow = turn.flow
+    def succeeded(self, turn: Turn, found: int, *, released: int = 0) -> None:
+        """Record that a turn leased ``found`` jobs and put ``released`` prefetched jobs back."""
+        queue = turn.queue
         with self._changed:
-            flow.outage.recovered()
+            queue.outage.recovered()
             if turn.is_poll:
-                flow.polled = False
-            self._budget += turn.n - found + unused
+                queue.polling = False
+            self._budget += turn.count - found + released
             if found:
-                self._found(flow, is_all=found < turn.n)
-            elif turn.n:
-                flow.empty_epoch = max(flow.empty_epoch, turn.epoch)
-                flow.empty_at = time.monotonic()
-                if turn.counts and flow.changes == turn.changes:
-                    flow.empty_rounds += 1
-                    quiet = flow.empty_rounds >= self._max_empty
-                    self._dry_up(flow, self._backoff_interval if quiet else self._poll_interval)
+                self._on_jobs_found(queue, drained=found < turn.count)
+            elif turn.count:
+                queue.empty_epoch = max(queue.empty_epoch, turn.epoch)
+                queue.empty_at = time.monotonic()
+                if turn.conclusive and queue.version == turn.version:
+                    queue.empty_polls += 1
+                    quiet = queue.empty_polls >= self._max_empty
+                    self._mark_idle(queue, self._backoff_interval if quiet else self._poll_interval)
 
     def failed(self, turn: Turn, exc: BaseException) -> None:
-        """Note that the call of ``turn`` raised."""
-        flow = turn.flow
+        """Record that a turn raised an exception, and back off."""
+        queue = turn.queue
         with self._changed:
             if turn.is_poll:
-                flow.polled = False
-            self._budget += turn.n
-            # A slot that only tried to hand in, or came late, does not make the pause longer.
-            news = turn.counts or not flow.outage.failures
-            if news and flow.changes == turn.changes:
-                self._dry_up(flow, flow.outage.failed(exc))
+                queue.polling = False
+            self._budget += turn.count
+            # A late call, or one that only saved outcomes, doesn't lengthen the backoff.
+            is_new = turn.conclusive or not queue.outage.failures
+            if is_new and queue.version == turn.version:
+                self._mark_idle(queue, queue.outage.failed(exc))
 
-    # -- others --------------------------------------------------------------------
-
-    def stir(self, lane: Lane | None = None, *, unused: int = 0) -> None:
-        """Have idle slots look at once: at ``lane``, or (None) at every source that works.
-
-        Args:
-            lane: where there is work again.
-            unused: jobs that were leased and given back.
-        """
+    def wake(self, tracker: LeaseTracker | None = None, *, released: int = 0) -> None:
+        """Poll one queue, or all available queues, now. ``released`` jobs were just put back."""
         with self._changed:
-            self._budget += unused
+            self._budget += released
             self._epoch += 1
-            for flow in self._flows:
-                if (lane is None or flow.lane is lane) and not flow.outage.failures:
-                    flow.ready_at = 0.0
+            for queue in self._queues:
+                if (tracker is None or queue.tracker is tracker) and not queue.outage.failures:
+                    queue.poll_at = 0.0
             self._changed.notify()
 
     def stop(self) -> None:
-        """Give no more turns, except to hand in."""
+        """Stop leasing. Executors still get turns to save their outcomes."""
         with self._changed:
             self.stopping = True
             self._changed.notify_all()
 
-    @property
-    def busy(self) -> int:
-        """How many slots are in a turn."""
-        return self._busy
+    # The following methods require the lock.
 
-    # -- with the lock held --------------------------------------------------------
-
-    def _found(self, flow: Flow, *, is_all: bool) -> None:
-        flow.empty_rounds = 0
-        flow.changes += 1
-        quiet_until = flow.empty_at + self._poll_interval
-        # Few jobs, and another slot that looked went away with nothing: one slot is enough.
-        # Not for long, though, for it may be busy for hours with what it found.
-        flow.flowing = not (is_all and time.monotonic() < quiet_until)
-        if flow.flowing:
-            self._changed.notify()  # there may be more: one more slot looks
+    def _on_jobs_found(self, queue: PollState, *, drained: bool) -> None:
+        queue.empty_polls = 0
+        queue.version += 1
+        quiet_until = queue.empty_at + self._poll_interval
+        # If the queue is nearly empty, wake no other executor until the next poll. That poll is
+        # still needed, because this executor's jobs may take hours.
+        queue.active = not (drained and time.monotonic() < quiet_until)
+        if queue.active:
+            self._changed.notify()  # Another executor checks for more jobs.
         else:
-            flow.ready_at = quiet_until
-            if self._alarm_at > quiet_until:
-                self._changed.notify()  # somebody must set an alarm for it
+            queue.poll_at = quiet_until
+            if self._timer_at > quiet_until:
+                self._changed.notify()  # An idle executor must set the timer.
 
-    def _rise(self, seat: Seat) -> None:
-        if seat.busy and seat.flow is not None:
-            seat.busy = False
-            seat.flow.slots -= 1
+    def _end_turn(self, executor: ExecutorState) -> None:
+        if executor.busy and executor.queue is not None:
+            executor.busy = False
+            executor.queue.executors -= 1
             self._busy -= 1
-            if seat.ran:
-                seat.ran = False
+            if executor.ran_jobs:
+                executor.ran_jobs = False
                 self._epoch += 1
 
-    def _sit(self, seat: Seat, flow: Flow, n: int, now: float, *, stale: bool) -> Turn:
-        is_due = not flow.flowing and not flow.polled and flow.ready_at <= now
-        is_poll = n > 0 and (is_due or (self._burst and not flow.flowing and not flow.polled))
+    def _start_turn(
+        self, executor: ExecutorState, queue: PollState, count: int, now: float, *, stale: bool
+    ) -> Turn:
+        is_due = not queue.active and not queue.polling and queue.poll_at <= now
+        is_poll = count > 0 and (is_due or (self._burst and not queue.active and not queue.polling))
         turn = Turn(
-            flow=flow,
-            n=n,
+            queue=queue,
+            count=count,
             stale=stale,
-            counts=flow.flowing or is_poll,
+            conclusive=queue.active or is_poll,
             is_poll=is_poll,
-            changes=flow.changes,
+            version=queue.version,
             epoch=self._epoch,
         )
-        if flow is not seat.flow or now - seat.since >= TURN_SECONDS:
-            seat.since = now
-        seat.flow = flow
-        seat.busy = True
-        flow.slots += 1
-        flow.polled |= is_poll
+        if queue is not executor.queue or now - executor.since >= TURN_SECONDS:
+            executor.since = now
+        executor.queue = queue
+        executor.busy = True
+        queue.executors += 1
+        queue.polling |= is_poll
         self._busy += 1
         self._turns += 1
-        flow.served = self._turns
-        self._budget -= n
-        if len(self._flows) > 1 and self._alarm is None:
-            self._changed.notify()  # somebody must set an alarm for the other sources
+        queue.last_turn = self._turns
+        self._budget -= count
+        if len(self._queues) > 1 and self._timer is None:
+            self._changed.notify()  # An idle executor must set the timer for the other queues.
         return turn
 
-    def _choose(self, seat: Seat, now: float) -> Flow | None:
-        """Return the source where the fewest slots are, of those the one served longest ago."""
-        best: Flow | None = None
-        for flow in self._flows:
-            own = flow is seat.flow and seat.holding
-            if not (own or flow.flowing or self._is_due(flow, now)):
+    def _choose(self, executor: ExecutorState, now: float) -> PollState | None:
+        """Return the queue with the fewest executors. Ties go to the least recently served."""
+        best: PollState | None = None
+        for queue in self._queues:
+            own = queue is executor.queue and executor.has_outcomes
+            if not (own or queue.active or self._is_due(queue, now)):
                 continue
-            if flow is seat.flow and now - seat.since < TURN_SECONDS:
-                return flow
-            if best is None or (flow.slots, flow.served) < (best.slots, best.served):
-                best = flow
+            if queue is executor.queue and now - executor.since < TURN_SECONDS:
+                return queue
+            if best is None or (queue.executors, queue.last_turn) < (
+                best.executors,
+                best.last_turn,
+            ):
+                best = queue
         return best
 
-    def _is_due(self, flow: Flow, now: float) -> bool:
-        if flow.polled:
+    def _is_due(self, queue: PollState, now: float) -> bool:
+        if queue.polling:
             return False
-        if flow.ready_at <= now:
+        if queue.poll_at <= now:
             return True
-        # A burst ends with a look at every source after the last job has ended.
+        # A burst polls every queue once more after its last job has finished.
         return (
             self._burst
             and self._busy == 0
-            and flow.empty_epoch != self._epoch
-            and not flow.outage.failures
+            and queue.empty_epoch != self._epoch
+            and not queue.outage.failures
         )
 
-    def _dry_up(self, flow: Flow, pause: float) -> None:
-        flow.flowing = False
-        flow.ready_at = time.monotonic() + pause
-        flow.changes += 1
+    def _mark_idle(self, queue: PollState, pause: float) -> None:
+        queue.active = False
+        queue.poll_at = time.monotonic() + pause
+        queue.version += 1
 
-    def _over(self) -> bool:
+    def _is_finished(self) -> bool:
         if self.stopping:
             return True
         if self._busy:
@@ -307,16 +272,16 @@ class Rota:
         if self._budget <= 0:
             return True
         return self._burst and all(
-            not flow.flowing and flow.empty_epoch == self._epoch for flow in self._flows
+            not queue.active and queue.empty_epoch == self._epoch for queue in self._queues
         )
 
     def _wait(self, now: float) -> None:
-        due = min((flow.ready_at for flow in self._flows if not flow.polled), default=math.inf)
-        if self._budget <= 0 or due >= self._alarm_at:
+        due = min((queue.poll_at for queue in self._queues if not queue.polling), default=math.inf)
+        if self._budget <= 0 or due >= self._timer_at:
             self._changed.wait()
             return
-        self._alarm_at, alarm = due, object()
-        self._alarm = alarm
+        self._timer_at, timer = due, object()
+        self._timer = timer
         self._changed.wait(max(0.0, due - now))
-        if self._alarm is alarm:
-            self._alarm_at, self._alarm = math.inf, None
+        if self._timer is timer:
+            self._timer_at, self._timer = math.inf, None

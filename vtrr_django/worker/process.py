@@ -1,4 +1,4 @@
-"""The process around a worker: its name, its signals, and its replacement."""
+"""Signal handlers, and restarting or exiting the worker's process."""
 
 from __future__ import annotations
 
@@ -11,24 +11,15 @@ from collections.abc import Callable
 from types import FrameType
 from typing import NoReturn
 
-from vtrr_django.exceptions import VTRRError
+from vtrr_django.exceptions import WorkerError
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
-class WorkerError(VTRRError):
-    """The worker was used in a way that cannot work, or failed in itself."""
-
-
 def replace_process() -> NoReturn:
-    """Start this process anew, with the same command line, pid and environment.
+    """Restart this process with the same command line, pid and environment.
 
-    For ``Worker(replace=...)``. Threads that cannot be ended end with the old image;
-    files and sockets that Python opened are closed (they are not inheritable).
-
-    Raises:
-        WorkerError: Python does not know how it was started.
-        OSError: the system refused.
+    Pass it as ``Worker(replace=...)``. It ends stuck threads and closes Python's files and sockets.
     """
     if not sys.executable or not sys.orig_argv:
         raise WorkerError(
@@ -40,7 +31,7 @@ def replace_process() -> NoReturn:
 
 
 def exit_hard(status: int) -> None:
-    """End the process at once, whatever its threads do."""
+    """Exit immediately, without waiting for other threads."""
     try:
         flush_output()
     finally:
@@ -48,7 +39,7 @@ def exit_hard(status: int) -> None:
 
 
 def flush_output() -> None:
-    """Flush what a process that ends without Python's shutdown would lose."""
+    """Flush logs and streams before skipping Python's normal shutdown."""
     for handler in logging.getLogger().handlers:
         handler.flush()
     for stream in (sys.stdout, sys.stderr):
@@ -57,11 +48,7 @@ def flush_output() -> None:
 
 
 def handle_signals(on_signal: Callable[[int], None]) -> Callable[[], None]:
-    """Have SIGTERM and SIGINT call ``on_signal``; return what restores the old handlers.
-
-    Raises:
-        WorkerError: in another thread than the main one.
-    """
+    """Call ``on_signal`` for SIGTERM and SIGINT. Return a function that undoes this."""
     if threading.current_thread() is not threading.main_thread():
         raise WorkerError(
             "install_signal_handlers() must be called from the main thread, not "

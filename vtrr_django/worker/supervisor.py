@@ -1,39 +1,36 @@
-"""One run of a worker: its threads, and the thread that supervises them."""
+"""Start a worker's threads, monitor them and stop them."""
 
 from __future__ import annotations
 
 import enum
+import math
 import queue
 import threading
 import time
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Hashable, Iterable, Sequence
 from functools import partial
 
-from vtrr_django.domain.values import pluralize
-from vtrr_django.execution.flush import HandIn
-from vtrr_django.execution.leases import Lane, Lease, Tally, by_store
-from vtrr_django.execution.logs import call_hook, job_extra, label, logger
-from vtrr_django.execution.renewal import Keeper
+from vtrr_django.exceptions import WorkerError
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
-from vtrr_django.execution.source import JobSource, WorkerHooks
+from vtrr_django.execution.summary import summarize
+from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.maintenance import Upkeep
-from vtrr_django.worker.executor import Slot
-from vtrr_django.worker.fetcher import Rota
-from vtrr_django.worker.heartbeat_file import HeartbeatFile, Watched
-from vtrr_django.worker.process import WorkerError
+from vtrr_django.maintenance import MaintenanceThread, log_reclaimed
+from vtrr_django.worker.executor import Executor
+from vtrr_django.worker.fetcher import Fetcher
+from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
+from vtrr_django.worker.lease_renewer import LeaseRenewer
+from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
 
 PROGRESS_INTERVAL = 10.0
-ABORT_SECONDS = 10.0
-"""How long the second signal waits for the store to take the releases."""
 START_SECONDS = 1.0
-"""How long a thread may take to begin, after which it is thought not to have been started."""
 JOIN_SECONDS, JOIN_ABORTED_SECONDS = 5.0, 0.5
 
 
-class Order(enum.Enum):
-    """What the supervising thread is told."""
+class Message(enum.Enum):
+    """A message to the supervisor."""
 
     STOP = "stop"
     ABORT = "abort"
@@ -41,130 +38,80 @@ class Order(enum.Enum):
     EXITED = "exited"
 
 
-Mailbox = queue.SimpleQueue[Order]
-"""``put`` is reentrant: a signal handler may call it, which no lock or Event allows."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class CrewPlan:
-    """The settings of one run; see :class:`vtrr_django.worker.worker.Worker`."""
-
-    worker_id: str
-    concurrency: int
-    poll_interval: float
-    backoff_interval: float
-    max_empty: int
-    burst: bool
-    max_jobs: int | None
-    replace_grace: float
-    hooks: WorkerHooks
-    heartbeat: HeartbeatFile | None = None
-
-
-class Crew:
-    """Runs the threads of one run and brings them to an end.
+class Supervisor:
+    """Manages the threads of one ``Worker.run()`` call.
 
     Attributes:
-        mailbox: takes orders, from any thread and from signal handlers.
-        aborted: the run ended with jobs that had not: their leases were released.
-        wants_replacing: a job passed its hard limit and nobody asked to stop.
+        mailbox: Receives messages. Unlike a lock or an Event, it is safe in a signal handler.
+        aborted: The run ended without waiting for its jobs.
+        needs_restart: A job exceeded its hard time limit, and no stop was requested.
     """
 
-    def __init__(self, sources: Sequence[JobSource], plan: CrewPlan) -> None:
-        self._plan = plan
-        self._extra = {"worker_id": plan.worker_id}
-        self.mailbox: Mailbox = queue.SimpleQueue()
-        self.lanes = [Lane(source, plan.worker_id, plan.hooks) for source in sources]
-        self.rota = Rota(
-            self.lanes,
-            poll_interval=plan.poll_interval,
-            backoff_interval=plan.backoff_interval,
-            max_empty=plan.max_empty,
-            burst=plan.burst,
-            max_jobs=plan.max_jobs,
-            extra=self._extra,
-        )
-        self._watchdog = Watchdog(self._on_overdue, plan.hooks, plan.worker_id)
-        self._stores = by_store(self.lanes)
-        self._keepers = [
-            Keeper(lanes, self.rota, plan.hooks, plan.worker_id, self._named("vtrr-keeper", lanes))
-            for lanes in self._stores
-        ]
-        self._upkeeps = [
-            Upkeep(
-                lanes,
-                self.rota,
-                plan.hooks,
-                plan.worker_id,
-                prune_last=plan.burst,
-                name=self._named("vtrr-upkeep", lanes),
-            )
-            for lanes in self._stores
-        ]
-        watches = {
-            lane: keeper.watch
-            for lanes, keeper in zip(self._stores, self._keepers, strict=True)
-            for lane in lanes
-        }
-        runner = Runner(plan.worker_id, self._watchdog, plan.hooks)
-        self._slots = [
-            Slot(
+    def __init__(
+        self,
+        trackers: Sequence[LeaseTracker],
+        fetcher: Fetcher,
+        *,
+        concurrency: int,
+        burst: bool,
+        replace_grace: float,
+        heartbeat: HeartbeatFile | None,
+    ) -> None:
+        self.trackers = trackers
+        self.fetcher = fetcher
+        self.mailbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self._replace_grace = replace_grace
+        self._heartbeat = heartbeat
+        self._worker_id = trackers[0].worker_id
+        self._extra = {"worker_id": self._worker_id}
+        hooks = trackers[0].hooks
+        watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
+        runner = Runner(watchdog)
+        self._executors = [
+            Executor(
                 number,
-                rota=self.rota,
+                fetcher=fetcher,
                 runner=runner,
-                hooks=plan.hooks,
-                watch=lambda lane: watches[lane](),
+                hooks=hooks,
+                on_batch=self._on_batch,
                 on_exit=self._on_exit,
-                worker_id=plan.worker_id,
+                worker_id=self._worker_id,
             )
-            for number in range(plan.concurrency)
+            for number in range(concurrency)
         ]
-        for keeper in self._keepers:
-            keeper.slots = self._slots
-        self._hand_ins: list[HandIn] | None = None
-        self._exited: set[Slot] = set()
+        self._stores = _group_by_store(trackers)
+        self._renewers = [LeaseRenewer(store, fetcher, self._executors) for store in self._stores]
+        self._background: list[BackgroundThread | Watchdog] = [
+            *self._renewers,
+            *(self._maintenance_thread(store, burst) for store in self._stores),
+            watchdog,
+        ]
+        self._flushers: list[Flusher] = []
+        self._exited: set[Executor] = set()
         self._failure: BaseException | None = None
-        self._stop_asked = False
+        self._stop_requested = False
         self._starting: threading.Thread | None = None
-        self._deadline: float | None = None
+        self._deadline = math.inf
         self._reported = (0, 0, time.monotonic())
         self.aborted = False
-        self.wants_replacing = False
-
-    def _named(self, what: str, lanes: Sequence[Lane]) -> str:
-        """Return the name of a store's thread: of the only one, or with the store's first queue."""
-        return what if len(self._stores) == 1 else f"{what}-{lanes[0].name}"
-
-    @property
-    def _helpers(self) -> list[Keeper | Upkeep | Watchdog]:
-        return [*self._keepers, *self._upkeeps, self._watchdog]
-
-    @property
-    def tally(self) -> Tally:
-        """How the leases ended so far."""
-        return sum((lane.tally for lane in self.lanes), Tally())
+        self.needs_restart = False
 
     def run(self) -> None:
-        """Run until stopped, or until there is no more to do.
-
-        Raises:
-            KeyboardInterrupt: Ctrl-C without signal handlers, after ending like ``stop()``.
-            WorkerError: a thread of the worker failed in itself.
-        """
+        """Run until the worker is stopped or has no more work."""
         interrupted = False
         try:
             while True:
                 try:
-                    self._start([*self._helpers, *self._slots])
+                    self._start([*self._background, *self._executors])
                     self._supervise()
-                    self._hand_in_rest()
+                    self._flush()
                     break
-                except KeyboardInterrupt:  # Ctrl-C, and no handler installed
-                    self.rota.stopping = True
-                    self.mailbox.put(Order.ABORT if interrupted else Order.STOP)
+                except KeyboardInterrupt:  # No signal handlers are installed.
+                    self.fetcher.stopping = True
+                    self.mailbox.put(Message.ABORT if interrupted else Message.STOP)
                     interrupted = True
         finally:
-            self._end_threads()
+            self._stop_threads()
         if interrupted:
             raise KeyboardInterrupt
         if self._failure is not None:
@@ -172,37 +119,56 @@ class Crew:
                 "A worker thread crashed because of an internal error."
             ) from self._failure
 
-    # -- told by other threads -----------------------------------------------------
+    def _maintenance_thread(
+        self, trackers: Sequence[LeaseTracker], burst: bool
+    ) -> MaintenanceThread:
+        thread = MaintenanceThread(trackers[0])
+        queues = [
+            thread.add_queue(tracker, partial(self._reclaim, tracker)) for tracker in trackers
+        ]
+        # A burst may end before its first scheduled prune.
+        final = ("archive", "measure", "prune") if burst else ("archive", "measure")
+        thread.final_steps = [steps[name] for name in final for steps in queues]
+        return thread
 
-    def _on_exit(self, slot: Slot, failure: BaseException | None) -> None:
+    # Other threads call the next four methods.
+
+    def _reclaim(self, tracker: LeaseTracker) -> None:
+        if count := tracker.source.reclaim():
+            log_reclaimed(logger, count, tracker.log_extra)
+            self.fetcher.wake(tracker)
+
+    def _on_batch(self, tracker: LeaseTracker) -> None:
+        for renewer in self._renewers:
+            renewer.watch_batch(tracker)
+
+    def _on_exit(self, executor: Executor, failure: BaseException | None) -> None:
         if failure is not None:
             self._failure = failure
             logger.critical(
                 "Worker thread %s crashed because of an internal error. The worker is stopping.",
-                slot.name,
+                executor.name,
                 exc_info=failure,
                 extra=self._extra,
             )
-        self._exited.add(slot)
-        self.mailbox.put(Order.EXITED)
+        self._exited.add(executor)
+        self.mailbox.put(Message.EXITED)
 
     def _on_overdue(self, lease: Lease) -> None:
-        lease.lane.drop(lease, "stuck")
+        lease.tracker.drop(lease, "stuck")
         logger.error(
             "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. "
             "Its thread cannot be stopped, so this worker will take no new jobs until it "
             "restarts.",
             label(lease.job),
-            extra=job_extra(lease.job, self._plan.worker_id),
+            extra=lease.log_extra,
         )
-        self.mailbox.put(Order.STUCK)
-
-    # -- the supervising thread ----------------------------------------------------
+        self.mailbox.put(Message.STUCK)
 
     def _start(self, threads: Iterable[threading.Thread]) -> None:
         for thread in threads:
             if thread is self._starting:
-                # Ctrl-C came in the midst of start(): the thread is on its way, most likely.
+                # Ctrl-C interrupted start(), so the thread may be starting already.
                 deadline = time.monotonic() + START_SECONDS
                 while thread.ident is None and time.monotonic() < deadline:
                     time.sleep(0.01)
@@ -211,20 +177,20 @@ class Crew:
                 thread.start()
 
     def _supervise(self) -> None:
-        """Wait for orders until every slot has ended that can."""
         while not self._is_drained() and not self.aborted:
-            self._obey(self._next_order(self._patience()))
-            self._report()
+            timeout = min(PROGRESS_INTERVAL, self._deadline - time.monotonic())
+            self._handle(self._next_message(timeout))
+            self._log_progress()
 
-    def _next_order(self, seconds: float) -> Order | None:
-        """Wait for an order, for so many seconds; meanwhile tell whoever looks that we live."""
+    def _next_message(self, seconds: float) -> Message | None:
+        """Wait for a message, and keep the heartbeat file up to date meanwhile."""
         deadline = time.monotonic() + seconds
-        heartbeat = self._plan.heartbeat
+        heartbeat = self._heartbeat
         while True:
             wait = deadline - time.monotonic()
             if heartbeat is not None:
                 if not heartbeat.due_in:
-                    heartbeat.beat(self._watched())
+                    heartbeat.beat(self._monitored_threads())
                 wait = min(wait, heartbeat.due_in)
             try:
                 return self.mailbox.get(timeout=max(0.0, wait))
@@ -232,159 +198,124 @@ class Crew:
                 if time.monotonic() >= deadline:
                     return None
 
-    def _watched(self) -> list[Watched]:
-        """Return the threads that have to make progress."""
-        # One that has ended is missed only if it failed.
-        slots = [slot for slot in self._slots if slot not in self._exited or self._failure]
-        return [*self._helpers, *slots]
+    def _monitored_threads(self) -> list[MonitoredThread]:
+        """Return the threads that should be running. An executor may have exited normally."""
+        executors = [
+            executor
+            for executor in self._executors
+            if executor not in self._exited or self._failure
+        ]
+        return [*self._background, *executors]
 
-    def _patience(self) -> float:
-        if self._deadline is None:
-            return PROGRESS_INTERVAL
-        return min(PROGRESS_INTERVAL, self._deadline - time.monotonic())
-
-    def _obey(self, order: Order | None) -> None:
-        if order is Order.STOP and not self._stop_asked:
-            self._stop_asked = True
-            self.wants_replacing, self._deadline = False, None
+    def _handle(self, message: Message | None) -> None:
+        if message is Message.STOP and not self._stop_requested:
+            self._stop_requested = True
+            self.needs_restart, self._deadline = False, math.inf
             self._stop_leasing()
             logger.info(
                 "Worker %s is stopping. Running jobs (%d) will finish. Send a second signal to "
                 "release them and stop immediately.",
-                self._plan.worker_id,
+                self._worker_id,
                 self._running(),
                 extra=self._extra,
             )
-        elif order is Order.ABORT:
+        elif message is Message.ABORT:
             self._abort()
-        elif order is Order.STUCK:
-            if not self.wants_replacing and not self._stop_asked:
-                self.wants_replacing = True
-                self._deadline = time.monotonic() + self._plan.replace_grace
+        elif message is Message.STUCK:
+            if not self.needs_restart and not self._stop_requested:
+                self.needs_restart = True
+                self._deadline = time.monotonic() + self._replace_grace
             self._stop_leasing()
-        elif order is Order.EXITED and self._failure is not None:
+        elif message is Message.EXITED and self._failure is not None:
             self._stop_leasing()
-        if self._deadline is not None and time.monotonic() >= self._deadline:
+        if time.monotonic() >= self._deadline:
             self._abort()
 
     def _stop_leasing(self) -> None:
-        self.rota.stop()
-        for keeper in self._keepers:
-            keeper.kick()
+        self.fetcher.stop()
+        for renewer in self._renewers:
+            renewer.wake()
 
     def _is_drained(self) -> bool:
-        """Whether every slot has ended, except those whose job cannot be ended."""
-        return all(slot in self._exited or slot.is_stuck for slot in self._slots)
+        return all(executor in self._exited or executor.is_stuck for executor in self._executors)
 
     def _running(self) -> int:
-        return sum(slot.running is not None for slot in self._slots)
+        return sum(executor.running is not None for executor in self._executors)
 
-    def _report(self) -> None:
-        done_before, put_off_before, at = self._reported
+    def _log_progress(self) -> None:
+        done_before, snoozed_before, reported_at = self._reported
         now = time.monotonic()
-        if now - at < PROGRESS_INTERVAL:
+        if now - reported_at < PROGRESS_INTERVAL:
             return
-        tally, running = self.tally, self._running()
-        # Snoozed, or their task is not known here: whatever became of these, they are not done.
-        put_off = tally.snoozed
-        done = tally.jobs - put_off
-        if done > done_before or put_off > put_off_before or running:
+        summary, running = summarize(self.trackers), self._running()
+        snoozed = summary.snoozed
+        done = summary.jobs - snoozed
+        if done > done_before or snoozed > snoozed_before or running:
             logger.info(
                 "Worker %s: %d finished, %d running, %.1f jobs/s%s.",
-                self._plan.worker_id,
+                self._worker_id,
                 done,
                 running,
-                (done - done_before) / (now - at),
-                f", {put_off} snoozed" if put_off else "",
+                (done - done_before) / (now - reported_at),
+                f", {snoozed} snoozed" if snoozed else "",
                 extra=self._extra,
             )
-        self._reported = (done, put_off, now)
+        self._reported = (done, snoozed, now)
 
-    # -- the end -------------------------------------------------------------------
-
-    def _hand_in_rest(self) -> None:
-        """Wait until the stores have taken every outcome, or until their leases have run out."""
+    def _flush(self) -> None:
+        """Wait until every outcome is saved, or until the leases have expired."""
         if self.aborted:
             return
-        for slot in self._slots:  # one that is stuck does not hand in by itself
-            if left_behind := slot.take_back():
-                left_behind[0].lane.keep(left_behind)
-        if self._hand_ins is None:  # Ctrl-C may bring us here again
-            self._hand_ins = [
-                HandIn(
-                    lanes,
-                    self._plan.hooks,
-                    self._plan.worker_id,
-                    partial(self.mailbox.put, Order.EXITED),
-                    self._named("vtrr-hand-in", lanes),
-                )
-                for lanes in self._stores
-                if any(lane.kept for lane in lanes)
+        for executor in self._executors:  # A stuck executor cannot save its batch.
+            if batch := executor.take_batch():
+                batch[0].tracker.defer(batch)
+        if not self._flushers:  # This method runs again after Ctrl-C.
+            self._flushers = [
+                Flusher(trackers, partial(self.mailbox.put, Message.EXITED))
+                for trackers in self._stores
+                if any(tracker.has_pending for tracker in trackers)
             ]
-        self._start(self._hand_ins)
-        deadline = time.monotonic() + max(lane.config.lease_seconds for lane in self.lanes)
-        while not self.aborted and not all(one.done for one in self._hand_ins):
-            left = deadline - time.monotonic()
-            if left <= 0:
+        self._start(self._flushers)
+        deadline = time.monotonic() + max(tracker.config.lease_seconds for tracker in self.trackers)
+        while not self.aborted and not all(flusher.stopping for flusher in self._flushers):
+            remaining = deadline - time.monotonic()
+            if remaining <= 0:
                 logger.error(
                     "The worker could not save some job results (%d) before their leases "
                     "expired. Those jobs will be reclaimed.",
-                    sum(lease.outcome is not None for lane in self.lanes for lease in lane.held()),
+                    sum(
+                        lease.outcome is not None
+                        for tracker in self.trackers
+                        for lease in tracker.held()
+                    ),
                     extra=self._extra,
                 )
                 break
-            if self._next_order(left) is Order.ABORT:
+            if self._next_message(remaining) is Message.ABORT:
                 self.aborted = True
-        for one in self._hand_ins:
-            one.give_up()
+        for flusher in self._flushers:
+            flusher.stop()
 
     def _abort(self) -> None:
-        """Release every lease that is still held, within ``ABORT_SECONDS``."""
         self.aborted = True
         self._stop_leasing()
-        helpers = [
-            threading.Thread(
-                target=self._release_held,
-                args=(lanes,),
-                name=self._named("vtrr-abort", lanes),
-                daemon=True,
-            )
-            for lanes in self._stores
-        ]
-        for helper in helpers:
-            helper.start()
-        deadline = time.monotonic() + ABORT_SECONDS
-        for helper in helpers:
-            helper.join(max(0.0, deadline - time.monotonic()))
+        release_leases(self._stores)
 
-    def _release_held(self, lanes: Sequence[Lane]) -> None:
-        for lane in lanes:
-            extra = {**self._extra, "queue": lane.name}
-            try:
-                released = lane.release_held()
-            except BaseException:  # noqa: BLE001 - the other lanes still have their turn
-                logger.exception(
-                    "Could not release the unfinished jobs. They will be reclaimed when their "
-                    "leases expire.",
-                    extra=extra,
-                )
-                continue
-            if released:
-                logger.warning(
-                    "Released %s on queue %s to run again.",
-                    pluralize(released, "unfinished job"),
-                    lane.name,
-                    extra=extra,
-                )
-        call_hook(self._plan.hooks.thread_exit, self._plan.worker_id)
+    def _stop_threads(self) -> None:
+        """Stop all threads. Abandon those that are blocked in a store or a job."""
+        self.fetcher.stop()
+        for thread in self._background:
+            thread.stop()
+        timeout = JOIN_ABORTED_SECONDS if self.aborted else JOIN_SECONDS
+        join_all([*self._exited, *self._background, *self._flushers], timeout)
 
-    def _end_threads(self) -> None:
-        """Let all threads end; those that hang in the store or in a job are left behind."""
-        self.rota.stop()
-        for helper in self._helpers:
-            helper.end()
-        deadline = time.monotonic() + (JOIN_SECONDS if not self.aborted else JOIN_ABORTED_SECONDS)
-        exited = [slot for slot in self._slots if slot in self._exited]
-        for thread in (*exited, *self._helpers):
-            if thread.ident is not None:  # it was started
-                thread.join(max(0.0, deadline - time.monotonic()))
+
+def _group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]:
+    """Group queues that share a store and a history database.
+
+    Each group gets its own threads, so a blocked store cannot make other leases expire.
+    """
+    groups: dict[Hashable, list[LeaseTracker]] = {}
+    for tracker in trackers:
+        groups.setdefault((tracker.config.place, tracker.config.database), []).append(tracker)
+    return list(groups.values())

@@ -1,11 +1,10 @@
-"""The worker: leases jobs and runs them until it is stopped."""
+"""The worker's public interface."""
 
 from __future__ import annotations
 
 import math
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, fields
 
 from vtrr_django.domain.values import (
     Duration,
@@ -15,72 +14,41 @@ from vtrr_django.domain.values import (
     describe,
     pluralize,
 )
-from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.execution.leases import Tally
+from vtrr_django.exceptions import ConfigurationError, WorkerError
+from vtrr_django.execution.hooks import NoHooks, WorkerHooks
+from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import logger
-from vtrr_django.execution.source import JobSource, NoHooks, WorkerHooks
+from vtrr_django.execution.source import JobSource
+from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
-from vtrr_django.worker.process import WorkerError, exit_hard, handle_signals
-from vtrr_django.worker.supervisor import Crew, CrewPlan, Order
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class WorkerSummary:
-    """What one run of a worker did.
-
-    Attributes:
-        jobs: jobs run: the sum of the next seven.
-        succeeded: acked.
-        failed: dead letters.
-        retried: put back after an exception.
-        snoozed: put back without using an attempt, unknown tasks included.
-        lost: ended when their lease was not ours any more.
-        died: raised ``SystemExit`` or the like; their leases run out.
-        stuck: passed their hard time limit; their leases run out.
-        released: leases given back before the job ended, most before it started.
-        aborted: ended by a second signal, with jobs that had not ended.
-    """
-
-    jobs: int = 0
-    succeeded: int = 0
-    failed: int = 0
-    retried: int = 0
-    snoozed: int = 0
-    lost: int = 0
-    died: int = 0
-    stuck: int = 0
-    released: int = 0
-    aborted: bool = False
+from vtrr_django.worker.process import exit_hard, handle_signals
+from vtrr_django.worker.supervisor import Message, Supervisor
 
 
 class Worker:
-    """Leases jobs from ``sources`` and runs them in ``concurrency`` threads.
-
-    May run several times, one run after the other. ``stop()`` is for good.
+    """Leases jobs and runs them in threads. It can run repeatedly until ``stop()`` is called.
 
     Args:
-        sources: queues, served in turn.
-        worker_id: 1 to 255 characters; None: ``host:pid:random``, new for every run.
-        concurrency: jobs run at once.
-        poll_interval: seconds between two polls of a queue that has nothing to run.
-        backoff_interval: the same after ``max_empty`` such polls.
-        max_empty: see there.
-        burst: end when nothing is ready and nothing runs.
-        max_jobs: end after this many jobs; None: never.
-        hooks: the caller's care for connections.
-        replace: called in the thread of ``run()``, after everything was handed in, when a
-            job passed its hard time limit: a thread cannot be ended, a process can. Give
-            :func:`~vtrr_django.worker.process.replace_process` in a process of its own.
-            None: ``run()`` returns a summary whose ``stuck`` is not 0.
-        replace_grace: seconds that other jobs may go on until then; after that they are
-            released.
-        heartbeat_file: path of a file that is written every five seconds while the threads of
-            the worker make progress, ``UNIX-TIME WORKER-ID``, and removed when ``run()``
-            returns. ``run()`` refuses a path that cannot be written.
+        sources: The queues, which are served in turn.
+        worker_id: 1 to 255 characters. By default, each run gets a new ``host:pid:random`` id.
+        concurrency: The number of jobs that run at once.
+        poll_interval: Seconds between polls while a queue is empty.
+        backoff_interval: Seconds between polls after ``max_empty`` empty polls.
+        max_empty: The number of empty polls before the worker slows down.
+        burst: Whether to stop when no job is ready or running.
+        max_jobs: The number of jobs after which to stop.
+        hooks: Callbacks that manage connections, such as ``DjangoHooks()``.
+        replace: Restarts the process after a job has exceeded its hard time limit and the other
+            outcomes are saved, as :func:`~vtrr_django.worker.replace_process` does. By default,
+            ``run()`` returns a summary that counts the job as ``stuck``.
+        replace_grace: Seconds that other jobs get to finish before they are released for a restart.
+        heartbeat_file: A file to update every five seconds while the worker's threads are
+            responding. It is deleted when ``run()`` returns.
 
     Raises:
-        ConfigurationError: for a value out of range.
+        ConfigurationError: An argument is invalid.
     """
 
     def __init__(
@@ -109,162 +77,149 @@ class Worker:
                 f"{', '.join(names) or 'none'}."
             )
         self.worker_id = None if worker_id is None else check_worker_id(worker_id, "worker_id")
-        self.concurrency = _whole("concurrency", concurrency, 1)
+        self.concurrency = _integer("concurrency", concurrency, 1)
         self.poll_interval = _seconds("poll_interval", poll_interval)
         self.backoff_interval = _seconds("backoff_interval", backoff_interval)
-        self.max_empty = _whole("max_empty", max_empty, 1)
+        self.max_empty = _integer("max_empty", max_empty, 1)
         self.burst = burst
-        self.max_jobs = None if max_jobs is None else _whole("max_jobs", max_jobs, 1)
+        self.max_jobs = None if max_jobs is None else _integer("max_jobs", max_jobs, 1)
         self.hooks: WorkerHooks = NoHooks() if hooks is None else hooks
         self.replace = replace
         self.replace_grace = _seconds("replace_grace", replace_grace)
         self.heartbeat_file = heartbeat_file
-        self._crew: Crew | None = None
+        self._supervisor: Supervisor | None = None
         self._stopped = False
-        self._aborted = False
         self._signals = 0
         self._exit_status: int | None = None
 
     def run(self) -> WorkerSummary:
-        """Run jobs until stopped, or until ``burst`` or ``max_jobs`` says it is enough.
+        """Run jobs until the worker is stopped, or until ``burst`` or ``max_jobs`` ends the run.
 
         Raises:
-            WorkerError: it runs already, or failed in itself.
-            KeyboardInterrupt: Ctrl-C without signal handlers, after ending like ``stop()``.
+            WorkerError: The worker is already running or had an internal error.
+            KeyboardInterrupt: Ctrl-C stopped a worker that has no signal handlers.
         """
         return self._run(self.burst)
 
     def run_burst(self) -> WorkerSummary:
-        """Run what is ready and what becomes ready meanwhile, then return."""
+        """Run jobs until none are ready."""
         return self._run(burst=True)
 
     def stop(self) -> None:
-        """Lease no more, finish the running jobs, give back the others; then ``run`` returns.
+        """Let running jobs finish, release prefetched jobs and make ``run()`` return.
 
-        From any thread, a job or a signal handler; again does no more.
+        This is safe to call from any thread, a job or a signal handler.
         """
         self._stopped = True
-        self._order(Order.STOP)
+        self._send(Message.STOP)
 
     def abort(self) -> None:
-        """Release all leases and return from ``run`` without waiting for running jobs.
-
-        Their threads go on until the process ends.
-        """
-        self._stopped = self._aborted = True
-        self._order(Order.ABORT)
+        """Release all leases and make ``run()`` return. Running jobs continue in their threads."""
+        self._stopped = True
+        self._send(Message.ABORT)
 
     def wake(self) -> None:
-        """Look for jobs now instead of at the next poll. Not from a signal handler."""
-        crew = self._crew
-        if crew is not None:
-            crew.rota.stir()
+        """Check for jobs now instead of at the next poll. Don't call this in a signal handler."""
+        supervisor = self._supervisor
+        if supervisor is not None:
+            supervisor.fetcher.wake()
 
     def install_signal_handlers(self) -> Callable[[], None]:
-        """Have SIGTERM and SIGINT call ``stop()``; return what restores the old handlers.
+        """Call ``stop()`` on SIGTERM and SIGINT. Return a function that restores the old handlers.
 
-        The second signal releases the running jobs and then ends the process, whatever its
-        threads do; the third does not even wait for the releases.
-
-        Raises:
-            WorkerError: in another thread than the main one.
+        A second signal releases the running jobs and exits. A third exits immediately. Only the
+        main thread can call this.
         """
         return handle_signals(self._on_signal)
 
     def _on_signal(self, number: int) -> None:
-        # It interrupts the main thread anywhere, so it takes no lock and logs nothing.
+        # A signal can interrupt any code, so this must not take a lock or log.
         self._signals += 1
         if self._signals == 1:
             self.stop()
             return
         self._exit_status = 128 + number
-        if self._signals > 2 or self._crew is None:
+        if self._signals > 2 or self._supervisor is None:
             os._exit(self._exit_status)
         self.abort()
 
-    def _order(self, order: Order) -> None:
-        crew = self._crew
-        if crew is not None:
-            crew.rota.stopping = True  # seen at once by slots that run; the others are told
-            crew.mailbox.put(order)
+    def _send(self, message: Message) -> None:
+        supervisor = self._supervisor
+        if supervisor is not None:
+            supervisor.fetcher.stopping = True  # Busy executors see this immediately.
+            supervisor.mailbox.put(message)
 
     def _run(self, burst: bool) -> WorkerSummary:
-        if self._crew is not None:
+        if self._supervisor is not None:
             raise WorkerError("This worker is already running.")
         self.hooks.before_run()
-        plan = self._plan(burst)
-        self._crew = crew = Crew(self.sources, plan)
-        if self._stopped:  # asked before there was a crew to tell
-            self._order(Order.STOP)
-        extra = {"worker_id": plan.worker_id}
-        queues = ", ".join(source.name for source in self.sources)
-        logger.info(
-            "Worker %s started (queues: %s; concurrency: %d).",
-            plan.worker_id,
-            queues,
-            plan.concurrency,
-            extra=extra,
-        )
-        try:
-            crew.run()
-        finally:
-            self._crew = None
-            summary = summarize(crew.tally, aborted=crew.aborted)
-            logger.info(
-                "Worker %s stopped after %s.",
-                plan.worker_id,
-                pluralize(summary.jobs, "job"),
-                extra=extra,
-            )
-            replace = None if self._stopped or not crew.wants_replacing else self.replace
-            if plan.heartbeat is not None and replace is None:
-                plan.heartbeat.end()
-            if self._exit_status is not None:
-                exit_hard(self._exit_status)
-        if replace is not None:
-            logger.warning("Worker %s is restarting.", plan.worker_id, extra=extra)
-            replace()
-        return summary
-
-    def _plan(self, burst: bool) -> CrewPlan:
         worker_id = self.worker_id or new_worker_id()
         heartbeat = None
         if self.heartbeat_file is not None:
             heartbeat = HeartbeatFile(self.heartbeat_file, worker_id)
-            heartbeat.begin()
-        return CrewPlan(
-            worker_id=worker_id,
-            concurrency=self.concurrency,
+            heartbeat.create()
+        trackers = [LeaseTracker(source, worker_id, self.hooks) for source in self.sources]
+        fetcher = Fetcher(
+            trackers,
             poll_interval=self.poll_interval,
             backoff_interval=self.backoff_interval,
             max_empty=self.max_empty,
             burst=burst,
             max_jobs=self.max_jobs,
+        )
+        self._supervisor = supervisor = Supervisor(
+            trackers,
+            fetcher,
+            concurrency=self.concurrency,
+            burst=burst,
             replace_grace=self.replace_grace,
-            hooks=self.hooks,
             heartbeat=heartbeat,
         )
+        if self._stopped:  # stop() was called before the supervisor existed.
+            self._send(Message.STOP)
+        extra = {"worker_id": worker_id}
+        queues = ", ".join(source.name for source in self.sources)
+        logger.info(
+            "Worker %s started (queues: %s; concurrency: %d).",
+            worker_id,
+            queues,
+            self.concurrency,
+            extra=extra,
+        )
+        try:
+            supervisor.run()
+        finally:
+            self._supervisor = None
+            summary = summarize(trackers, aborted=supervisor.aborted)
+            logger.info(
+                "Worker %s stopped after %s.",
+                worker_id,
+                pluralize(summary.jobs, "job"),
+                extra=extra,
+            )
+            replace = None if self._stopped or not supervisor.needs_restart else self.replace
+            if heartbeat is not None and replace is None:
+                heartbeat.remove()
+            if self._exit_status is not None:
+                exit_hard(self._exit_status)
+        if replace is not None:
+            logger.warning("Worker %s is restarting.", worker_id, extra=extra)
+            replace()
+        return summary
 
 
-def summarize(tally: Tally, *, aborted: bool) -> WorkerSummary:
-    """Return the counts of a run as its summary."""
-    counts = {field.name: getattr(tally, field.name) for field in fields(Tally)}
-    return WorkerSummary(jobs=tally.jobs, aborted=aborted, **counts)
-
-
-def _whole(name: str, value: object, least: int) -> int:
-    if isinstance(value, bool) or not isinstance(value, int) or value < least:
+def _integer(name: str, value: object, minimum: int) -> int:
+    if isinstance(value, bool) or not isinstance(value, int) or value < minimum:
         raise ConfigurationError(
-            f"{name}: Must be an integer of at least {least}, not {describe(value)}."
+            f"{name}: Must be an integer of at least {minimum}, not {describe(value)}."
         )
     return value
 
 
 def _seconds(name: str, value: object) -> float:
     value = as_seconds(value)
-    good = isinstance(value, (int, float)) and not isinstance(value, bool)
-    if not good or not math.isfinite(value) or value <= 0:  # type: ignore[arg-type,operator]
+    if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 < value < math.inf:
         raise ConfigurationError(
             f"{name}: Must be a positive number of seconds, not {describe(value)}."
         )
-    return float(value)  # type: ignore[arg-type]
+    return float(value)

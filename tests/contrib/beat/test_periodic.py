@@ -20,10 +20,10 @@ from django.test import override_settings
 
 from tests.contract.stores import STORES
 from tests.contrib.beat.tenants import PATH, set_tenants
+from tests.contrib.celery.consumers import stop_consumers
 from tests.errors import invalid
 from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.beat import periodic
-from vtrr_django.contrib.celery import consumer
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -49,7 +49,7 @@ def names():
     queues[names["celery"]] = {"CELERY_QUEUE": f"c-{run}"}
     with override_settings(VTRR={"QUEUES": queues}):
         yield names
-        consumer.end_all()
+        stop_consumers()
 
 
 def declare(queue: Queue) -> Any:
@@ -67,7 +67,7 @@ def test_declared_on_apps_old_and_new(app, names):
         assert f"vtrr_queue.reclaim.{names['celery']}" in one.tasks
         assert f"vtrr_queue.reclaim.{names['one']}" not in one.tasks
         before = dict(one.tasks)
-        periodic.declare_on(one)
+        periodic.register_on(one)
         assert dict(one.tasks) == before
     later.close()
 

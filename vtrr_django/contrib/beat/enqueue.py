@@ -1,83 +1,69 @@
-"""Enqueueing what a periodic task describes: one job, or one for each tenant."""
+"""Enqueue the job that a periodic task describes, for one tenant or for each tenant."""
 
 from __future__ import annotations
 
-import difflib
 import hashlib
 import inspect
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from django.apps import apps
 from django.utils.module_loading import autodiscover_modules, import_string
 
 from vtrr_django.conf import get_config
+from vtrr_django.conf.errors import did_you_mean
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import MAX_MSG_ID_LENGTH
+from vtrr_django.domain.job_options import ITEM_KEYS
 from vtrr_django.domain.messages import decode, encode, refuse_unknown
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.task import Handler, Runnable, Task
 
-_ITEM: Final = ("args", "kwargs", "weight", "priority", "delay")
+_UNSUPPORTED: Final = ("id", "msg_id", "parent_id", "scheduled_at")
+"""These options identify one job or one time, so a recurring job cannot have them."""
+
+_ITEM: Final = tuple(key for key in ITEM_KEYS if key not in _UNSUPPORTED)
 KEYS: Final = ("queue", "task", "partition_key", "partitions", *_ITEM)
-"""What a periodic task may say."""
 
 
-def enqueue(given: Mapping[str, Any], message_id: str | None) -> list[str]:
-    """Enqueue what ``given`` describes and return the jobs' ids, one for each partition.
+def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
+    """Validate and enqueue the jobs, and return their ids.
 
-    Everything is checked before the first job is written. The message that brought it here
-    may come more than once: its jobs are written once.
-
-    Args:
-        given: by the names in ``KEYS``; ``queue`` and ``task`` are required.
-        message_id: what all deliveries of one message share; None: each is a new one.
-
-    Raises:
-        ValidationError: the message names the culprit; nothing was written.
-        UnknownQueueError: settings declare no such queue.
-        StoreUnavailable: the store did not answer. To try again is safe.
+    Repeating a ``message_id`` enqueues no duplicates, so redeliveries and retries are safe.
     """
-    for key in given:
+    for key in options:
         if key not in KEYS:
-            _refuse_name(key, f"Unknown key. Valid keys are {', '.join(KEYS)}.", key, KEYS)
-    name = _text(given, "queue")
+            raise ValidationError(
+                key, f"Unknown key. Valid keys are {', '.join(KEYS)}.{did_you_mean(key, KEYS)}"
+            )
+    name = _required_string(options, "queue")
     get_config(name)
     queue = get_queue(name)
-    runnable = _runnable(queue, _text(given, "task"))
-    item = {key: given[key] for key in _ITEM if key in given}
-    item |= _checked_call(runnable, given.get("args", []), given.get("kwargs", {}))
+    runnable = _find_task(queue, _required_string(options, "task"))
+    item = {key: options[key] for key in _ITEM if key in options}
+    item |= _checked_call(runnable, options.get("args", []), options.get("kwargs", {}))
     jobs = [
         (key, item if message_id is None else {**item, "msg_id": _msg_id(message_id, key)})
-        for key in _partition_keys(given, runnable)
+        for key in _partition_keys(options, runnable)
     ]
     return queue.put_each(runnable.name, jobs)
 
 
-def _text(given: Mapping[str, Any], key: str) -> str:
-    if key not in given:
+def _required_string(options: Mapping[str, Any], key: str) -> str:
+    if key not in options:
         raise ValidationError(key, "This argument is required.")
-    value = given[key]
+    value = options[key]
     if not isinstance(value, str) or not value:
         raise ValidationError(key, f"Must be a non-empty string, not {checks.describe(value)}.")
     return value
 
 
-def _refuse_name(path: str, problem: str, name: str, known: Iterable[str]) -> NoReturn:
-    close = difflib.get_close_matches(str(name), list(known), n=1)
-    nearest = f" Did you mean {close[0]!r}?" if close else ""
-    raise ValidationError(path, problem + nearest)
-
-
-# -- what is to run --------------------------------------------------------------------
-
-
-def _runnable(queue: Queue, name: str) -> Runnable:
+def _find_task(queue: Queue, name: str) -> Runnable:
     found = queue.resolve(name)
     if found is None:
-        autodiscover_modules("tasks")  # of apps that nobody has needed in this process
+        autodiscover_modules("tasks")
         found = queue.resolve(name)
     if found is None:
         known = queue.runnables
@@ -85,7 +71,7 @@ def _runnable(queue: Queue, name: str) -> Runnable:
             f"{checks.describe(name)} is not registered on queue {queue.name!r}. Registered tasks "
             f"and handlers: {', '.join(known) or 'none'}."
         )
-        _refuse_name("task", problem, name, known)
+        raise ValidationError("task", problem + did_you_mean(name, known))
     return found
 
 
@@ -106,30 +92,27 @@ def _checked_call(runnable: Runnable, args: Any, kwargs: Any) -> dict[str, Any]:
     return {}
 
 
-# -- whose jobs ------------------------------------------------------------------------
-
-
-def _partition_keys(given: Mapping[str, Any], runnable: Runnable) -> list[str]:
-    if "partitions" in given:
-        if "partition_key" in given:
+def _partition_keys(options: Mapping[str, Any], runnable: Runnable) -> list[str]:
+    if "partitions" in options:
+        if "partition_key" in options:
             raise ValidationError(
                 "partitions", "Specify either partitions or partition_key, not both."
             )
-        return _called(_text(given, "partitions"))
-    if "partition_key" not in given and not isinstance(runnable, Handler):
+        return _load_tenants(_required_string(options, "partitions"))
+    if "partition_key" not in options and not isinstance(runnable, Handler):
         raise ValidationError(
             "partition_key",
             "A tenant is required. Specify partition_key, or set partitions to the dotted path "
             "of a function that returns tenant keys.",
         )
-    key = given.get("partition_key", "")
+    key = options.get("partition_key", "")
     required = not isinstance(runnable, Handler)
     return [checks.check_partition_key(key, "partition_key", required=required)]
 
 
-def _called(path: str) -> list[str]:
-    """Return the keys that a callable returns, each once, all checked."""
-    keys = _callable(path)()
+def _load_tenants(path: str) -> list[str]:
+    """Call a function that returns tenant keys, validate them and remove duplicates."""
+    keys = _import_function(path)()
     if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
         raise ValidationError(
             "partitions",
@@ -142,12 +125,8 @@ def _called(path: str) -> list[str]:
     return list(checked)
 
 
-def _callable(path: str) -> Any:
-    """Import a callable of the project's.
-
-    Whoever may edit periodic tasks chooses it: so it is one of an installed app's, not any
-    that Python has.
-    """
+def _import_function(path: str) -> Any:
+    """Import a function from an installed app only, because admin users choose the path."""
     if apps.get_containing_app_config(path) is None:
         raise ValidationError(
             "partitions",

@@ -1,4 +1,4 @@
-"""What the system checks want to know of beat's rows."""
+"""Read beat's schedule and configuration for the system checks."""
 
 from __future__ import annotations
 
@@ -12,28 +12,26 @@ from django.conf import settings
 from django_celery_beat.models import PeriodicTask
 from django_celery_beat.schedulers import DatabaseScheduler
 
-from vtrr_django.contrib.beat.plan import wanted_rows
-from vtrr_django.contrib.beat.rows import database, has_table
+from vtrr_django.contrib.beat.plan import required_tasks
+from vtrr_django.contrib.beat.sync import database, has_table
 
 
 def missing_tasks(aliases: Collection[str]) -> list[str]:
-    """Return the Celery tasks that no row calls, ours or another; it connects.
+    """Return the maintenance tasks that have no ``PeriodicTask``.
 
-    Args:
-        aliases: the databases that may be asked; without the one of the rows, and before it
-            was migrated, nothing is missing.
+    Return none if its database is not in ``aliases`` or has not been migrated.
     """
     alias = database()
     if alias not in aliases or not has_table(alias):
         return []
-    tasks = [one.task for one in wanted_rows()]
+    tasks = [spec.task for spec in required_tasks()]
     rows = PeriodicTask.objects.using(alias).filter(task__in=tasks)
     known = set(rows.values_list("task", flat=True))
     return [task for task in tasks if task not in known]
 
 
 def other_scheduler() -> str | None:
-    """Return the scheduler that the app names, if it reads no rows; connects to nothing."""
+    """Return the configured scheduler's name if it ignores the database schedule."""
     conf: Any = celery.current_app.conf
     name = conf.beat_scheduler
     named = (
@@ -41,16 +39,16 @@ def other_scheduler() -> str | None:
         or conf.value_set_for("beat_scheduler")
         or hasattr(settings, "CELERY_BEAT_SCHEDULER")  # Celery 5.4 does not see the namespace
     )
-    return None if not named or reads_rows(_class_of(name)) else str(name)
+    return None if not named or is_database_scheduler(_import_scheduler(name)) else str(name)
 
 
-def reads_rows(scheduler: Any) -> bool:
-    """Return whether a class of schedulers is django-celery-beat's."""
+def is_database_scheduler(scheduler: Any) -> bool:
+    """Return whether a scheduler class is django-celery-beat's."""
     return isinstance(scheduler, type) and issubclass(scheduler, DatabaseScheduler)
 
 
-def _class_of(name: Any) -> Any:
-    """Find a scheduler as beat does; None: there is none, which beat will say."""
+def _import_scheduler(name: Any) -> Any:
+    """Import a scheduler as beat does. Return None if that fails, which beat will report."""
     try:
         aliases = dict(load_extension_class_names("celery.beat_schedulers"))
         return symbol_by_name(name, aliases=aliases)

@@ -1,6 +1,6 @@
-"""The line in a row's description that says it is ours, and what we wrote into it.
+"""The marker in a periodic task's description, which records the values that we last wrote.
 
-Descriptions are shown and edited in the admin, which may put carriage returns into them.
+Editing the description in the admin may add carriage returns.
 """
 
 from __future__ import annotations
@@ -11,33 +11,26 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 BEGIN: Final = "[vtrr_django: "
-"""What every such line begins with."""
-
 _LINE = re.compile(re.escape(BEGIN) + r"(\{.*\})\](?=[ \t\r]*$)", re.MULTILINE)
 
 
 def line(task: str, written: Mapping[str, Any]) -> str:
-    """Return the line of a row.
-
-    Args:
-        task: the Celery task it is for.
-        written: what we wrote into it, by field.
-    """
+    """Return the marker for a task name and its field values."""
     return f"{BEGIN}{json.dumps({'task': task, **written})}]"
 
 
 def read(description: str) -> dict[str, Any] | None:
-    """Return what the line says, ``task`` among it; None: there is none, or it was spoilt."""
+    """Return the marker's values, including ``task``, or None if it is missing or corrupt."""
     found = _LINE.search(description)
     if found is None:
         return None
     try:
-        said = json.loads(found[1])
+        values = json.loads(found[1])
     except ValueError:
         return None
-    return said if isinstance(said.get("task"), str) else None
+    return values if isinstance(values.get("task"), str) else None
 
 
 def replace(description: str, task: str, written: Mapping[str, Any]) -> str:
-    """Return the description with a new line, and the text around it as it was."""
+    """Replace the marker and keep the rest of the description."""
     return _LINE.sub(lambda found: line(task, written), description, count=1)

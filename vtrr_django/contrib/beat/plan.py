@@ -1,34 +1,24 @@
-"""The rows that settings ask for."""
+"""The periodic tasks that the settings require."""
 
 from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 
-from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
-from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK
+from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK, reclaim_task
+from vtrr_django.maintenance import BEAT_INTERVAL
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 
-UPKEEP_INTERVAL: Final = 60.0
-
-_MOST_MICROSECONDS = 2_147_483_647
-"""What the column of an interval can hold: over half an hour, fractions are not kept."""
+_MAX_MICROSECONDS = 2_147_483_647
+"""The limit of ``IntervalSchedule.every``. Longer intervals are rounded to whole seconds."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Wanted:
-    """A row.
-
-    Attributes:
-        task: the Celery task, which names the row too.
-        purpose: a sentence for the people who find the row.
-        interval: seconds.
-        queue: the Celery queue; None: wherever the app sends the task.
-        priority: of the message; None: the app's.
-    """
+class TaskSpec:
+    """A required periodic task. Without a ``queue`` or ``priority``, Celery's defaults apply."""
 
     task: str
     purpose: str
@@ -38,52 +28,47 @@ class Wanted:
 
     @property
     def every(self) -> tuple[int, str]:
-        """The interval as a row of intervals has it: a number and a period."""
+        """The interval as the ``every`` and ``period`` of an ``IntervalSchedule``."""
         microseconds = round(self.interval * 1_000_000)
-        if microseconds % 1_000_000 == 0 or microseconds > _MOST_MICROSECONDS:
+        if microseconds % 1_000_000 == 0 or microseconds > _MAX_MICROSECONDS:
             return round(self.interval), "seconds"
         return microseconds, "microseconds"
 
     @property
     def values(self) -> dict[str, Any]:
-        """What we write into the row, by field."""
+        """The values of the fields that follow the settings."""
         number, period = self.every
         return {
             "schedule": f"{number} {period}",
             "queue": self.queue,
             "priority": self.priority,
-            # As in the entry of beat_schedule: the next message does what this one would.
+            # Each message expires when the next one is sent.
             "expire_seconds": max(1, math.ceil(self.interval)),
         }
 
 
-def wanted_rows() -> list[Wanted]:
-    """Return the rows that ``settings.VTRR`` asks for.
-
-    Raises:
-        ConfigurationError: it is wrong.
-    """
+def required_tasks() -> list[TaskSpec]:
+    """Return a reclaim task for each Celery queue, and one task for all other queues."""
     queues = all_queues()
-    rows = [_reclaim_of(queue) for queue in queues if queue.config.celery_queue is not None]
-    others = [queue.name for queue in queues if queue.config.celery_queue is None]
-    if others:
+    rows = [_reclaim_spec(queue) for queue in queues if queue.config.celery_queue is not None]
+    if any(queue.config.celery_queue is None for queue in queues):
         rows.append(
-            Wanted(
+            TaskSpec(
                 task=MAINTENANCE_TASK,
                 purpose=(
                     "Maintains the queues that vtrr_worker runs, even when no worker is running. "
                     "Reclaims expired leases, and saves and prunes history and statistics."
                 ),
-                interval=UPKEEP_INTERVAL,
+                interval=BEAT_INTERVAL,
             )
         )
     return rows
 
 
-def _reclaim_of(queue: Queue) -> Wanted:
+def _reclaim_spec(queue: Queue) -> TaskSpec:
     config = queue.config
-    return Wanted(
-        task=reclaim.task_name(queue),
+    return TaskSpec(
+        task=reclaim_task(queue.name),
         purpose=(
             f"Maintains queue {queue.name}. Reclaims expired leases, sends triggers, and saves "
             "and prunes history and statistics."

@@ -1,16 +1,32 @@
-"""Counting the triggers that wait in the broker, and sending more."""
+"""The format of our Celery messages, and queries to the broker."""
 
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
 from kombu.exceptions import ChannelError
 
+from vtrr_django.contrib.celery.internals import is_redis_channel, priority_list
+
 logger = logging.getLogger("vtrr_django.celery")
+
+KIND: Final = "vtrr_kind"
+"""The header that distinguishes a trigger from a call without arguments."""
+
+TRIGGER: Final = "trigger"
+CALL: Final = "call"
+
+OLD_START: Final = "is_start"
+"""The keyword argument of some of vtrr-queue's triggers."""
+
+RETRIED: Final = "vtrr_job"
+"""The keyword argument with a job that keeps its lease while it waits for a retry."""
+
+OLD_RETRIED: Final = "task_payload"
+"""The keyword argument of a retry from vtrr-queue 0.1. It holds the only copy of the job."""
 
 RETRY_POLICY: Final = {
     "max_retries": 2,
@@ -18,103 +34,89 @@ RETRY_POLICY: Final = {
     "interval_step": 0.2,
     "interval_max": 0.4,
 }
-"""A broker that is down costs a web request about half a second, not forever."""
+"""With this policy, an unavailable broker delays a web request by about half a second."""
 
 DEFAULT_VISIBILITY_TIMEOUT: Final = 3600.0
-"""Seconds; kombu's for Redis, and for brokers of which nothing is known."""
+"""This is kombu's default for Redis. It is also assumed for unknown brokers."""
 
 _VISIBILITY_OPTIONS: Final = ("visibility_timeout", "peek_lock_seconds")
-"""What transports call it; the second is Azure Service Bus."""
+"""Azure Service Bus uses the second name."""
 
 RECLAIM_PRIORITY: Final = 9
-"""On Redis the lowest priority, which has a list of its own: see :func:`waiting`."""
+"""The lowest priority on Redis, which keeps reclaim messages in a separate list."""
 
 
 @contextmanager
-def producer_of(app: Any) -> Iterator[Any]:
-    """Lend a producer of the app's pool, connected.
-
-    Raises:
-        OperationalError: the broker cannot be reached.
-    """
+def acquire_producer(app: Any) -> Iterator[Any]:
+    """Borrow a connected producer from the app's pool."""
     with app.producer_pool.acquire(block=True) as producer:
         if not producer.connection.connected:
-            # Asking for its channel would try for ever.
+            # Accessing the channel first would retry forever.
             producer.connection.ensure_connection(**RETRY_POLICY)
         yield producer
 
 
-def waiting(producer: Any, app: Any, celery_queue: str) -> int:
-    """Return how many triggers wait in the broker; what workers have fetched is not among them.
-
-    On Redis, the lists of all priorities that triggers may have, in one round trip.
-    Messages of the periodic reclaim are in the list of the lowest and are left out: a pile
-    of them, left by beat while no worker ran, must not be taken for triggers. Other
-    brokers: what a passive declare says.
-
-    Raises:
-        Exception: whatever the broker's client raises.
-    """
+def count_triggers(producer: Any, app: Any, celery_queue: str) -> int:
+    """Count the triggers in the broker, excluding those that workers have prefetched."""
     channel = producer.channel
-    if not hasattr(channel, "_q_for_pri"):
-        return _declared(producer.connection, celery_queue)
-    lists = lists_of(channel, app, celery_queue)
+    if not is_redis_channel(channel):
+        return _count_by_declaring(producer.connection, celery_queue)
+    lists = trigger_lists(channel, app, celery_queue)
     with redis_connection(channel) as connection:
-        return sum(ask(connection, packed(channel, connection, "LLEN", lists), len(lists)))
+        return sum(
+            execute_commands(
+                connection, pack_commands(channel, connection, "LLEN", lists), len(lists)
+            )
+        )
 
 
-def lists_of(channel: Any, app: Any, celery_queue: str) -> list[str]:
-    """Return the lists in which triggers wait, when the broker is a Redis."""
-    list_of = channel._q_for_pri
-    lists = dict.fromkeys(list_of(celery_queue, step) for step in channel.priority_steps)
-    reclaims = list_of(celery_queue, RECLAIM_PRIORITY)
-    if reclaims != list_of(celery_queue, app.conf.task_default_priority or 0):
+def trigger_lists(channel: Any, app: Any, celery_queue: str) -> list[str]:
+    """Return the Redis lists that can hold triggers.
+
+    The list of reclaim messages is excluded, because beat fills it while no worker is running.
+    """
+    lists = dict.fromkeys(
+        priority_list(channel, celery_queue, step) for step in channel.priority_steps
+    )
+    reclaims = priority_list(channel, celery_queue, RECLAIM_PRIORITY)
+    if reclaims != priority_list(channel, celery_queue, app.conf.task_default_priority or 0):
         lists.pop(reclaims, None)
     return list(lists)
 
 
 @contextmanager
 def redis_connection(channel: Any) -> Iterator[Any]:
-    """Lend a connection of a channel's pool, when the broker is a Redis.
-
-    For :func:`ask`. kombu would make a new client object of redis-py each time, which takes
-    longer than a command does.
-
-    Raises:
-        Exception: whatever the broker's client raises.
-    """
+    """Borrow a raw Redis connection. Creating a client, as kombu does, is slower than a command."""
     pool = channel.pool
     try:
         connection = pool.get_connection()
-    except TypeError:  # redis-py before 5.3 wants to know what for; later ones warn of it
+    except TypeError:  # redis-py requires a command name before 5.3, and deprecates it later.
         connection = pool.get_connection("LLEN")
     try:
         yield connection
     except BaseException:
-        connection.disconnect()  # an answer may still be on its way
+        connection.disconnect()  # A reply may still arrive.
         raise
     finally:
         pool.release(connection)
 
 
-def packed(channel: Any, connection: Any, verb: str, keys: Sequence[str], *args: str) -> Any:
-    """Return commands, one for each key, as :func:`ask` takes them."""
+def pack_commands(
+    channel: Any, connection: Any, command: str, keys: Sequence[str], *args: str
+) -> Any:
+    """Encode one Redis command for each key."""
     prefix = getattr(channel, "global_keyprefix", "")
-    return connection.pack_commands([(verb, f"{prefix}{key}", *args) for key in keys])
+    return connection.pack_commands([(command, f"{prefix}{key}", *args) for key in keys])
 
 
-def ask(connection: Any, commands: Any, count: int) -> list[Any]:
-    """Run so many commands on a Redis in one round trip.
-
-    Raises:
-        Exception: whatever the broker's client raises; the connection is of no more use.
-    """
+def execute_commands(connection: Any, commands: Any, count: int) -> list[Any]:
+    """Run ``count`` packed commands in one round trip. An error makes the connection unusable."""
     connection.send_packed_command(commands)
     return [connection.read_response() for _ in range(count)]
 
 
-def _declared(connection: Any, celery_queue: str) -> int:
-    # In a channel of its own: a broker closes one that asks for a queue that is not there.
+def _count_by_declaring(connection: Any, celery_queue: str) -> int:
+    # Use a separate channel, because the broker closes it if the queue does not exist.
     with connection.channel() as channel:
         try:
             return int(channel.queue_declare(celery_queue, passive=True).message_count)
@@ -125,9 +127,9 @@ def _declared(connection: Any, celery_queue: str) -> int:
 
 
 def visibility_timeout(app: Any) -> float | None:
-    """Return the seconds after which the broker delivers an unacked message again; None: never.
+    """Return the seconds until the broker redelivers an unacknowledged message, or None.
 
-    What the options say, or else the transport's own default. Connects to nothing.
+    This does not connect to the broker.
     """
     with app.connection_for_write() as connection:
         transport, options = connection.transport, connection.transport_options
@@ -135,32 +137,9 @@ def visibility_timeout(app: Any) -> float | None:
             return None
         channel = getattr(transport, "Channel", None)
     for option in _VISIBILITY_OPTIONS:
-        # Redis has a number there; where the attribute is a property, another has the number.
+        # Some transports define the option as a property and keep its default separately.
         for name in (f"default_{option}", option):
             default = getattr(channel, name, None)
             if isinstance(default, (int, float)):
                 return float(options.get(option) or default)
     return float(options.get("visibility_timeout") or DEFAULT_VISIBILITY_TIMEOUT)
-
-
-class Silence:
-    """Says something at most every so many seconds, with how often it was left unsaid.
-
-    Args:
-        seconds: between two times.
-    """
-
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
-        self._next = 0.0
-        self._unsaid = 0
-
-    def broken(self) -> int | None:
-        """Return how many were left unsaid, if it is time to speak; else None."""
-        now = time.monotonic()
-        if now < self._next:
-            self._unsaid += 1
-            return None
-        self._next = now + self._seconds
-        unsaid, self._unsaid = self._unsaid, 0
-        return unsaid

@@ -10,8 +10,7 @@ from typing import Any
 from celery.exceptions import Ignore
 
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.contrib.celery.broker import logger
-from vtrr_django.contrib.celery.retry_message import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED
+from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
 from vtrr_django.contrib.celery.runner import RUNNING
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import LeasedJob

@@ -1,287 +1,183 @@
-"""Declaring a queue's Celery task, and sending its triggers."""
+"""Decide how many triggers to send to the broker, and when."""
 
 from __future__ import annotations
 
 import math
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Final
+from abc import ABC, abstractmethod
+from typing import Any, Final
 from weakref import WeakSet
 
-import celery
-from celery import _state as celery_state
 from celery.exceptions import CeleryError
-from django.apps import apps
-from django.utils.module_loading import autodiscover_modules
 
-from vtrr_django.contrib.celery import reclaim, redis_triggers
+from vtrr_django.contrib.celery import redis_triggers
 from vtrr_django.contrib.celery.broker import (
+    KIND,
     RETRY_POLICY,
-    Silence,
+    TRIGGER,
+    acquire_producer,
+    count_triggers,
     logger,
-    producer_of,
-    waiting,
 )
-from vtrr_django.contrib.celery.pool import limits_of
-from vtrr_django.contrib.celery.retry_message import KIND, TRIGGER
-from vtrr_django.contrib.celery.task import declare
+from vtrr_django.contrib.celery.internals import current_app
+from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.exceptions import UnknownQueueError
-from vtrr_django.queues.dispatch import LONGEST_CALL
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.queues.dispatch import MAX_WAKE_DELAY
+from vtrr_django.queues.queue import Queue
 
-if TYPE_CHECKING:
-    from vtrr_django.queues.queue import Queue
+COUNT_INTERVAL: Final = 1.0
+ERROR_LOG_INTERVAL: Final = 10.0
 
-COUNT_EVERY: Final = 1.0
-"""Seconds between two counts by a process whose triggers replace themselves."""
+_senders: WeakSet[TriggerSender] = WeakSet()
 
 
-_dispatchers: WeakSet[CeleryDispatcher] = WeakSet()
+def _reset_locks() -> None:
+    """Replace locks that another thread may have held during a fork."""
+    for sender in list(_senders):
+        sender._lock = threading.Lock()
 
 
-def _begin_anew() -> None:
-    """Renew what a thread may have held that was not forked."""
-    for dispatcher in list(_dispatchers):
-        dispatcher._begin()
+at_fork(after_in_child=_reset_locks)
 
 
-at_fork(after_in_child=_begin_anew)
+class TriggerSender(ABC):
+    """Sends one queue's triggers through ``app``, which defaults to the current Celery app.
 
+    A trigger that runs a job sends one successor, and a trigger that finds no job sends none. An
+    enqueue, resume or reclaim adds triggers until ``MAX_CONCURRENCY`` are waiting. If that many are
+    waiting already, they will find the new jobs.
 
-class CeleryDispatcher:
-    """Sends the triggers of one queue.
-
-    A trigger that ran a job sends its successor, one for one and without counting, and one
-    that found nothing ends: so nobody has to ask whether jobs wait. Whoever makes jobs
-    runnable (an enqueue, a resume, a reclaim) sends triggers, so many that at most
-    ``MAX_CONCURRENCY`` wait in the broker; if that many wait already, each of them will
-    look at the store after the job got there, so none is missing.
-
-    Args:
-        queue: whose triggers.
-        app: the Celery app; None: whichever is current when a trigger is sent.
-        periodic: whether ``beat_schedule`` has the reclaim of this queue; None: unless
-            django-celery-beat is installed, whose rows an entry would be written over.
+    Broker errors are logged, not raised. The next reclaim sends the missing triggers.
     """
 
-    def __init__(self, queue: Queue, app: Any = None, *, periodic: bool | None = None) -> None:
+    def __init__(self, queue: Queue, app: Any = None) -> None:
         self._queue = queue
         self._app = app
-        self._periodic = periodic
-        self._runnable: Runnable | None = None
-        """What triggers are sent for: its Celery task is there."""
-        self._wanted: Runnable | None = None
-        """What is declared on each app."""
         self._next_count = 0.0
-        self._woken: dict[int, None] = {}
-        self._complaints = Silence(10.0)
-        self._begin()
-        _dispatchers.add(self)
-
-    def _begin(self) -> None:
+        self._wakeups: dict[int, None] = {}
+        self._next_error_log = 0.0
+        self._suppressed_errors = 0
         self._lock = threading.Lock()
-
-    # -- declaring -----------------------------------------------------------------
+        _senders.add(self)
 
     @property
     def app(self) -> Any:
         """The Celery app that triggers go through."""
-        return celery.current_app._get_current_object() if self._app is None else self._app
+        return current_app() if self._app is None else self._app
 
-    def attach(self, runnable: Runnable) -> None:
-        """Declare the Celery task of the queue, on every app there is or will be.
-
-        Raises:
-            ValueError: the queue has another task already.
-        """
-        with self._lock:
-            first = self._wanted
-            if first is not None and first.name != runnable.name:
-                raise ValueError(
-                    f"Cannot register {runnable.name!r} because queue {self._queue.name!r} "
-                    f"already has the task {first.name!r}. A queue that Celery runs can have only "
-                    "one task. Use a separate queue."
-                )
-            self._wanted = runnable
-        if self._app is not None:
-            self._declare_on(self._app)
-        else:
-            if first is None:
-                celery_state.connect_on_app_finalize(self._declare_on)
-            for app in celery_state._get_active_apps():
-                if app.finalized:
-                    self._declare_on(app)
-        self._runnable = runnable
-
-    def _declare_on(self, app: Any) -> None:
-        runnable = self._wanted
-        try:
-            celery_queue = self._queue.config.celery_queue
-        except UnknownQueueError:
-            return  # in tests settings change, and with them who runs a queue
-        if runnable is None or celery_queue is None:
-            return
-        declare(app, self._queue, runnable)
-        periodic = self._periodic
-        if periodic is None:
-            periodic = not apps.is_installed("django_celery_beat")
-        reclaim.declare(app, self._queue, periodic=periodic)
-
+    @abstractmethod
     def task(self) -> Any:
-        """Return the Celery task of the queue.
-
-        Raises:
-            CeleryError: no task was declared.
-        """
-        if self._runnable is None:
-            self._queue.attach()
-        if self._runnable is None:
-            # As in a command: it needs no tasks module, but a trigger needs a name.
-            autodiscover_modules("tasks")
-        if self._runnable is None:
-            raise CeleryError(
-                f"No task is registered on queue {self._queue.name!r}. Define one with "
-                "@queue.task in the tasks module of an installed app, or import the module that "
-                "defines it."
-            )
-        return self.app.tasks[self._runnable.name]
-
-    # -- sending -------------------------------------------------------------------
+        """Return the queue's Celery task."""
 
     def dispatch(self, count: int) -> int:
-        """Send up to ``count`` triggers, as far as ``MAX_CONCURRENCY`` allows.
-
-        Returns how many were sent. A broker that is down is logged: the jobs are stored,
-        and the next reclaim sends what is missing.
-        """
+        """Send up to ``count`` triggers and return the number sent."""
         return self._send(count)
 
     def dispatch_waiting(self) -> int:
-        """Send as many triggers as jobs are ready; see :meth:`dispatch`."""
+        """Send triggers for all ready jobs and return the number sent."""
         return self._send(None)
 
     def wake(self, delay: float) -> None:
-        """Send a trigger that arrives in ``delay`` seconds, when a job is due.
+        """Send a trigger for a job that is due in ``delay`` seconds.
 
-        One for all jobs that are due in the same second: it is replaced like any other
-        until nothing is left. Beyond a minute it is left to the reclaim, which promotes
-        what is due: a worker keeps messages that are not due in its memory.
+        Jobs that are due in the same second share one. Longer delays than a minute are left to
+        reclaim, because Celery workers hold delayed messages in memory.
         """
-        if delay > LONGEST_CALL or self.app.conf.task_always_eager:
+        if delay > MAX_WAKE_DELAY or self.app.conf.task_always_eager:
             return
         second = math.ceil(time.time() + delay)
         with self._lock:
-            if second in self._woken:
+            if second in self._wakeups:
                 return
-            self._woken[second] = None
-            while len(self._woken) > 2 * LONGEST_CALL:
-                del self._woken[next(iter(self._woken))]
-        # Workers look at the clock of their own machine; the store at its own.
-        if not self._try_to_send(countdown=max(0.0, second - time.time())):
+            self._wakeups[second] = None
+            while len(self._wakeups) > 2 * MAX_WAKE_DELAY:
+                del self._wakeups[next(iter(self._wakeups))]
+        if not self.send_later(max(0.0, second - time.time())):
             with self._lock:
-                self._woken.pop(second, None)
+                self._wakeups.pop(second, None)
 
-    def replace(self) -> bool:
-        """Send the successor of a trigger that ran a job; return whether it needs no more.
+    def send_next(self) -> bool:
+        """Send a trigger's successor. Return False if that failed.
 
-        Every second one process counts, and leaves it out when enough triggers wait: what
-        adds triggers beyond the count (retries, redelivered messages) must not add up.
+        Once a second, this counts the waiting triggers and skips the successor if there are enough.
+        Otherwise, retries and redelivered messages would keep adding to them.
         """
         now = time.monotonic()
-        if now < self._next_count:
-            return self._send_quickly()
-        self._next_count = now + COUNT_EVERY
         try:
             task = self.task()
-            with producer_of(task.app) as producer:
-                if self._room(producer, task.app) > 0:
-                    self._apply(task, producer)
-                else:
-                    self._next_count = now
+            if now >= self._next_count:
+                self._next_count = now + COUNT_INTERVAL
+                with acquire_producer(task.app) as producer:
+                    if self._capacity(producer, task.app) > 0:
+                        self._apply(task, producer)
+                    else:
+                        self._next_count = now
+            elif not redis_triggers.send(
+                task, str(self._queue.config.celery_queue), **self._options(task)
+            ):
+                self._apply(task, None)
+                redis_triggers.prepare(task.app)
         except Exception as error:  # noqa: BLE001 - the caller sends it again
-            self._complain(error)
+            self._log_error(error)
             return False
         return True
 
-    def later(self, pause: float) -> bool:
-        """Send a trigger again in ``pause`` seconds, as when the store is down."""
-        return self._try_to_send(countdown=pause)
+    def send_later(self, pause: float) -> bool:
+        """Send a trigger that arrives in ``pause`` seconds. Return False if that failed."""
+        try:
+            self._apply(self.task(), None, countdown=pause)
+        except Exception as error:  # noqa: BLE001 - the caller sends it again
+            self._log_error(error)
+            return False
+        return True
 
-    def after_a_death(self) -> bool:
-        """Send a trigger that arrives when a lease which nobody renews has run out.
-
-        Its lease brings the job back first, so that a death needs neither beat nor cron.
-        """
-        return self.later(self._queue.config.lease_seconds + 1)
+    def send_after_crash(self) -> bool:
+        """Send a trigger that arrives when an abandoned lease has expired, and reclaims it."""
+        return self.send_later(self._queue.config.lease_seconds + 1)
 
     def _send(self, count: int | None) -> int:
         sent = 0
         if self.app.conf.task_always_eager:
-            self._apply(self.task(), None)  # raises what the job did, if it is to propagate
+            self._apply(self.task(), None)  # This may propagate the job's exception.
             return 1
         try:
             task = self.task()
-            quickly = self._send_room_quickly(task, count)
-            if quickly is not None:
-                return quickly
-            with producer_of(task.app) as producer:
-                room = self._room(producer, task.app)
+            sent_directly = self._send_directly(task, count)
+            if sent_directly is not None:
+                return sent_directly
+            with acquire_producer(task.app) as producer:
+                capacity = self._capacity(producer, task.app)
                 if count is None:
-                    count = self._waiting_jobs() if room > 0 else 0
-                for _ in range(min(count, room)):
+                    count = self._queue.engine.waiting() if capacity > 0 else 0
+                for _ in range(min(count, capacity)):
                     self._apply(task, producer)
                     sent += 1
             redis_triggers.prepare(task.app)
-        except Exception as error:  # noqa: BLE001 - the jobs are stored; the caller is no part of it
-            self._complain(error)
+        except Exception as error:  # noqa: BLE001 - the jobs are already stored
+            self._log_error(error)
         return sent
 
-    def _send_room_quickly(self, task: Any, count: int | None) -> int | None:
-        """Send as :meth:`_send`; None: nothing was sent, it takes the usual way."""
+    def _send_directly(self, task: Any, count: int | None) -> int | None:
+        """Use the Redis fast path. Return None if it is unavailable."""
         config = self._queue.config
         celery_queue = str(config.celery_queue)
-        found = redis_triggers.waiting(task.app, celery_queue)
+        found = redis_triggers.count_triggers(task.app, celery_queue)
         if found is None:
             return None
-        room = config.max_concurrency - found
-        if room > 0 and count is None:
-            count = self._waiting_jobs()
-        wanted = min(count or 0, room)
+        capacity = config.max_concurrency - found
+        if capacity > 0 and count is None:
+            count = self._queue.engine.waiting()
+        wanted = min(count or 0, capacity)
         if wanted <= 0:
             return 0
-        return (
-            wanted
-            if redis_triggers.send(task, celery_queue, wanted, **self._options(task))
-            else None
-        )
-
-    def _try_to_send(self, **options: Any) -> bool:
-        try:
-            task = self.task()
-            self._apply(task, None, **options)
-        except Exception as error:  # noqa: BLE001 - said here; the caller sends it again
-            self._complain(error)
-            return False
-        return True
-
-    def _send_quickly(self) -> bool:
-        try:
-            task = self.task()
-            celery_queue = str(self._queue.config.celery_queue)
-            if redis_triggers.send(task, celery_queue, **self._options(task)):
-                return True
-            self._apply(task, None)
-            redis_triggers.prepare(task.app)
-        except Exception as error:  # noqa: BLE001 - said here; the caller sends it again
-            self._complain(error)
-            return False
-        return True
+        sent = redis_triggers.send(task, celery_queue, wanted, **self._options(task))
+        return wanted if sent else None
 
     def _options(self, task: Any) -> dict[str, Any]:
         drain = self._queue.config.options.get("DRAIN_SECONDS")
-        hard = limits_of(task)[0] if drain else None
-        # Celery's limit is one for all the jobs that a trigger runs.
+        hard = get_time_limits(task)[0] if drain else None
+        # Celery applies one time limit to all the jobs that a trigger runs.
         return {} if hard is None or not drain else {"time_limit": hard + drain + 1}
 
     def _apply(self, task: Any, producer: Any, **options: Any) -> None:
@@ -296,13 +192,12 @@ class CeleryDispatcher:
             **options,
         )
 
-    def _room(self, producer: Any, app: Any) -> int:
+    def _capacity(self, producer: Any, app: Any) -> int:
         config = self._queue.config
         try:
-            return config.max_concurrency - waiting(producer, app, str(config.celery_queue))
-        except Exception as error:  # noqa: BLE001 - then rather a few triggers too many
-            unsaid = self._complaints.broken()
-            if unsaid is not None:
+            return config.max_concurrency - count_triggers(producer, app, str(config.celery_queue))
+        except Exception as error:  # noqa: BLE001 - extra triggers are harmless
+            if self._throttle_errors() is not None:
                 logger.warning(
                     "Could not count the triggers for queue %s in the Celery broker (%s: %s). "
                     "Sending up to %d.",
@@ -314,12 +209,19 @@ class CeleryDispatcher:
                 )
             return config.max_concurrency
 
-    def _waiting_jobs(self) -> int:
-        return self._queue.engine.waiting()
+    def _throttle_errors(self) -> int | None:
+        """Return None to suppress an error, or else the number suppressed since the last one."""
+        now = time.monotonic()
+        if now < self._next_error_log:
+            self._suppressed_errors += 1
+            return None
+        self._next_error_log = now + ERROR_LOG_INTERVAL
+        suppressed, self._suppressed_errors = self._suppressed_errors, 0
+        return suppressed
 
-    def _complain(self, error: Exception) -> None:
-        unsaid = self._complaints.broken()
-        if unsaid is None:
+    def _log_error(self, error: Exception) -> None:
+        suppressed = self._throttle_errors()
+        if suppressed is None:
             return
         logger.error(
             "Could not send Celery triggers for queue %s (%s: %s). The jobs are saved. The next "
@@ -327,7 +229,7 @@ class CeleryDispatcher:
             self._queue.name,
             type(error).__name__,
             error,
-            f" Similar errors since the last message: {unsaid}." if unsaid else "",
+            f" Similar errors since the last message: {suppressed}." if suppressed else "",
             exc_info=None if isinstance(error, (CeleryError, OSError)) else error,
             extra={"queue": self._queue.name},
         )

@@ -1,4 +1,4 @@
-"""What kind of pool runs this process, and what the worker around it has told."""
+"""The Celery pool's type, time limits and shutdown state."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class SoftTimeLimitExceeded(
     exceptions.SoftTimeLimitExceeded,
     CelerySoftTimeLimitExceeded,  # type: ignore[misc]
 ):
-    """Raised in a job; caught by either name, so that a task need not know its runner."""
+    """Both our exception and Celery's, so that a task can catch either."""
 
 
 _shutting_down = mmap.mmap(-1, 1)
@@ -31,8 +31,8 @@ _worker_limits: tuple[float | None, float | None] = (None, None)
 
 
 def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
-    """Note the limits that hold for tasks without their own, before the pool is forked."""
-    global _worker_limits  # noqa: PLW0603 - one worker a process
+    """Record the worker's default time limits before the pool is forked."""
+    global _worker_limits  # noqa: PLW0603 - a process has one worker
     _worker_limits = (getattr(sender, "time_limit", None), getattr(sender, "soft_time_limit", None))
     _shutting_down[0] = 0
 
@@ -46,74 +46,68 @@ signals.worker_shutting_down.connect(_on_shutting_down, weak=False)
 
 
 def is_shutting_down() -> bool:
-    """Return whether the worker was told to stop."""
+    """Return whether the worker is stopping."""
     return _shutting_down[0] != 0
 
 
 def is_prefork() -> bool:
-    """Return whether this is a process of a prefork pool, whose limits Celery enforces."""
+    """Return whether this is a child of a prefork pool, where Celery enforces time limits."""
     return getattr(current_process(), "index", None) is not None
 
 
 def is_green() -> bool:
-    """Return whether threads are greenlets: none of them can be interrupted by another."""
+    """Return whether the pool uses greenlets, which cannot be interrupted."""
     return bool(detect_environment() != "default")  # type: ignore[no-untyped-call]
 
 
 class SoftLimit:
-    """Celery's soft limit in a prefork process, let through only while a job runs.
+    """Handles Celery's soft time limit signal, and ignores it between the jobs of a trigger.
 
-    Celery raises it by a signal, wherever the process is. In the middle of ending a lease
-    it would leave the end in doubt. The handler is Celery's but for that, for the class that it
-    raises, and for coroutines, which it interrupts where they run. A process has one signal, so
-    there is one of these for all its queues.
+    An exception while an outcome is being saved would leave the job in an unknown state. Unlike
+    Celery's handler, this one also interrupts coroutines.
     """
 
     def __init__(self) -> None:
-        self._ours = False
+        self._in_trigger = False
         self._open = False
 
     def install(self) -> None:
-        """Take the signal over; Celery installs its handler last of all when it forks."""
+        """Replace the handler that Celery installs after it forks."""
         if threading.current_thread() is not threading.main_thread():
             return
         if signal.getsignal(signal.SIGUSR1) != self._handle:
             signal.signal(signal.SIGUSR1, self._handle)
 
     def enter(self) -> tuple[bool, bool]:
-        """Keep the signal out from now on, until :meth:`open`: a trigger begins.
+        """Start a trigger. Return the previous state, because eager triggers can be nested."""
+        previous = self._in_trigger, self._open
+        self._in_trigger, self._open = True, False
+        return previous
 
-        Returns what :meth:`leave` wants: a job may run another queue's eagerly.
-        """
-        before = self._ours, self._open
-        self._ours, self._open = True, False
-        return before
-
-    def leave(self, before: tuple[bool, bool]) -> None:
-        """Let those have the signal again who had it before :meth:`enter`."""
-        self._ours, self._open = before
+    def leave(self, previous: tuple[bool, bool]) -> None:
+        """Restore the state from before :meth:`enter`."""
+        self._in_trigger, self._open = previous
 
     def open(self) -> None:
-        """Let the signal through: the job begins."""
+        """Allow the signal while a job runs."""
         self._open = True
 
     def close(self) -> None:
-        """Keep the signal out: the job has ended."""
+        """Ignore the signal again."""
         self._open = False
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
-        if self._open or not self._ours:
+        if self._open or not self._in_trigger:
             self._open = False
             if not coroutines.interrupt_own(SoftTimeLimitExceeded):
                 raise SoftTimeLimitExceeded
 
 
 soft_limit: Final = SoftLimit()
-"""That of this process."""
 
 
-def limits_of(task: Any) -> tuple[float | None, float | None]:
-    """Return the hard and the soft limit in force for a task, in seconds."""
+def get_time_limits(task: Any) -> tuple[float | None, float | None]:
+    """Return a task's effective hard and soft time limits in seconds."""
     hard, soft = _worker_limits
     conf = task.app.conf
     return (

@@ -1,60 +1,49 @@
-"""Counting and sending triggers on Redis, at a tenth of what Celery and kombu take for it.
+"""A fast path for counting and sending triggers when the broker is Redis.
 
-This was most of what an enqueue, and a short job, cost beside their calls of the store:
-Celery builds every message anew, kombu wraps it anew, makes a new client object for each
-command, and lends out a producer that it puts together again each time. Here a *line* keeps
-one connection, and the text of one message that Celery and kombu have made, of which only the
-id changes. Where somebody listens to what is published, or the broker is another, triggers go
-through ``apply_async``, as all do after something went wrong here.
+Building a message through Celery and kombu costs about ten times as much as sending it. This module
+keeps a connection open and reuses one serialized message, changing only its id. Callers fall back
+to ``apply_async()`` on other brokers, after an error, or if a publish signal has receivers.
 """
 
 from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+import os
+from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any, Final, NamedTuple, TypeVar
 
 from celery import signals
 from celery.utils import uuid
 
-from vtrr_django.contrib.celery.broker import ask, lists_of, packed, redis_connection
-from vtrr_django.contrib.celery.retry_message import KIND, TRIGGER
-from vtrr_django.domain.forks import at_fork
+from vtrr_django.contrib.celery.broker import (
+    KIND,
+    TRIGGER,
+    execute_commands,
+    pack_commands,
+    redis_connection,
+    trigger_lists,
+)
+from vtrr_django.contrib.celery.internals import capture_pushes
 
 T = TypeVar("T")
 
 logger = logging.getLogger("vtrr_django.celery")
 
-_ATTRIBUTE: Final = "_vtrr_lines"
-"""Of an app: its lines that nobody uses just now; None: its broker is no Redis."""
+_ATTRIBUTE: Final = "_vtrr_publishers"
+"""The app attribute with a process id and that process's idle publishers."""
 
 
 class _Template(NamedTuple):
-    """A message as kombu would have put it on a list.
-
-    Attributes:
-        key: of the list, without a prefix.
-        parts: the text around each place where an id stands.
-    """
+    """A Redis list's unprefixed name, and a serialized message split at its id."""
 
     key: str
     parts: list[str]
 
 
-class _Listener:
-    """Stands in for a client of redis-py, to see what kombu would have it do."""
-
-    def __init__(self) -> None:
-        self.pushed: list[tuple[str, str]] = []
-
-    def lpush(self, key: str, text: str) -> None:
-        self.pushed.append((key, text))
-
-
-class _Line:
-    """A connection to a broker that is a Redis."""
+class _Publisher:
+    """A direct connection to the broker."""
 
     def __init__(self, app: Any, kombu: Any) -> None:
         conf = app.conf
@@ -72,17 +61,15 @@ class _Line:
             and not conf.task_default_priority
         )
 
-    def waiting(self, celery_queue: str) -> int:
-        """Return how many triggers wait; see :func:`broker.waiting`."""
+    def count_triggers(self, celery_queue: str) -> int:
         count = self._counts.get(celery_queue)
         if count is None:
-            lists = lists_of(self._channel, self._app, celery_queue)
-            commands = packed(self._channel, self._connection, "LLEN", lists)
+            lists = trigger_lists(self._channel, self._app, celery_queue)
+            commands = pack_commands(self._channel, self._connection, "LLEN", lists)
             count = self._counts[celery_queue] = commands, len(lists)
-        return sum(ask(self._connection, *count))
+        return sum(execute_commands(self._connection, *count))
 
     def send(self, count: int, name: str, celery_queue: str, options: dict[str, Any]) -> bool:
-        """Send so many messages, each with an id of its own; False: not from here."""
         if not self._may_send:
             return False
         key = (name, celery_queue, *sorted(options.items()))
@@ -98,42 +85,33 @@ class _Line:
                 self._may_send = False
                 return False
         texts = [uuid().join(template.parts) for _ in range(count)]
-        push = packed(self._channel, self._connection, "LPUSH", [template.key], *texts)
-        ask(self._connection, push, 1)
+        push = pack_commands(self._channel, self._connection, "LPUSH", [template.key], *texts)
+        execute_commands(self._connection, push, 1)
         return True
 
     def _template(self, name: str, celery_queue: str, options: dict[str, Any]) -> _Template:
-        """Have a message made as for sending, and return it.
-
-        Raises:
-            ValueError: kombu would do something else than put one text on a list.
-        """
-        app, task_id, listener = self._app, uuid(), _Listener()
-        made = app.amqp.create_task_message(task_id, name, (), {}, ignore_result=True, **options)
-
-        @contextmanager
-        def acquire(client: Any = None) -> Iterator[Any]:
-            yield listener
-
-        self._channel.conn_or_acquire = acquire  # of this channel alone, which nobody else has
+        """Let Celery and kombu build a trigger, and capture it instead of sending it."""
+        app, task_id = self._app, uuid()
+        message = app.amqp.create_task_message(task_id, name, (), {}, ignore_result=True, **options)
+        pushes = capture_pushes(self._channel)
         self._producer.publish(
-            made.body,
+            message.body,
             exchange="",
             routing_key=celery_queue,
-            headers={**made.headers, KIND: TRIGGER},
+            headers={**message.headers, KIND: TRIGGER},
             serializer=app.conf.task_serializer,
             compression=app.conf.task_compression,
             delivery_mode=2,
-            **made.properties,
+            **message.properties,
         )
-        [(key, text)] = listener.pushed
+        [(key, text)] = pushes
         tag = json.loads(text)["properties"]["delivery_tag"]
         if not text.count(tag) == 1 <= text.count(task_id):
             raise ValueError(
                 f"The trigger must contain task id {task_id} and exactly one delivery tag {tag}: "
                 f"{text}"
             )
-        # One id will do for both: nothing but their being new is asked of them.
+        # The task id and the delivery tag only have to be unique, so they can be equal.
         return _Template(key, text.replace(tag, task_id).split(task_id))
 
     def close(self) -> None:
@@ -142,40 +120,35 @@ class _Line:
         self._kombu.release()
 
 
-def waiting(app: Any, celery_queue: str) -> int | None:
-    """Return how many triggers wait in the broker; None: that has to be asked the usual way."""
-    return _with_line(app, lambda line: line.waiting(celery_queue))
+def count_triggers(app: Any, celery_queue: str) -> int | None:
+    """Count the triggers in the broker. Return None if the fast path is unavailable."""
+    return _with_publisher(app, lambda publisher: publisher.count_triggers(celery_queue))
 
 
 def send(task: Any, celery_queue: str, count: int = 1, **options: Any) -> bool:
-    """Send triggers; False: they have to be sent the usual way, nothing was sent, it seems.
-
-    Args:
-        task: the Celery task.
-        celery_queue: where to.
-        count: how many.
-        options: of the messages, such as ``time_limit``.
-    """
+    """Send triggers with these message options. Return False if the fast path is unavailable."""
     if signals.before_task_publish.receivers or signals.after_task_publish.receivers:
         return False
 
     return (
-        _with_line(task.app, lambda line: line.send(count, task.name, celery_queue, options))
+        _with_publisher(
+            task.app, lambda publisher: publisher.send(count, task.name, celery_queue, options)
+        )
         or False
     )
 
 
-def _with_line(app: Any, work: Callable[[_Line], T]) -> T | None:
-    """Do something with a line that is ready; None: there is none, or it failed."""
-    idle = _idle_of(app)
+def _with_publisher(app: Any, work: Callable[[_Publisher], T]) -> T | None:
+    """Call ``work`` with an idle publisher. Return None if there is none or it fails."""
+    idle = _idle_publishers(app)
     try:
-        line = (idle or []).pop()
+        publisher = (idle or []).pop()
     except IndexError:
         return None
     try:
-        result = work(line)
+        result = work(publisher)
     except BaseException as error:
-        line.close()
+        publisher.close()
         if not isinstance(error, Exception):
             raise
         logger.debug(
@@ -183,24 +156,24 @@ def _with_line(app: Any, work: Callable[[_Line], T]) -> T | None:
         )
         return None
     if idle is not None:
-        idle.append(line)
+        idle.append(publisher)
     return result
 
 
 def prepare(app: Any) -> None:
-    """Have a line ready for the next time: the broker has just answered.
+    """Open a direct connection for next time.
 
-    So a broker that is down is waited for once, and by the usual way.
+    Call this only after a successful send, so an unavailable broker is not waited for twice.
     """
-    idle = _idle_of(app)
+    idle = _idle_publishers(app)
     if idle is None or idle:
         return
     kombu = app.connection_for_write()
     try:
         if kombu.transport.driver_type == "redis":
-            idle.append(_Line(app, kombu))
+            idle.append(_Publisher(app, kombu))
         else:
-            app.__dict__[_ATTRIBUTE] = (_generation, None)
+            app.__dict__[_ATTRIBUTE] = (os.getpid(), None)
     except Exception:
         logger.debug(
             "Could not open a direct broker connection. Using Celery's producer instead.",
@@ -209,21 +182,10 @@ def prepare(app: Any) -> None:
         kombu.release()
 
 
-def _idle_of(app: Any) -> list[_Line] | None:
-    """Return the lines of an app that nobody uses; to take one, or put it back, is atomic."""
-    known: tuple[int, list[_Line] | None] | None = app.__dict__.get(_ATTRIBUTE)
-    if known is None or known[0] != _generation:
-        # In a forked process the connections are the parent's, too.
-        app.__dict__[_ATTRIBUTE] = known = (_generation, [])
-    return known[1]
-
-
-_generation = 0
-
-
-def _begin_anew() -> None:
-    global _generation  # noqa: PLW0603 - of this process
-    _generation += 1
-
-
-at_fork(after_in_child=_begin_anew)
+def _idle_publishers(app: Any) -> list[_Publisher] | None:
+    """Return the app's pool of publishers, or None if its broker is not Redis."""
+    cached: tuple[int, list[_Publisher] | None] | None = app.__dict__.get(_ATTRIBUTE)
+    if cached is None or cached[0] != os.getpid():
+        # A forked process must not use its parent's connections.
+        app.__dict__[_ATTRIBUTE] = cached = (os.getpid(), [])
+    return cached[1]

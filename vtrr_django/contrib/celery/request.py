@@ -9,8 +9,8 @@ from billiard.exceptions import Terminated, WorkerLostError
 from celery.app.task import Context
 from celery.worker.request import Request
 
+from vtrr_django.contrib.celery.broker import KIND, RETRIED, TRIGGER
 from vtrr_django.contrib.celery.calls import is_call
-from vtrr_django.contrib.celery.retry_message import KIND, RETRIED, TRIGGER
 
 _KEPT_FIELDS = {*vars(Context), "lang", "task", "argsrepr", "kwargsrepr", "compression"}
 _KEPT_FIELDS -= {"headers", "stamped_headers", "stamps"}
@@ -37,7 +37,7 @@ class TriggerRequest(Request):  # type: ignore[misc]
             self._replace()
 
     def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
-        """Replace a trigger whose process was lost, or was told to die."""
+        """Replace a trigger whose process was lost or terminated."""
         result = super().on_failure(exc_info, *args, **kwargs)
         exc = exc_info.exception
         if isinstance(exc, ExceptionWithTraceback):
@@ -47,8 +47,8 @@ class TriggerRequest(Request):  # type: ignore[misc]
         return result
 
     def _replace(self) -> None:
-        # By the count: with acks_late the broker may deliver the trigger again too.
+        # dispatch() counts first, because the broker may also redeliver an acks_late trigger.
         dispatcher = self.task.vtrr_queue.dispatcher
         if dispatcher is not None:
             dispatcher.dispatch(1)
-            dispatcher.after_a_death()
+            dispatcher.send_after_crash()

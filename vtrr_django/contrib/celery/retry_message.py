@@ -1,4 +1,4 @@
-"""The contents of Celery messages, including those that earlier releases left in the broker."""
+"""Serialize a job for a retry message. Messages from earlier releases must keep loading."""
 
 from __future__ import annotations
 
@@ -6,33 +6,19 @@ import json
 from collections.abc import Mapping
 from dataclasses import fields
 from datetime import datetime
-from typing import Any, Final
+from typing import Any
 
+from vtrr_django.contrib.celery.broker import RETRIED
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.payload import load_payload
 from vtrr_django.exceptions import ValidationError
 
-KIND: Final = "vtrr_kind"
-"""The header that distinguishes a trigger from a call without arguments."""
-
-TRIGGER: Final = "trigger"
-CALL: Final = "call"
-
-OLD_START: Final = "is_start"
-"""The keyword argument of some of vtrr-queue's triggers."""
-
-RETRIED: Final = "vtrr_job"
-"""The keyword argument with a job that keeps its lease while it waits for a retry."""
-
-OLD_RETRIED: Final = "task_payload"
-"""What a retry's message of vtrr-queue 0.1 carries: a job that is nowhere else."""
-
 
 def dump_job(job: LeasedJob) -> dict[str, Any]:
-    """Return what a message needs to say about a job, as any serializer can carry it.
+    """Convert a job to values that every Celery serializer preserves.
 
-    Arguments travel as text: to Celery's JSON ``{"__type__": ..., "__value__": ...}`` is a type
-    of its own, or an error, and others have their limits, as MessagePack for integers.
+    The arguments are a JSON string, because Celery's JSON gives ``__type__`` keys a special
+    meaning, and MessagePack limits the size of integers.
     """
     values = {field.name: getattr(job, field.name) for field in fields(job)}
     body = {"args": values.pop("args"), "kwargs": values.pop("kwargs")}
@@ -46,11 +32,7 @@ def dump_job(job: LeasedJob) -> dict[str, Any]:
 
 
 def load_job(values: Mapping[str, Any]) -> LeasedJob:
-    """Return the job that :func:`dump_job` wrote down.
-
-    Raises:
-        ValidationError: the message is not one of ours.
-    """
+    """Reverse :func:`dump_job`, or raise ValidationError."""
     try:
         ready_at = values.get("ready_at")
         args, kwargs = load_payload(values["payload"])

@@ -1,4 +1,4 @@
-"""Running one job as ``vtrr_worker`` does, with Celery's ``self`` and Celery's exceptions."""
+"""Adapt ``execution.run`` to Celery's ``self``, exceptions and time limits."""
 
 from __future__ import annotations
 
@@ -6,241 +6,171 @@ import pickle
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
-from vtrr_django.contrib.celery.pool import is_green, is_prefork, limits_of, soft_limit
+from vtrr_django.contrib.celery.pool import get_time_limits, is_green, is_prefork, soft_limit
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
-from vtrr_django.execution.context import TaskContext
+from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.error_text import describe_exception
+from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease
-from vtrr_django.execution.logs import call_hook
-from vtrr_django.execution.run import UNKNOWN_TASK_DELAY, Runner, is_death, outcome_of
-from vtrr_django.execution.source import JobSource, Runnable, WorkerHooks
+from vtrr_django.execution.run import Runner, fail, is_fatal, make_outcome, postpone
 from vtrr_django.execution.time_limits import Watchdog
 
 TASK: ContextVar[Any] = ContextVar("vtrr_task")
-"""The Celery task whose trigger runs in this thread, or greenlet."""
+"""The Celery task of the current trigger."""
 
-RUNNING: ContextVar[Run | None] = ContextVar("vtrr_running", default=None)
-"""The run in this thread, or greenlet."""
+RUNNING: ContextVar[Attempt | None] = ContextVar("vtrr_running", default=None)
 
 
-class Run(TaskContext):
-    """What is known about one run of one job under Celery.
+class Attempt(TaskContext):
+    """The state of one attempt of a job under Celery.
 
     Attributes:
-        task: the Celery task, which is the function's ``self``.
-        lease: the job's.
-        celery_request: of the trigger, which only its own thread finds on the task.
-        enqueued: the job's arguments as they were before it ran, which may change them.
-        raised: what the job raised; None: nothing.
-        again: the retry that was asked for: a lease has one.
-        keep: keeps the lease for it, as soon as the function that asked has ended.
-        kept: the message of a retry run was sent, which takes the lease over.
-        gone: when it was to be kept, the lease was not ours any more.
-        most_retries: what the first ``self.retry(max_retries=...)`` of the run said.
+        raised: The exception that the job raised.
+        requested_retry: The result of the first ``self.retry()`` call.
+        retry_limit: The ``max_retries`` argument of that call.
         retry_cause: The exception that was passed to that call, or was being handled then.
-        retry_in_queue: Whether the retry gives up the lease to free one of its tenant's slots.
+        send_retry: Sends the retry after the task's function has returned.
+        retry_sent: The lease now belongs to the retry message.
+        retry_in_queue: The retry gives up the lease to free one of its tenant's slots.
+        reclaimed: The lease was lost before it could be extended for the retry.
     """
 
-    __slots__ = (
-        "again",
-        "celery_request",
-        "enqueued",
-        "gone",
-        "keep",
-        "kept",
-        "lease",
-        "most_retries",
-        "raised",
-        "retry_cause",
-        "retry_in_queue",
-        "task",
-        "worker_id",
-    )
+    raised: BaseException | None = None
+    requested_retry: BaseException | None = None
+    retry_limit: int | None = None
+    retry_cause: BaseException | None = None
+    send_retry: Callable[[], BaseException] | None = None
+    retry_sent = False
+    retry_in_queue = False
+    reclaimed = False
 
-    def __init__(self, body: Body, lease: Lease, worker_id: str) -> None:
-        super().__init__(body, lease.job, worker_id)
-        self.task = body.task
-        self.celery_request: Any = body.task.request
-        self.enqueued = Enqueued(lease.job)
+    def __init__(self, runnable: Runnable, lease: Lease, task: Any) -> None:
+        super().__init__(runnable, lease.job, lease.tracker.worker_id)
+        self.task = task
+        self.celery_request = task.request
         self.lease = lease
-        self.worker_id = worker_id
-        self.raised: BaseException | None = None
-        self.again: BaseException | None = None
-        self.keep: Callable[[], BaseException] | None = None
-        self.kept = False
-        self.gone = False
-        self.retry_cause: BaseException | None = None
-        self.retry_in_queue = False
-        self.most_retries: int | None = None
+        self._arguments = pickle.dumps((lease.job.args, lease.job.kwargs))
+
+    def original_job(self) -> LeasedJob:
+        """Return the job as it was enqueued, even if the task has mutated its arguments."""
+        args, kwargs = pickle.loads(self._arguments)  # noqa: S301 - pickled in __init__()
+        return replace(self.job, args=args, kwargs=kwargs)
 
 
-class Enqueued:
-    """The arguments of a job as they were enqueued.
-
-    A function may change a list or a dict that it is given, in place. Under ``vtrr_worker`` the
-    next attempt gets what the store has; under Celery it gets what a message carries.
-    """
-
-    __slots__ = ("_args", "_frozen", "_kwargs")
-
-    def __init__(self, job: LeasedJob) -> None:
-        self._args, self._kwargs = tuple(job.args), dict(job.kwargs)
-        self._frozen: bytes | None = None
-        for value in (*self._args, *self._kwargs.values()):
-            if isinstance(value, (list, dict)):
-                self._frozen = pickle.dumps((self._args, self._kwargs))
-                break
-
-    def of(self, job: LeasedJob) -> LeasedJob:
-        """Return the job with these arguments."""
-        args, kwargs = self._args, self._kwargs
-        if self._frozen is not None:
-            args, kwargs = pickle.loads(self._frozen)  # noqa: S301 - our own, of this run
-        return replace(job, args=list(args), kwargs=kwargs)
-
-
-class Body:
-    """A runnable with the limits of its Celery task, run by way of that task's classes."""
+class CeleryRunnable:
+    """A task that is called through its Celery task, with that task's limits."""
 
     def __init__(self, runnable: Runnable, task: Any) -> None:
         self.runnable = runnable
         self.task = task
         self.name = runnable.name
-        self.time_limit, self.soft_time_limit = limits_of(task)
+        self.time_limit, self.soft_time_limit = get_time_limits(task)
         self.max_retries: int | None = task.max_retries
         self.default_retry_delay: float = task.default_retry_delay
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
-        """Call the user's function."""
         return self.task.call_function(job)
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
-        """Return what the queue's ``RETRY``, or the handler's policy, says."""
         return self.runnable.retry_delay(exc, job)
 
 
 class CeleryRunner(Runner):
-    """Runs jobs in a pool process.
+    """Runs jobs in a Celery pool.
 
-    Limits are Celery's own in a prefork process that runs one job a trigger. Where Celery
-    has none (threads, solo), or one for all jobs of a trigger that drains, they are
-    enforced as under ``vtrr_worker``. Greenlets cannot be interrupted: there they are
-    whatever Celery's pool does.
-
-    Args:
-        watch_limits: starts the watchdog.
+    Celery enforces time limits in a prefork pool that runs one job per trigger, and in greenlet
+    pools. The watchdog enforces them in the threads and solo pools, and with ``DRAIN_SECONDS``.
     """
 
-    def __init__(
-        self,
-        worker_id: str,
-        watchdog: Watchdog,
-        hooks: WorkerHooks,
-        watch_limits: Callable[[], None],
-    ) -> None:
-        super().__init__(worker_id, watchdog, hooks)
-        self._watch_limits = watch_limits
-        self._bodies: dict[Any, Body] = {}
+    def __init__(self, watchdog: Watchdog | None = None) -> None:
+        super().__init__(watchdog)
+        self._runnables: dict[Any, CeleryRunnable] = {}
 
-    def resolve(self, source: JobSource, job: LeasedJob) -> Runnable | None:
-        """Return the body that runs the job; None, said once, when it is not known here."""
-        runnable = super().resolve(source, job)
+    def resolve(self, lease: Lease) -> Runnable | None:
+        runnable = super().resolve(lease)
         if runnable is None:
             return None
         task = TASK.get()
-        body = self._bodies.get(task)
-        if body is None or body.runnable is not runnable:
-            body = self._bodies[task] = Body(runnable, task)
-        return body
+        adapter = self._runnables.get(task)
+        if adapter is None or adapter.runnable is not runnable:
+            adapter = self._runnables[task] = CeleryRunnable(runnable, task)
+        return adapter
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
-        """Return the run, and tell the Celery task's request of it."""
-        assert isinstance(runnable, Body)  # noqa: S101 - resolve() made it
-        run, job = Run(runnable, lease, self._worker_id), lease.job
-        request = run.celery_request
+        attempt, job = Attempt(runnable, lease, TASK.get()), lease.job
+        request = attempt.celery_request
         request.args, request.kwargs = job.args, job.kwargs
         request.vtrr_job, request.vtrr_timeouts = job, job.timeouts
-        RUNNING.set(run)
-        return run
+        RUNNING.set(attempt)
+        return attempt
 
     def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> None:
-        """Run the job under the limits that count here, then do what it asked for.
+        """Call the task, then send the retry it requested, even if it caught the ``Retry``.
 
-        A retry is asked for by ``self.retry()``, in the middle of the user's function: in a
-        transaction of theirs, which may be broken, before what they do in ``finally``, in a
-        coroutine, under the soft limit. So it is made when all that is over. What was asked for
-        happens, whatever the function makes of the ``Retry`` that it was given.
-
-        Raises:
-            BaseException: what the job raises, or the ``Retry`` that it asked for.
+        ``self.retry()`` cannot send it, because it may be called in a broken transaction, in a
+        coroutine, under the soft time limit, or before the task's ``finally`` blocks have run.
         """
-        assert isinstance(context, Run)  # noqa: S101 - make_context() made it
+        attempt = cast("Attempt", context)
         try:
-            self._call(lease, runnable, context)
+            self._call_with_limits(lease, runnable, attempt)
         except BaseException as raised:
-            again = None if is_death(raised) else self._retry_of(lease, context)
-            if again is None or context.kept:
+            retry = None if is_fatal(raised) else self._send_retry(attempt)
+            if retry is None or attempt.retry_sent:
                 raise
-            raise again from (None if isinstance(raised, (CeleryRetry, Retry)) else raised)
-        again = self._retry_of(lease, context)
-        if again is not None:
-            raise again
+            raise retry from (None if isinstance(raised, (CeleryRetry, Retry)) else raised)
+        retry = self._send_retry(attempt)
+        if retry is not None:
+            raise retry
 
-    def _retry_of(self, lease: Lease, run: Run) -> BaseException | None:
-        """Make the retry that a run which has ended asked for; None: it asked for none."""
-        if run.keep is not None and not lease.overdue:
-            keep, run.keep = run.keep, None
-            # What it left open would take the extension of the lease with it.
-            call_hook(self._hooks.after_job, self._worker_id, run.job)
-            run.again = keep()
-        return run.again
+    def _send_retry(self, attempt: Attempt) -> BaseException | None:
+        if attempt.send_retry is not None and not attempt.lease.overdue:
+            send, attempt.send_retry = attempt.send_retry, None
+            # The lease must not be extended in a transaction that the task left open.
+            tracker = attempt.lease.tracker
+            call_hook(tracker.hooks.after_job, tracker.worker_id, attempt.job)
+            attempt.requested_retry = send()
+        return attempt.requested_retry
 
-    def _call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> None:
-        if runnable.soft_time_limit is None and runnable.time_limit is None:
-            runnable.run(context, lease.job)
-        elif is_prefork() and not lease.lane.config.options.get("DRAIN_SECONDS"):
+    def _call_with_limits(self, lease: Lease, runnable: Runnable, attempt: Attempt) -> None:
+        if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
+            runnable.run(attempt, lease.job)
+        elif is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
             soft_limit.open()
             try:
-                runnable.run(context, lease.job)
+                runnable.run(attempt, lease.job)
             finally:
                 soft_limit.close()
         elif is_green():
-            runnable.run(context, lease.job)
+            runnable.run(attempt, lease.job)
         else:
-            self._watch_limits()
-            self._watchdog.call(lease, runnable, context)
+            with self._lock:
+                if self._watchdog.ident is None:
+                    self._watchdog.start()
+            self._watchdog.call(lease, runnable, attempt)
 
-    def ended_by(
+    def handle_exception(
         self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext
     ) -> Outcome | None:
-        """Return how a job that raised ends; None: its lease is not ours to end.
-
-        ``Ignore`` says that Celery should not note the task: the job is done. ``Reject``
-        with ``requeue`` puts the job back for a moment; without, it is a dead letter.
-        """
-        assert isinstance(context, Run)  # noqa: S101 - make_context() made it
-        context.raised = exc
-        if context.gone or context.kept:
-            return None  # whatever it raised, the retry is on its way
+        attempt = cast("Attempt", context)
+        attempt.raised = exc
+        if attempt.reclaimed or attempt.retry_sent:
+            return None  # This process no longer holds the lease.
         match exc:
             case Ignore():
-                return outcome_of(OutcomeKind.ACK, lease)
+                return make_outcome(OutcomeKind.ACK, lease)
             case Reject() if exc.requeue:
-                reason = f"Rejected: {exc.reason}"
-                return outcome_of(
-                    OutcomeKind.SNOOZE, lease, delay=UNKNOWN_TASK_DELAY, reason=reason
-                )
+                return postpone(lease, f"Rejected: {exc.reason}")
             case Reject():
-                return self.failed(exc, lease, f"Rejected: {exc.reason}")
-        outcome = super().ended_by(exc, lease, runnable, context)
-        if outcome and outcome.kind is OutcomeKind.RETRY and context.retry_cause is not None:
+                return fail(lease, exc, f"Rejected: {exc.reason}")
+        outcome = super().handle_exception(exc, lease, runnable, context)
+        if outcome and outcome.kind is OutcomeKind.RETRY and attempt.retry_cause is not None:
             # An exception that the task caught is recorded with the attempt, but not logged.
-            details: dict[str, Any] = describe_exception(context.retry_cause)
+            details: dict[str, Any] = describe_exception(attempt.retry_cause)
             return replace(outcome, **details)
         return outcome

@@ -1,4 +1,4 @@
-"""``VTRRQueue``: vtrr-queue's class, by its constructor, on top of a :class:`Queue`."""
+"""``VTRRQueue``, for code that was written for the vtrr-queue library."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from datetime import timedelta
 from typing import Any
 
 from vtrr_django import conf
-from vtrr_django.contrib.celery.dispatch import CeleryDispatcher
-from vtrr_django.contrib.celery.reclaim import schedule_of
+from vtrr_django.contrib.celery.reclaim import beat_schedule
+from vtrr_django.contrib.celery.registration import CeleryDispatcher
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
@@ -18,7 +18,7 @@ from vtrr_django.queues.queue import Queue
 DEFAULT_LEASE_SECONDS = 60.0
 
 
-class _OwnQueue(Queue):
+class _ConfiguredQueue(Queue):
     """A queue that is configured by arguments instead of settings."""
 
     def __init__(self, name: str, config: QueueConfig, app: Any, *, periodic: bool) -> None:
@@ -33,29 +33,27 @@ class _Lease:
 
 
 class VTRRQueue:
-    """A fair queue on a Redis client of yours, run by a Celery app of yours.
+    """A fair queue that uses your Redis client and your Celery app.
 
-    For code written for vtrr-queue. In a project of its own, name the queue in
-    ``settings.VTRR`` and use ``get_queue(name)``, which can do more.
+    In new code, configure the queue in ``settings.VTRR`` and use ``get_queue(name)`` instead.
 
     Args:
-        redis_client: a ``Redis`` or ``RedisCluster`` client. Several queues can share it.
-        celery_app: the Celery app whose workers run the tasks.
-        name: of the queue, 1 to 64 of ``A-Z a-z 0-9 _ -``; keys begin with ``vtrr:<name>:``.
-        celery_queue: the Celery queue that triggers go to, one per ``VTRRQueue``.
-        max_concurrency: most triggers that wait in the broker.
-        lease_seconds: how long a lease lasts; it is renewed while its job runs.
-        reclaim_interval: seconds between two reclaims by beat; None: beat does none.
-        reclaim_queue: Celery queue of the reclaim task; None: ``celery_queue``.
-        rerun_finished_ids: whether enqueuing the id of a finished job runs it again, as it does
-            in vtrr-queue.
-        min_replicas: how many Redis replicas must confirm an enqueue.
+        redis_client: A ``Redis`` or ``RedisCluster`` client. Several queues can share it.
+        celery_app: The Celery app whose workers run the task.
+        name: 1 to 64 letters, digits, underscores or hyphens. Keys start with ``vtrr:<name>:``.
+        celery_queue: The Celery queue for triggers. Use a separate one for each ``VTRRQueue``.
+        max_concurrency: The maximum number of triggers waiting in the broker.
+        lease_seconds: The length of a lease. It is renewed while its job runs.
+        reclaim_interval: Seconds between reclaims by beat. By default, beat doesn't reclaim.
+        reclaim_queue: The Celery queue for the reclaim task. Defaults to ``celery_queue``.
+        rerun_finished_ids: Whether enqueuing a finished job's id runs it again, as in vtrr-queue.
+        min_replicas: The number of Redis replicas that must confirm an enqueue.
 
     Attributes:
-        queue: the :class:`~vtrr_django.queues.queue.Queue` behind it.
+        queue: The underlying :class:`~vtrr_django.Queue`.
 
     Raises:
-        ConfigurationError: a value is out of range.
+        ConfigurationError: An argument is invalid.
     """
 
     DEFAULT_MAX_CONCURRENCY = 4
@@ -83,7 +81,7 @@ class VTRRQueue:
                 "redis_client: Must be a redis-py client, such as redis.Redis.from_url(...), not "
                 f"{type(redis_client).__name__}."
             )
-        said: dict[str, Any] = {
+        settings: dict[str, Any] = {
             "ENGINE": "redis",
             "CELERY_QUEUE": celery_queue,
             "MAX_CONCURRENCY": max_concurrency,
@@ -93,44 +91,40 @@ class VTRRQueue:
             "MIN_REPLICAS": min_replicas,
         }
         if reclaim_interval is not None:
-            said["RECLAIM_INTERVAL"] = reclaim_interval
-        config = conf.parse({"QUEUES": {name: said}}).queues[name]
+            settings["RECLAIM_INTERVAL"] = reclaim_interval
+        config = conf.parse({"QUEUES": {name: settings}}).queues[name]
         # The engine is created on first use, because it can't be imported before django.setup().
         config = replace(config, options={**config.options, "CLIENT": redis_client})
-        self.queue = _OwnQueue(name, config, celery_app, periodic=reclaim_interval is not None)
+        self.queue = _ConfiguredQueue(
+            name, config, celery_app, periodic=reclaim_interval is not None
+        )
 
     def __repr__(self) -> str:
         return f"<VTRRQueue {self.queue.name!r}>"
 
     def task(self, fn: Any = None, **options: Any) -> Any:
-        """Make a task, as :meth:`Queue.task <vtrr_django.queues.queue.Queue.task>` does.
-
-        Raises:
-            TypeError: an option is not supported; the message names those that are.
-            ValueError: the queue has its one task already.
-        """
+        """Register the queue's only task. See :meth:`vtrr_django.Queue.task`."""
         decorate = self.queue.task(**options)
         return decorate if fn is None else decorate(fn)
 
     def ack(self, task_id: str, token: str) -> bool:
-        """End a lease: the job is completed. False: the lease was not ours any more."""
+        """Mark a leased job as completed. Return False if the lease was lost."""
         return self.queue.ack(_Lease(task_id, token))
 
     def reclaim(self) -> int:
-        """Bring back jobs whose lease ran out; return how many."""
+        """Reclaim expired leases and return their number."""
         return self.queue.reclaim()
 
     def reclaim_and_dispatch(self) -> int:
-        """Do :meth:`reclaim`, then send triggers for the jobs that wait; return how many."""
+        """Call :meth:`reclaim`, then send triggers. Return the number of expired leases."""
         return self.queue.reclaim_and_dispatch()
 
     def reclaim_beat_schedule(self) -> Mapping[str, Mapping[str, Any]]:
-        """Return the beat entry, for an app that assigns ``beat_schedule`` whole.
+        """Return the reclaim entry, for an app that assigns its own ``beat_schedule``.
 
-        With ``reclaim_interval`` the entry is on the schedule by itself; without, this is
-        what it would be, every 10 seconds.
+        Without ``reclaim_interval``, the interval is 10 seconds.
         """
-        return schedule_of(self.queue)
+        return beat_schedule(self.queue)
 
     def _dequeue(self) -> tuple[str, list[Any], dict[str, Any], str, str, int] | None:
         """Lease one job: ``(task_name, args, kwargs, task_id, token, timeouts)`` or None."""

@@ -1,4 +1,4 @@
-"""``vtrr_reclaim``: bring back the jobs of workers that died, from cron for example."""
+"""``vtrr_reclaim``: run queue maintenance once, for example from cron."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from django.core.management.base import CommandParser
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import so_far
+from vtrr_django.maintenance import OPTIONAL_STEPS, STEPS
 from vtrr_django.management.commands._base import (
     PRUNED,
     EachQueue,
@@ -20,7 +21,7 @@ from vtrr_django.queues.queue import Queue
 
 
 class Command(QueueCommand):
-    """Do once what every worker does all the time."""
+    """Run each maintenance step until it has nothing left to do."""
 
     help = (
         "Reclaims jobs whose leases have expired, makes due jobs ready, sends missing Celery "
@@ -30,7 +31,6 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         add_queues_argument(parser)
         parser.add_argument(
             "--prune",
@@ -39,30 +39,28 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Reclaim until no lease is left that ran out.
-
-        Raises:
-            CommandError: it failed for a queue; the others were seen to.
-        """
         each = EachQueue(chosen_queues(options["queue"]))
-        each.do(
-            lambda queue: self.say(
-                f"Reclaimed {pluralize(_reclaim(queue), 'expired lease')} in queue {queue.name}.",
-                options,
-            ),
-            *("lease", "reclaimed"),
-        )
-        if options["prune"]:
-            each.do(lambda queue: self.say(pruned(queue), options), *PRUNED)
-        each.do(Queue.measure)  # last: without its figures a queue runs as well
+        actions: dict[str, tuple[Any, ...]] = {
+            "reclaim": (lambda queue: self.say(_reclaim(queue), options), "lease", "reclaimed"),
+            "archive": (_archive,),
+            "measure": (Queue.measure,),
+            "prune": (lambda queue: self.say(pruned(queue), options), *PRUNED),
+        }
+        # A failure skips a queue's remaining steps, so the optional ones run last.
+        for step in sorted(STEPS, key=lambda step: step in OPTIONAL_STEPS):
+            if step != "prune" or options["prune"]:
+                each.do(*actions[step])
         each.complain()
 
 
-def _reclaim(queue: Queue) -> int:
+def _reclaim(queue: Queue) -> str:
     total = 0
     with so_far(lambda: total):
         while found := queue.reclaim_and_dispatch():
             total += found
-        while queue.archive():
-            pass
-    return total
+    return f"Reclaimed {pluralize(total, 'expired lease')} in queue {queue.name}."
+
+
+def _archive(queue: Queue) -> None:
+    while queue.archive():
+        pass

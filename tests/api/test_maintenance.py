@@ -13,8 +13,9 @@ from tests.api.asking import Api
 from tests.clock import Clock
 from tests.races.waiting import until
 from vtrr_django import Queue
+from vtrr_django import maintenance as schedule
 from vtrr_django.api import maintenance
-from vtrr_django.api.maintenance import Upkeep
+from vtrr_django.api.maintenance import RequestMaintenance
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution import logs
 from vtrr_django.models import CompletedJob
@@ -25,8 +26,8 @@ pytestmark = pytest.mark.stores("sqlite")
 @pytest.fixture
 def soon(monkeypatch):
     """Let all that is done from time to time be done at once the first time."""
-    monkeypatch.setattr(maintenance, "FIRST_MEASURE", 0.0)
-    monkeypatch.setattr(maintenance, "FIRST_PRUNE", 0.0)
+    monkeypatch.setattr(schedule, "FIRST_MEASURE", 0.0)
+    monkeypatch.setattr(schedule, "FIRST_PRUNE", 0.0)
 
 
 @pytest.mark.stores("sqlite", "redis")
@@ -123,18 +124,18 @@ class Fake:
 @pytest.fixture
 def clock(monkeypatch):
     clock = Clock()
-    for module in (maintenance, logs):
+    for module in (maintenance, schedule, logs):
         monkeypatch.setattr(module, "time", clock)
     return clock
 
 
 def test_each_chore_is_done_as_often_as_a_worker_does_it(clock):
     queue = Fake()
-    care = Upkeep(queue)
+    runner = RequestMaintenance(queue)
     for _ in range(1000):
-        care.tend()
+        runner.run_due()
         clock.now += 0.1
-        care.tend()
+        runner.run_due()
     counts = {what: queue.done.count(what) for what in ("archive", "reclaim", "measure", "prune")}
     assert counts["archive"] == pytest.approx(100, abs=10)  # seconds, of which steps take a bit
     assert counts["reclaim"] == pytest.approx(20, abs=1)
@@ -144,14 +145,14 @@ def test_each_chore_is_done_as_often_as_a_worker_does_it(clock):
 
 def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, caplog):
     queue = Fake()
-    care = Upkeep(queue)
+    runner = RequestMaintenance(queue)
     queue.away = True
     with caplog.at_level(logging.INFO):
         for _ in range(600):
-            care.tend()
+            runner.run_due()
             clock.now += 0.1
         # One chore, with growing pauses: nobody waits for its timeout all the time.
-        assert set(queue.done) == {"archive"}
+        assert set(queue.done) == {"reclaim"}
         assert len(queue.done) < 20
         [said] = caplog.records
         assert said.levelno == logging.WARNING
@@ -159,7 +160,7 @@ def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, cap
         assert said.exc_info is None
         queue.away = False
         clock.now += 60
-        care.tend()
+        runner.run_due()
         assert [one.queue for one in caplog.records] == ["fake", "fake"]  # The recovery too.
         assert {"archive", "reclaim", "measure"} <= set(queue.done)
 
@@ -167,8 +168,8 @@ def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, cap
 def test_a_bug_does_not_fail_the_request(clock, caplog):
     queue = Fake()
     queue.archive = None
-    care = Upkeep(queue)
-    care.tend()
+    runner = RequestMaintenance(queue)
+    runner.run_due()
     [said] = caplog.records
     assert said.exc_info
 
@@ -182,15 +183,15 @@ def test_one_thread_does_it_and_the_others_go_on():
         queue.done.append("archive")
 
     queue.archive = archive
-    care = Upkeep(queue)
+    runner = RequestMaintenance(queue)
     with ThreadPoolExecutor(1) as pool:
-        first = pool.submit(care.tend)
+        first = pool.submit(runner.run_due)
         assert began.wait(60)
-        care.tend()
-        assert queue.done == []
+        runner.run_due()
+        assert queue.done == ["reclaim"]
         go_on.set()
         first.result(60)
-    assert queue.done[:2] == ["archive", "reclaim"]
+    assert queue.done[:2] == ["reclaim", "archive"]
 
 
 @pytest.mark.stores("sqlite")
@@ -198,7 +199,7 @@ def test_a_request_is_answered_though_upkeep_fails(api, monkeypatch, caplog):
     def prune(self: Queue) -> None:
         raise StoreUnavailable("no room")
 
-    monkeypatch.setattr(maintenance, "FIRST_PRUNE", 0.0)
+    monkeypatch.setattr(schedule, "FIRST_PRUNE", 0.0)
     monkeypatch.setattr(Queue, "prune", prune)
     for _ in range(3):
         assert api.get("stats").status == 200

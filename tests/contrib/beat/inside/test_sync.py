@@ -16,8 +16,8 @@ from django_celery_beat.models import (
 from django_celery_beat.schedulers import ModelEntry
 
 from tests.contrib.beat.inside.conftest import last_update, queues, table
-from vtrr_django.contrib.beat import marker, rows
-from vtrr_django.contrib.beat.plan import wanted_rows
+from vtrr_django.contrib.beat import marker, sync
+from vtrr_django.contrib.beat.plan import required_tasks
 
 pytestmark = pytest.mark.usefixtures("_no_periodic_tasks")
 
@@ -384,11 +384,9 @@ def test_a_row_that_calls_another_task_now_is_an_operators(schedule):
 def test_two_processes_at_once(schedule):
     """Both have looked before either writes."""
     with queues(uploads=UPLOADS):
-        first = list(rows._steps("default", wanted_rows()))
-        second = list(rows._steps("default", wanted_rows()))
-        for _, act in [*first, *second]:
-            assert act is not None
-            act()
+        [spec] = required_tasks()
+        sync._create("default", spec)
+        sync._create("default", spec)
     assert [one["name"] for one in table()] == [RECLAIM]
 
 

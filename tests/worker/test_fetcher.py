@@ -23,9 +23,9 @@ from tests.worker.fakes import (
 )
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.execution.leases import Lane
+from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.worker import NoHooks, TaskContext, Worker, WorkerError
-from vtrr_django.worker.fetcher import Rota, Seat
+from vtrr_django.worker.fetcher import ExecutorState, Fetcher
 
 # -- batches ---------------------------------------------------------------------------
 
@@ -155,119 +155,120 @@ def test_what_is_given_back_is_run_by_an_idle_slot():
 
 
 def test_only_one_slot_polls_while_idle():
-    rota = make_rota(poll_interval=50.0)
-    seats = [Seat() for _ in range(3)]
-    turn = rota.next_turn(seats[0])
+    fetcher = make_fetcher(poll_interval=50.0)
+    executors = [ExecutorState() for _ in range(3)]
+    turn = fetcher.next_turn(executors[0])
     assert turn is not None
     assert turn.is_poll
-    waiting = [threading.Thread(target=rota.next_turn, args=(seat,)) for seat in seats[1:]]
+    waiting = [
+        threading.Thread(target=fetcher.next_turn, args=(executor,)) for executor in executors[1:]
+    ]
     for thread in waiting:
         thread.start()
-    wait_until(lambda: len(rota._changed._waiters) == 2)  # type: ignore[attr-defined]
-    rota.answered(turn, 0)
+    wait_until(lambda: len(fetcher._changed._waiters) == 2)  # type: ignore[attr-defined]
+    fetcher.succeeded(turn, 0)
     assert all(thread.is_alive() for thread in waiting)
-    assert rota.busy == 1
-    rota.stop()
+    assert fetcher._busy == 1
+    fetcher.stop()
     for thread in waiting:
         thread.join()
 
 
-def make_rota(*sources: MemorySource, burst: bool = False, **options: float) -> Rota:
-    lanes = [Lane(source, "w", NoHooks()) for source in sources or (MemorySource(),)]
-    return Rota(
-        lanes,
+def make_fetcher(*sources: MemorySource, burst: bool = False, **options: float) -> Fetcher:
+    trackers = [LeaseTracker(source, "w", NoHooks()) for source in sources or (MemorySource(),)]
+    return Fetcher(
+        trackers,
         poll_interval=options.get("poll_interval", 1.0),
         backoff_interval=options.get("backoff_interval", 100.0),
         max_empty=4,
         burst=burst,
         max_jobs=None,
-        extra={},
     )
 
 
 def test_polls_back_off_after_max_empty_rounds(monkeypatch):
-    rota = make_rota(poll_interval=1.0, backoff_interval=100.0)
-    flow = rota._flows[0]
+    fetcher = make_fetcher(poll_interval=1.0, backoff_interval=100.0)
+    state = fetcher._queues[0]
     now = 1000.0
     clock = SimpleNamespace(monotonic=lambda: now)
     tune(monkeypatch, poll_clock=clock)
     pauses = []
-    seat = Seat()
+    executor = ExecutorState()
     for _ in range(6):
-        now = max(now, flow.ready_at)
-        turn = rota.next_turn(seat)
+        now = max(now, state.poll_at)
+        turn = fetcher.next_turn(executor)
         assert turn is not None
-        rota.answered(turn, 0)
-        pauses.append(flow.ready_at - now)
+        fetcher.succeeded(turn, 0)
+        pauses.append(state.poll_at - now)
     assert pauses == [1.0, 1.0, 1.0, 100.0, 100.0, 100.0]
-    now = flow.ready_at
-    turn = rota.next_turn(seat)
+    now = state.poll_at
+    turn = fetcher.next_turn(executor)
     assert turn is not None
-    rota.answered(turn, 1)
-    assert flow.flowing
-    turn = rota.next_turn(seat)
+    fetcher.succeeded(turn, 1)
+    assert state.active
+    turn = fetcher.next_turn(executor)
     assert turn is not None
-    rota.answered(turn, 0)
-    assert flow.ready_at - now == 1.0, "work in between starts the count again"
+    fetcher.succeeded(turn, 0)
+    assert state.poll_at - now == 1.0, "work in between starts the count again"
 
 
 def test_an_empty_answer_that_came_late_does_not_stop_the_others():
-    rota = make_rota()
-    first, late = Seat(), Seat()
-    turn = rota.next_turn(first)
+    fetcher = make_fetcher()
+    first, late = ExecutorState(), ExecutorState()
+    turn = fetcher.next_turn(first)
     assert turn is not None
-    rota.answered(turn, 1)
-    slow = rota.next_turn(late)
-    again = rota.next_turn(first)
+    fetcher.succeeded(turn, 1)
+    slow = fetcher.next_turn(late)
+    again = fetcher.next_turn(first)
     assert slow is not None
     assert again is not None
-    rota.answered(again, 1)
-    rota.answered(slow, 0)
-    assert rota._flows[0].flowing
+    fetcher.succeeded(again, 1)
+    fetcher.succeeded(slow, 0)
+    assert fetcher._queues[0].active
 
 
 def test_a_slot_that_only_hands_in_makes_no_pause_longer():
-    rota = make_rota()
-    flow = rota._flows[0]
-    turn = rota.next_turn(Seat())
+    fetcher = make_fetcher()
+    state = fetcher._queues[0]
+    turn = fetcher.next_turn(ExecutorState())
     assert turn is not None
-    rota.failed(turn, StoreUnavailable("down"))
+    fetcher.failed(turn, StoreUnavailable("down"))
     for _ in range(3):
-        turn = rota.next_turn(Seat(flow=flow, holding=True))
+        turn = fetcher.next_turn(ExecutorState(queue=state, has_outcomes=True))
         assert turn is not None
-        rota.failed(turn, StoreUnavailable("down"))
-    assert flow.outage.failures == 1
+        fetcher.failed(turn, StoreUnavailable("down"))
+    assert state.outage.failures == 1
 
 
 def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
-    rota = make_rota(poll_interval=10.0)
-    flow = rota._flows[0]
+    fetcher = make_fetcher(poll_interval=10.0)
+    state = fetcher._queues[0]
     clock = SimpleNamespace(now=1000.0)
     clock.monotonic = lambda: clock.now
     tune(monkeypatch, poll_clock=clock)
-    worker, helper = Seat(sizes={flow.lane: 4}), Seat()
+    worker, helper = ExecutorState(batch_sizes={state.tracker: 4}), ExecutorState()
 
-    def look(seat: Seat, found: int) -> None:
-        turn = rota.next_turn(seat)
+    def look(executor: ExecutorState, found: int) -> None:
+        turn = fetcher.next_turn(executor)
         assert turn is not None
-        rota.answered(turn, found)
-        seat.holding = found > 0
+        fetcher.succeeded(turn, found)
+        executor.has_outcomes = found > 0
 
     look(worker, 1)
-    assert flow.flowing
+    assert state.active
     look(helper, 0)
     for _ in range(3):
         clock.now += 1.0
         look(worker, 1)
-        assert not flow.flowing
-        assert flow.ready_at == 1010.0, "the helper looks again then, however much was found"
+        assert not state.active
+        assert state.poll_at == 1010.0, "the helper looks again then, however much was found"
     look(worker, 4)
-    assert flow.flowing, "all that was asked for: there may be more"
+    assert state.active, "all that was asked for: there may be more"
     look(helper, 0)
     look(worker, 1)
     clock.now += 10.0
     look(helper, 1)
-    assert flow.flowing
+    assert state.active
 
 
 def test_a_job_behind_a_long_one_waits_for_a_poll_and_not_for_its_end():
@@ -318,7 +319,7 @@ def test_all_slots_take_part():
 
 
 def idle_slots(run: Running) -> int:
-    return len(run.internals.rota._changed._waiters)
+    return len(run.internals.fetcher._changed._waiters)
 
 
 # -- several sources -------------------------------------------------------------------
@@ -410,7 +411,7 @@ def test_a_source_that_hangs_leaves_the_others_alone():
 
 
 def test_slots_are_spread_over_the_sources(monkeypatch):
-    """Long jobs of one queue do not end up on every slot while another has work."""
+    """Long jobs of one queue do not end up on every executor while another has work."""
     tune(monkeypatch, turn_seconds=0.0)
     slow, quick = MemorySource("slow"), MemorySource("quick")
     go = threading.Event()
@@ -474,7 +475,7 @@ def test_an_outage_is_ridden_through(error, caplog, monkeypatch):
     assert Counter(outcome.job_id for outcome in source.outcomes).total() == 300
     assert source.refused == []
     went = logged(caplog, "ERROR", queue="memory")
-    # Once an outage; and each slot may have failed before another's success, and tell of it after.
+    # One per outage, but an executor can report its failure after another one has succeeded.
     assert 1 <= len(went) <= 3 * (1 + 3)
 
 
@@ -621,7 +622,7 @@ def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(caplog, monkeypatch
     def broken(*args: object) -> None:
         raise RuntimeError("a bug in the worker")
 
-    monkeypatch.setattr("vtrr_django.worker.executor.Slot._resize", broken)
+    monkeypatch.setattr("vtrr_django.worker.executor.Executor._resize", broken)
     with pytest.raises(WorkerError):
         burst(source)
     assert "a bug in the worker" in caplog.text

@@ -22,12 +22,11 @@ from tests.worker.fakes import (
     tune,
     wait_until,
 )
-from vtrr_django import Queue
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker import TaskContext, Worker, WorkerError, WorkerSummary
-from vtrr_django.worker.executor import Slot
+from vtrr_django.worker.executor import Executor
 
 ROOT = Path(__file__).parents[2]
 
@@ -209,14 +208,10 @@ def test_signal_handlers_can_be_restored():
     assert (signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)) == before
 
 
-def test_a_forked_process_leases_by_hand_under_a_name_of_its_own(monkeypatch):
-    queue, other = Queue("default"), Queue("other")
-    before = queue._own_id(None)
-    assert before == queue._own_id(None) == other._own_id(None)
-    assert f":{os.getpid()}:" in before
+def test_a_forked_process_has_its_own_worker_id(monkeypatch):
+    assert f":{os.getpid()}:" in process_worker_id() == process_worker_id()
     monkeypatch.setattr(os, "getpid", lambda: 7)
-    assert ":7:" in queue._own_id(None) == other._own_id(None)
-    assert queue._own_id("me") == "me"
+    assert ":7:" in process_worker_id() == process_worker_id()
 
 
 def test_the_default_worker_id(monkeypatch):
@@ -324,17 +319,17 @@ def test_ctrl_c_without_handlers_ends_like_stop():
 
 
 def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(monkeypatch):
-    started: list[Slot] = []
-    start = Slot.start
+    started: list[Executor] = []
+    start = Executor.start
 
-    def interrupted(self: Slot) -> None:
+    def interrupted(self: Executor) -> None:
         started.append(self)
         if len(started) == 1:
             threading.Timer(0.05, start, [self]).start()  # the system takes its time
             raise KeyboardInterrupt
         start(self)
 
-    monkeypatch.setattr(Slot, "start", interrupted)
+    monkeypatch.setattr(Executor, "start", interrupted)
     with pytest.raises(KeyboardInterrupt):
         Worker([MemorySource()], concurrency=2).run()
     assert len(started) == len(set(started)) == 2

@@ -22,11 +22,12 @@ from kombu.transport import virtual
 
 from tests import services
 from tests.contract.stores import STORES
+from tests.contrib.celery.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
 from vtrr_django import get_queue
-from vtrr_django.contrib.celery import VTRRQueue, consumer, dispatch
+from vtrr_django.contrib.celery import VTRRQueue, registration
 from vtrr_django.contrib.celery.broker import visibility_timeout
-from vtrr_django.contrib.celery.task import RetryKwargs, weave
+from vtrr_django.contrib.celery.registration import RetryKwargs, make_task_class
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.models import CompletedJob, Partition
 
@@ -53,7 +54,7 @@ def queue(app):
         VTRR={"QUEUES": {name: {"CELERY_QUEUE": f"c-{name}", "RECLAIM_QUEUE": "elsewhere"}}}
     ):
         yield get_queue(name)
-        consumer.end_all()  # what an eager task has started
+        stop_consumers()  # what an eager task has started
 
 
 def test_task_is_declared_on_apps_old_and_new(app, queue):
@@ -105,7 +106,7 @@ def test_unsupported_option(queue):
 
 def test_base_must_be_a_celery_task():
     with pytest.raises(TypeError, match="base"):
-        weave(object)
+        make_task_class(object)
 
 
 def test_options_of_a_retry_are_not_those_of_another_task(app, queue):
@@ -142,7 +143,7 @@ def test_who_sends_a_trigger_while_another_thread_declares_the_task(
 ):
     app.finalize()
     coming, go = threading.Event(), threading.Event()
-    declare = dispatch.declare
+    declare = registration.register
 
     def slowly(*args: Any) -> None:
         if not coming.is_set():
@@ -150,7 +151,7 @@ def test_who_sends_a_trigger_while_another_thread_declares_the_task(
             assert go.wait(PATIENCE)
         declare(*args)
 
-    monkeypatch.setattr(dispatch, "declare", slowly)
+    monkeypatch.setattr(registration, "register", slowly)
 
     def module() -> None:
         @queue.task
@@ -246,7 +247,7 @@ def test_eager_call_that_fails_runs_once(app, make_queue):
 
     with pytest.raises(LookupError):
         app.signature(job.name, args=[1]).delay()
-    consumer.end_all()
+    stop_consumers()
     assert runs == [1]
 
 
@@ -362,7 +363,7 @@ def test_eager_on_redis_keeps_what_the_caller_has_written(app):
             Partition.objects.create(queue=name, partition_key="before")
             job.enqueue(partition_key="a")
             assert transaction.get_connection().in_atomic_block
-        consumer.end_all()
+        stop_consumers()
     assert seen == [True]
     assert Partition.objects.filter(queue=name).exists()
 

@@ -14,6 +14,7 @@ import pytest
 from celery import Celery
 from django.test import override_settings
 
+from tests.contrib.celery.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
 from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.celery import consumer, reclaim, trigger
@@ -32,31 +33,31 @@ def queue(django_db_setup, django_db_blocker):
         app = Celery("stations", broker="memory://", set_as_current=True)
         app.conf.task_always_eager = True
         yield get_queue(name)
-        consumer.end_all()
+        stop_consumers()
         app.close()
 
 
-def test_threads_that_come_at_once_share_a_station(queue, monkeypatch):
+def test_concurrent_threads_share_a_consumer(queue, monkeypatch):
     together = threading.Barrier(8)
-    made: list[consumer.Station] = []
+    made: list[consumer.Consumer] = []
 
-    class Slow(consumer.Station):
+    class Slow(consumer.Consumer):
         def __init__(self, queue: Queue) -> None:
             super().__init__(queue)
             made.append(self)
             rest.wait(0.2)
 
     rest = threading.Event()
-    monkeypatch.setattr(consumer, "Station", Slow)
+    monkeypatch.setattr(consumer, "Consumer", Slow)
 
-    def arrive(_: int) -> consumer.Station:
+    def arrive(_: int) -> consumer.Consumer:
         together.wait()
-        return consumer.station_of(queue)
+        return consumer.get_consumer(queue)
 
     with ThreadPoolExecutor(8) as pool:
         found = set(pool.map(arrive, range(8)))
     for one in made:
-        one.end()
+        one.stop()
     assert len(found) == len(made) == 1
 
 
@@ -69,9 +70,9 @@ def test_no_lease_is_held_when_a_trigger_is_interrupted(queue, monkeypatch):
     def interrupt(self: Any, outcome: Any) -> bool:
         raise SoftTimeLimitExceeded
 
-    monkeypatch.setattr(trigger._Trigger, "_goes_on", interrupt)
+    monkeypatch.setattr(trigger._Trigger, "_can_continue", interrupt)
     job.enqueue(partition_key="a")
-    assert consumer.station_of(queue).lane.held() == []
+    assert consumer.get_consumer(queue).tracker.held() == []
     assert queue.stats()["completed"] == 1
 
 
@@ -82,11 +83,11 @@ def test_no_lease_is_held_when_running_a_job_fails_in_the_worker_itself(queue, m
     def interrupt(lease: Any) -> None:
         raise SoftTimeLimitExceeded
 
-    held = consumer.station_of(queue)
+    held = consumer.get_consumer(queue)
     monkeypatch.setattr(held.runner, "run", interrupt)
     job.enqueue(partition_key="a")
-    assert held.lane.held() == []
-    assert held.lane.tally.died == 1
+    assert held.tracker.held() == []
+    assert held.tracker.counts()["died"] == 1
     assert queue.stats()["claimed"] == 1, "its lease runs out, then it runs again"
 
 
@@ -107,18 +108,13 @@ def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one():
 
 
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
-def test_reclaim_runs_in_a_process_that_was_forked_during_a_reclaim(monkeypatch):
+def test_reclaim_runs_in_a_process_that_was_forked_during_a_reclaim():
     queue = mock.Mock(**{"reclaim_and_dispatch.return_value": 0, "measure.side_effect": OSError})
     child = multiprocessing.get_context("fork").Process(target=reclaim.run, args=[queue])
-
-    class ForkOnWrite(dict):
-        def __setitem__(self, name, due):
-            super().__setitem__(name, due)
-            with reclaim._outages[name]._lock:
-                child.start()
-
-    monkeypatch.setattr(reclaim, "_pruned", ForkOnWrite())
+    queue.config.reclaim_interval = 10
     reclaim.run(queue)
+    with reclaim._steps[queue]["measure"].outage._lock:
+        child.start()
     child.join(PATIENCE)
     child.kill()
     assert child.exitcode == 0

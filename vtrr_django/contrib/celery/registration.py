@@ -1,0 +1,193 @@
+"""Register a queue's task with Celery."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any
+
+from celery import Task as CeleryTask
+from celery.exceptions import CeleryError, Reject
+from django.apps import apps
+from django.utils.module_loading import autodiscover_modules, import_string
+
+from vtrr_django.contrib.celery import reclaim
+from vtrr_django.contrib.celery.calls import UNQUEUED
+from vtrr_django.contrib.celery.dispatch import TriggerSender
+from vtrr_django.contrib.celery.internals import on_every_app
+from vtrr_django.contrib.celery.request import TriggerRequest
+from vtrr_django.contrib.celery.runner import RUNNING
+from vtrr_django.contrib.celery.task import TriggerTask
+from vtrr_django.exceptions import Discard, Retry, Snooze, UnknownQueueError, ValidationError
+from vtrr_django.execution.logs import Outage
+from vtrr_django.execution.run import FATAL_EXCEPTIONS
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import all_queues
+from vtrr_django.tasks.task import Runnable, Task
+
+_NEVER_AUTORETRIED = (Snooze, Discard, Retry, Reject, ValidationError, *FATAL_EXCEPTIONS)
+
+
+class CeleryDispatcher(TriggerSender):
+    """The ``Dispatcher`` of a queue that has a ``CELERY_QUEUE``.
+
+    ``periodic`` adds the reclaim task to ``beat_schedule``. That is the default unless
+    django-celery-beat is installed, where the entry would overwrite edits made in the admin.
+    """
+
+    def __init__(self, queue: Queue, app: Any = None, *, periodic: bool | None = None) -> None:
+        super().__init__(queue, app)
+        self._periodic = periodic
+        self._wanted: Runnable | None = None
+        self._runnable: Runnable | None = None  # Set only after registration has finished.
+
+    def attach(self, runnable: Runnable) -> None:
+        """Register the queue's only task on its app, or on all current and future apps."""
+        with self._lock:
+            first = self._wanted
+            if first is not None and first.name != runnable.name:
+                raise ValueError(
+                    f"Cannot register {runnable.name!r} because queue {self._queue.name!r} "
+                    f"already has the task {first.name!r}. A queue that Celery runs can have only "
+                    "one task. Use a separate queue."
+                )
+            self._wanted = runnable
+        if self._app is not None:
+            self._register_on(self._app)
+        else:
+            on_every_app(self._register_on)
+        self._runnable = runnable
+
+    def _register_on(self, app: Any) -> None:
+        runnable = self._wanted
+        try:
+            celery_queue = self._queue.config.celery_queue
+        except UnknownQueueError:
+            return  # A test has changed the settings.
+        if runnable is None or celery_queue is None:
+            return
+        register(app, self._queue, runnable)
+        periodic = self._periodic
+        if periodic is None:
+            periodic = not apps.is_installed("django_celery_beat")
+        reclaim.register(app, self._queue, periodic=periodic)
+
+    def task(self) -> Any:
+        if self._runnable is None:
+            self._queue.attach()
+        if self._runnable is None:
+            # A command may not have imported the task, but a trigger needs its name.
+            autodiscover_modules("tasks")
+        if self._runnable is None:
+            raise CeleryError(
+                f"No task is registered on queue {self._queue.name!r}. Define one with "
+                "@queue.task in the tasks module of an installed app, or import the module that "
+                "defines it."
+            )
+        return self.app.tasks[self._runnable.name]
+
+
+def register_polled_tasks(sender: Any, **kwargs: Any) -> None:
+    """Let a Celery worker convert messages for tasks that have moved to ``vtrr_worker``.
+
+    Celery discards a message if its task is not registered.
+    """
+    for queue in all_queues():
+        if queue.config.celery_queue is None:
+            for task in queue.runnables.values():
+                if isinstance(task, Task) and task.name not in sender.app.tasks:
+                    register(sender.app, queue, task)
+
+
+def register(app: Any, queue: Queue, runnable: Runnable) -> None:
+    """Register a queue's task on an app, unless it is already registered."""
+    registered = app.tasks.get(runnable.name) if app.finalized else None
+    if registered is not None:
+        if getattr(registered, "vtrr_queue", None) is not queue:
+            raise ValueError(
+                f"A Celery task named {runnable.name!r} is already registered: {registered!r}. "
+                "Rename one of them."
+            )
+        return
+
+    def run(self: Any, *args: Any, **kwargs: Any) -> object:
+        current = RUNNING.get()
+        job = UNQUEUED.get() if current is None else current.job
+        if job is None:
+            raise TypeError(
+                f"The Celery task {runnable.name} cannot be run directly. Enqueue a job instead."
+            )
+        if kwargs != job.kwargs or list(args) != job.args:  # a base class changed them
+            job = replace(job, args=list(args), kwargs=kwargs)
+        registered = queue.resolve(runnable.name) or runnable  # The module may have been reloaded.
+        return registered.run(self, job)
+
+    function = getattr(runnable, "function", None)
+    run.__name__ = getattr(function, "__name__", "handler")
+    run.__qualname__ = getattr(function, "__qualname__", run.__name__)
+    run.__module__ = getattr(function, "__module__", run.__module__)
+    run.__doc__ = getattr(function, "__doc__", None)
+    # Options that were not specified come from the base class, except these two.
+    names = runnable.options.given - {"base"} | {"acks_late", "reject_on_worker_lost"}
+    options = {name: getattr(runnable.options, name) for name in names}
+    base = make_task_class(runnable.options.base or app.Task)
+    options["retry_kwargs"] = RetryKwargs(
+        options.get("retry_kwargs") or getattr(base, "retry_kwargs", None) or {}
+    )
+    app.task(
+        run,
+        name=runnable.name,
+        base=base,
+        throws=(*getattr(base, "throws", ()), Discard),  # Celery doesn't log these as errors.
+        dont_autoretry_for=(*getattr(base, "dont_autoretry_for", ()), *_NEVER_AUTORETRIED),
+        bind=True,
+        shared=False,
+        vtrr_queue=queue,
+        vtrr_outage=Outage(
+            f"converting Celery messages for {runnable.name}", {"queue": queue.name}
+        ),
+        **options,
+    )
+
+
+def make_task_class(base: Any) -> Any:
+    """Return a subclass of the project's task class that runs triggers."""
+    if not (isinstance(base, type) and issubclass(base, CeleryTask)):
+        raise TypeError(f"The base option must be a subclass of celery.Task, not {base!r}.")
+    if issubclass(base, TriggerTask):
+        return base
+    body: dict[str, Any] = {"abstract": True, "__module__": base.__module__}
+    request: Any = getattr(base, "Request")  # noqa: B009 - mypy sees no attribute there
+    if isinstance(request, str):
+        request = import_string(request.replace(":", "."))
+    if not issubclass(TriggerRequest, request):
+        body["Request"] = type("TriggerRequest", (TriggerRequest, request), {})
+    return type(f"VTRR{base.__name__}", (TriggerTask, base), body)
+
+
+class RetryKwargs(Mapping[str, Any]):
+    """A task's ``retry_kwargs``, where writes are local to the thread.
+
+    Before 5.7, Celery writes each job's countdown into this mapping, although it is shared by all
+    jobs and by tasks with the same base class.
+    """
+
+    def __init__(self, defaults: Mapping[str, Any]) -> None:
+        self._defaults = dict(defaults)
+        self._local = threading.local()
+
+    def copy(self) -> dict[str, Any]:
+        return {**self._defaults, **vars(self._local)}
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        setattr(self._local, name, value)
+
+    def __getitem__(self, name: str) -> Any:
+        return self.copy()[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.copy())
+
+    def __len__(self) -> int:
+        return len(self.copy())

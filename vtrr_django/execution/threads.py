@@ -1,0 +1,67 @@
+"""The base class of the threads that renew leases and run maintenance."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from abc import ABC, abstractmethod
+
+from vtrr_django.execution.hooks import WorkerHooks, call_hook
+from vtrr_django.execution.logs import logger
+
+MIN_SLEEP = 0.01
+MAX_SLEEP = 3600.0
+RETRY_SECONDS = 1.0
+
+
+class BackgroundThread(threading.Thread, ABC):
+    """Calls :meth:`tick` whenever work is due, until it is stopped.
+
+    Attributes:
+        busy_since: When the current tick began, or infinity. The heartbeat file checks this.
+    """
+
+    def __init__(self, name: str, hooks: WorkerHooks, worker_id: str) -> None:
+        super().__init__(name=name, daemon=True)
+        self.hooks = hooks
+        self.worker_id = worker_id
+        self.busy_since = math.inf
+        self.stopping = False
+        self._wakeup = threading.Event()
+
+    @abstractmethod
+    def tick(self) -> float:
+        """Do the work that is due, and return the ``time.monotonic()`` of the next tick."""
+
+    def finalize(self) -> None:
+        """Run after the last tick."""
+
+    def wake(self) -> None:
+        """Run the next tick now."""
+        self._wakeup.set()
+
+    def stop(self) -> None:
+        """Ask the thread to exit, without waiting for it."""
+        self.stopping = True
+        self.wake()
+
+    def run(self) -> None:
+        try:
+            while not self.stopping:
+                self.busy_since = time.monotonic()
+                try:
+                    due = self.tick()
+                except BaseException:  # noqa: BLE001 - leases would expire without this thread
+                    logger.exception(
+                        "Thread %s raised an exception. It will try again.",
+                        self.name,
+                        extra={"worker_id": self.worker_id},
+                    )
+                    due = time.monotonic() + RETRY_SECONDS
+                self.busy_since = math.inf
+                self._wakeup.wait(min(MAX_SLEEP, max(MIN_SLEEP, due - time.monotonic())))
+                self._wakeup.clear()
+            self.finalize()
+        finally:
+            call_hook(self.hooks.thread_exit, self.worker_id)

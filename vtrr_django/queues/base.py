@@ -1,0 +1,203 @@
+"""Connect a queue to its settings, its engine and Celery."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from weakref import WeakSet
+
+from django.apps import apps
+from django.utils.module_loading import import_string
+
+from vtrr_django import conf
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.job import (
+    Reclaimed,
+)
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.exceptions import (
+    ConfigurationError,
+    UnknownQueueError,
+    ValidationError,
+)
+from vtrr_django.queues import events
+from vtrr_django.queues.dispatch import Dispatcher, load_dispatcher
+from vtrr_django.stats.recorder import Recorder
+from vtrr_django.tasks.registry import TaskRegistry
+from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.validation import declared_shares
+
+logger = logging.getLogger("vtrr_django.queue")
+
+_unattached: dict[BaseQueue, None] = {}
+"""Queues whose tasks were registered before the apps were ready."""
+
+_queues: WeakSet[BaseQueue] = WeakSet()
+
+
+def _reset_locks() -> None:
+    """Replace locks that another thread may have held during a fork."""
+    for queue in list(_queues):
+        queue._lock = threading.Lock()
+
+
+at_fork(after_in_child=_reset_locks)
+
+
+class BaseQueue(TaskRegistry):
+    """The part of ``Queue`` that creates its engine and dispatcher on first use."""
+
+    def __init__(self, name: str, config: QueueConfig | None = None) -> None:
+        super().__init__(name)
+        self._fixed_config = config
+        self._engine: Engine | None = None
+        self._dispatcher: Dispatcher | None = None
+        self._lock = threading.Lock()
+        self.recorder = Recorder()
+        _queues.add(self)
+
+    def __repr__(self) -> str:
+        return f"<Queue {self.name!r}>"
+
+    @property
+    def config(self) -> QueueConfig:
+        """The queue's current settings.
+
+        Raises:
+            UnknownQueueError: The queue is not configured.
+            ConfigurationError: ``settings.VTRR`` is invalid.
+        """
+        return self._fixed_config or conf.get_config(self.name)
+
+    @property
+    def engine(self) -> Engine:
+        """The storage engine. It is recreated when the settings change."""
+        config = self.config
+        engine = self._engine
+        if engine is None or engine.config is not config:
+            with self._lock:
+                engine = self._engine
+                if engine is None or engine.config is not config:
+                    engine = self._set_engine(_engine_class(config.engine)(self.name, config))
+        return engine
+
+    def _database(self) -> Store:
+        """Return the database that holds the queue's statistics."""
+        return Store(self.config.database)
+
+    def _set_engine(self, engine: Engine) -> Engine:
+        """Set an engine's callbacks before making it visible to other threads."""
+        engine.on_reclaimed = self._on_reclaimed
+        engine.on_left_undone = self._on_cleanup_failed
+        engine.shares_of = self._declared_shares
+        self._engine = engine
+        return engine
+
+    def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
+        self.recorder.reclaimed(jobs)
+        events.reclaimed(self, jobs)
+
+    def _on_cleanup_failed(self, error: Exception) -> None:
+        logger.warning(
+            "Cleanup failed on queue %s after jobs were leased or finished. The next reclaim "
+            "will complete it. Error: %s",
+            self.name,
+            error,
+            exc_info=error,
+        )
+
+    @property
+    def dispatcher(self) -> Dispatcher | None:
+        """The object that sends Celery triggers, or None if ``vtrr_worker`` runs the queue.
+
+        Raises:
+            ConfigurationError: The queue needs Celery, which is not installed.
+        """
+        if self.config.celery_queue is None:
+            return None
+        if self._dispatcher is None:
+            with self._lock:
+                if self._dispatcher is None:
+                    self._dispatcher = load_dispatcher(self)
+        return self._dispatcher
+
+    def attach(self) -> None:
+        """Register the queue's task with Celery, if Celery runs the queue.
+
+        This happens automatically once the apps are ready. It is safe to call again.
+
+        Raises:
+            ValueError: Celery runs the queue and it has more than one task.
+        """
+        dispatcher = None if self._celery_queue() is None else self.dispatcher
+        if dispatcher is not None:
+            self._check_single_task(self._runnables)
+            for runnable in list(self._runnables.values()):
+                dispatcher.attach(runnable)
+
+    def _register(self, runnable: Runnable) -> None:
+        if not apps.ready:
+            # Parsing the settings now could import the module that is defining this task.
+            super()._register(runnable)
+            _unattached[self] = None
+            return
+        self._check_single_task([*self._runnables, runnable.name])
+        super()._register(runnable)
+        self.attach()
+
+    def _check_single_task(self, names: Iterable[str]) -> None:
+        first, *others = dict.fromkeys(names) or [""]
+        celery_queue = self._celery_queue() if others else None
+        if celery_queue is not None:
+            raise ValueError(
+                f"Cannot register {others[0]!r} because queue {self.name!r} already has the task "
+                f"{first!r}. A queue that Celery runs (CELERY_QUEUE={celery_queue!r}) can have "
+                "only one task. Use a separate queue, or set CELERY_QUEUE to None and run "
+                "vtrr_worker."
+            )
+
+    def _celery_queue(self) -> str | None:
+        try:
+            return self.config.celery_queue
+        except UnknownQueueError:
+            # The queue's first use reports this. Importing a task must not fail.
+            return None
+
+    def _declared_shares(self, partition_keys: Collection[str]) -> dict[str, float]:
+        """Read ``SHARES``, logging any error. The next enqueue will raise it."""
+        try:
+            return declared_shares(self.config.shares, partition_keys)
+        except (ConfigurationError, ValidationError) as error:
+            logger.error(
+                "Could not read SHARES for queue %s. Tenants keep their previous share, or 1, "
+                "until their next enqueue. Error: %s",
+                self.name,
+                error,
+                exc_info=error,
+            )
+            return {}
+
+
+def attach_all() -> None:
+    """Register with Celery the tasks that were defined before the apps were ready."""
+    while _unattached:
+        queue, _ = _unattached.popitem()
+        # The system checks and the queue's first use report invalid settings.
+        with suppress(ConfigurationError):
+            queue.attach()
+
+
+def _engine_class(name: str) -> type[Engine]:
+    try:
+        found = import_string(conf.ENGINES.get(name, name))
+    except ImportError as error:
+        raise ConfigurationError(
+            f"Could not import ENGINE {name!r}. Check its name and dependencies. Error: {error}"
+        ) from error
+    if not (isinstance(found, type) and issubclass(found, Engine)):
+        raise ConfigurationError(f"ENGINE {name!r} must be an Engine subclass, not {found!r}.")
+    return found

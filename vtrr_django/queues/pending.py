@@ -1,0 +1,97 @@
+"""Detect duplicate ids among jobs that will be stored when a transaction commits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from django.db import DEFAULT_DB_ALIAS, connections
+
+from vtrr_django.domain.job import NewJob, check_same_job
+
+
+class PendingEnqueue:
+    """An ``on_commit`` callback that stores the jobs of one enqueue.
+
+    Rolling back a savepoint removes the newest callbacks, so the last remaining one knows which
+    jobs are still pending.
+    """
+
+    def __init__(self, queue: str, jobs: Sequence[NewJob], store: Callable[[], object]) -> None:
+        self.queue = queue
+        self.jobs = list(jobs)
+        self._store = store
+        # The transaction's pending jobs up to and including these. It is built only if needed.
+        self._index: _JobIndex | None = None
+        self._count = 0
+
+    def __call__(self) -> None:
+        self._store()
+
+    def ids(self, known: Sequence[str | None]) -> list[str]:
+        """Return each job's id, or the id of the job that it duplicates.
+
+        Call this once, before registering the callback. ``known`` has the ids of stored duplicates.
+        """
+        if not any(job.given_id or job.msg_id is not None for job in self.jobs):
+            return [job.id for job in self.jobs]
+        index = self._index_earlier_jobs()
+        found = [
+            index.get_or_add(job, stored) for job, stored in zip(self.jobs, known, strict=True)
+        ]
+        self._index, self._count = index, len(index)
+        return found
+
+    def _index_earlier_jobs(self) -> _JobIndex:
+        """Index the earlier pending jobs. Reusing the last index keeps the total cost linear."""
+        index, unread = _JobIndex(), []
+        for entry in reversed(connections[DEFAULT_DB_ALIAS].run_on_commit):
+            callback = entry[1]
+            if not isinstance(callback, PendingEnqueue) or callback.queue != self.queue:
+                continue
+            if callback._index is not None:
+                index = callback._index
+                index.truncate(callback._count)
+                break
+            unread.append(callback)
+        for callback in reversed(unread):
+            for job in callback.jobs:
+                index.add(job)
+        return index
+
+
+class _JobIndex:
+    """The ids and ``msg_id`` values of pending jobs."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[str, NewJob] = {}
+        self._by_msg_id: dict[str, str] = {}
+        self._added: list[NewJob] = []
+
+    def __len__(self) -> int:
+        return len(self._added)
+
+    def truncate(self, count: int) -> None:
+        """Forget all but the first ``count`` jobs."""
+        while len(self._added) > count:
+            job = self._added.pop()
+            del self._by_id[job.id]
+            if job.msg_id is not None:
+                del self._by_msg_id[job.msg_id]
+
+    def get_or_add(self, job: NewJob, stored: str | None) -> str:
+        """Return the id of the job that ``job`` duplicates, or add it and return its own."""
+        other = self._by_id.get(job.id)
+        if other is not None:
+            check_same_job(job, other.partition_key, other.task_name, other.payload)
+            return job.id
+        if stored is None and job.msg_id is not None:
+            stored = self._by_msg_id.get(job.msg_id)
+        if stored is None:
+            self.add(job)
+        return stored or job.id
+
+    def add(self, job: NewJob) -> None:
+        self._by_id[job.id] = job
+        if job.msg_id is not None:
+            self._by_msg_id[job.msg_id] = job.id
+        self._added.append(job)

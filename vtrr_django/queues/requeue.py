@@ -1,0 +1,97 @@
+"""Requeue and copy failed jobs."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Final
+
+from vtrr_django.domain import values as checks
+from vtrr_django.domain.batches import parts
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.payload import load_payload
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.exceptions import ValidationError, so_far
+from vtrr_django.queues.base import BaseQueue
+from vtrr_django.tasks.validation import declared_shares
+
+_CHUNK: Final = 1000
+
+
+def requeue_failed(
+    queue: BaseQueue, ids: Sequence[str] | None, limit: int, partition_key: str | None = None
+) -> list[str]:
+    """Implement ``Queue.requeue()``. ``SHARES`` is read for each batch before it is requeued."""
+    engine, shares = queue.engine, queue.config.shares
+    _ = queue.dispatcher  # Fail before the first write if Celery is missing.
+    Store(queue.config.database).lock_for_writing()
+    if partition_key is not None:
+        return _requeue_tenant(queue, partition_key, limit)
+    if shares is None:
+        return engine.requeue(ids, limit=limit)
+    requeued: list[str] = []
+    with so_far(lambda: len(requeued)):
+        if ids is None:
+            batches = _oldest(engine, limit, requeued)
+        else:
+            batches = (engine.dead_letters(batch) for batch in parts(ids, _CHUNK))
+        for jobs in filter(None, batches):
+            declared = declared_shares(shares, {job.partition_key for job in jobs})
+            requeued += engine.requeue([job.id for job in jobs], shares=declared)
+    return requeued
+
+
+def _requeue_tenant(queue: BaseQueue, partition_key: str, limit: int) -> list[str]:
+    """Requeue up to ``limit`` of a tenant's failed jobs, oldest first.
+
+    The ids are read once, so a job that fails again during the call is not requeued twice.
+    """
+    ids = iter(queue.engine.failed_job_ids(partition_key))
+    requeued: list[str] = []
+    with so_far(lambda: len(requeued)):
+        while batch := list(islice(ids, min(_CHUNK, limit - len(requeued)))):
+            requeued += requeue_failed(queue, batch, limit)
+    return requeued
+
+
+def _oldest(engine: Engine, limit: int, requeued: Sequence[str]) -> Iterator[list[NewJob]]:
+    """Yield batches of the oldest failed jobs until the caller has requeued ``limit`` of them.
+
+    Jobs that the caller could not requeue are locked by another process, and are skipped.
+    """
+    skipped: set[str] = set()
+    while len(requeued) < limit:
+        size = min(_CHUNK, limit - len(requeued))
+        found = engine.dead_letters(limit=size + len(skipped))
+        jobs = [job for job in found if job.id not in skipped][:size]
+        before = len(requeued)
+        if jobs:
+            yield jobs
+        if len(found) < size + len(skipped):
+            return
+        if len(requeued) - before < len(jobs):
+            remaining = {job.id for job in jobs}.difference(requeued[before:])
+            skipped.update(job.id for job in engine.dead_letters(sorted(remaining)))
+
+
+def copy_failed_job(failed: NewJob, fresh_id: str, once: checks.Key | None = None) -> NewJob:
+    """Return a new child job with the same task and arguments.
+
+    With ``once``, its id is derived from that key and the failed job's id.
+    """
+    try:
+        checks.check_task_name(failed.task_name, "task_name")
+        checks.check_partition_key(failed.partition_key, "partition_key", required=False)
+        load_payload(failed.payload)
+    except ValidationError as error:
+        # The original message may quote arguments that this user is not allowed to see.
+        raise ValidationError(
+            f"failed job {failed.id}",
+            f"Its stored {error.path} is corrupt, so it cannot be copied. Discard it and enqueue "
+            "a new job.",
+        ) from error
+    if once is not None:
+        fresh_id = str(uuid.uuid5(uuid.NAMESPACE_OID, f"vtrr_django/{once}/{failed.id}"))
+    return failed._replace(id=fresh_id, parent_id=failed.id, msg_id=None, given_id=once is not None)
