@@ -61,8 +61,8 @@ MEASUREMENTS: dict[str, Measurement] = {
     "redis-blocking": in_redis.measure_blocking,
     "celery": with_celery.measure,
 }
-OF_DATABASES = {"enqueue", "lease", "backlog"}
-OF_REDIS = {name for name in MEASUREMENTS if name.startswith("redis-")} | {"celery"}
+SQL_ONLY = {"enqueue", "lease", "backlog"}
+REDIS_ONLY = {name for name in MEASUREMENTS if name.startswith("redis-")} | {"celery"}
 NEED_PEER = {"work", "fairness"}
 
 PROFILES = {
@@ -71,14 +71,13 @@ PROFILES = {
     "profile_lease": 500,
     "profile_worker": 2000,
 }
-"""Profiling functions of ``benchmarks.sites.vtrr``, and with how many jobs."""
+"""The number of jobs for each profiling function."""
 
 REDIS_PROFILES = {
     "profile_redis_lease": 1000,
     "profile_redis_enqueue": 1000,
     "profile_redis_bulk": 10_000,
 }
-"""Those of ``benchmarks.sites.in_redis``."""
 
 CELERY_PROFILE = "profile_celery"
 
@@ -87,11 +86,11 @@ def main() -> int:
     """Measure, print, and return the exit status."""
     options = _parse()
     signal.signal(signal.SIGTERM, _end)
-    began = time.monotonic()
+    started = time.monotonic()
     kinds = _usable(options.database)
     names = [name for name in options.names if name != "profile"]
     peer = _peer() if NEED_PEER.intersection(names) else None
-    figures: list[Figure] = []
+    results: list[Figure] = []
     failed: list[str] = []
     print(
         f"Python {platform.python_version()}, Django {django.__version__}, "
@@ -101,18 +100,18 @@ def main() -> int:
     with databases.databases() as made:
         for kind in kinds:
             for name in names:
-                if name in (OF_DATABASES if kind == "redis" else OF_REDIS):
+                if name in (SQL_ONLY if kind == "redis" else REDIS_ONLY):
                     continue
                 print(f"{kind}: {name} ...", flush=True)
                 try:
                     with _bench(kind, made, options, peer) as bench:
-                        figures += MEASUREMENTS[name](bench)
-                except AgentFailed as error:  # the figures of the others are worth printing
+                        results += MEASUREMENTS[name](bench)
+                except AgentFailed as error:  # Print the other results anyway.
                     failed.append(f"{kind}: {name}: {error}")
                     print(f"Failed: {failed[-1]}", flush=True)
-        if figures:
-            print(f"\n{table(figures)}\n\n{_summary(figures, time.monotonic() - began)}")
-        _profile(options, kinds, figures, made)
+        if results:
+            print(f"\n{table(results)}\n\n{_summary(results, time.monotonic() - started)}")
+        _profile(options, kinds, results, made)
     return 1 if failed else 0
 
 
@@ -120,7 +119,7 @@ def main() -> int:
 def _bench(
     kind: str, made: databases.Databases, options: argparse.Namespace, peer: Path | None
 ) -> Iterator[Bench]:
-    """Give one measurement what it needs: in Redis, a server that is as good as new."""
+    """Set up one benchmark. A Redis benchmark gets a new server."""
     with contextlib.ExitStack() as stack:
         url = stack.enter_context(databases.redis_server()) if kind == "redis" else None
         yield Bench(
@@ -164,7 +163,7 @@ def _parse() -> argparse.Namespace:
         options.scale = 0.01 if options.quick else 1.0
     known = [*MEASUREMENTS, "profile"]
     for given, allowed in ((options.names, known), (options.database, databases.KINDS)):
-        wrong = [one for one in given if one not in allowed]
+        wrong = [item for item in given if item not in allowed]
         if wrong:
             parser.error(f"{wrong[0]!r} is not one of: {', '.join(allowed)}")
     options.names = options.names or list(MEASUREMENTS)
@@ -190,13 +189,13 @@ def _peer() -> Path | None:
         return None
 
 
-def _summary(figures: Sequence[Figure], seconds: float) -> str:
-    judged = [figure for figure in figures if figure.verdict]
-    short = [figure for figure in judged if figure.verdict != "met"]
+def _summary(results: Sequence[Figure], seconds: float) -> str:
+    judged = [result for result in results if result.verdict]
+    short = [result for result in judged if result.verdict != "met"]
     lines = [f"{len(judged) - len(short)} of {len(judged)} targets met in {seconds:.0f} s."]
     lines += [
-        f"Missed: {figure.what} on {figure.database}: {figure.ratio:.2f}, target {figure.target}"
-        for figure in short
+        f"Missed: {result.what} on {result.database}: {result.ratio:.2f}, target {result.target}"
+        for result in short
     ]
     return "\n".join(lines)
 
@@ -204,11 +203,11 @@ def _summary(figures: Sequence[Figure], seconds: float) -> str:
 def _profile(
     options: argparse.Namespace,
     kinds: Sequence[str],
-    figures: Sequence[Figure],
+    results: Sequence[Figure],
     made: databases.Databases,
 ) -> None:
-    """Print the profiles asked for, or else those of what fell short."""
-    wanted = {(f.database, f.profile) for f in figures if f.verdict == "SHORT" and f.profile}
+    """Print the requested profiles, and those of benchmarks that missed their targets."""
+    wanted = {(f.database, f.profile) for f in results if f.verdict == "SHORT" and f.profile}
     if "profile" in options.names:
         wanted |= {(kind, name) for kind in kinds for name in _profiles_of(kind)}
     for kind, name in sorted(wanted):
@@ -229,7 +228,7 @@ def _profile_one(bench: Bench, name: str) -> str:
 
 
 def _end(*args: object) -> NoReturn:
-    sys.exit(143)  # through every ``finally``: databases are dropped
+    sys.exit(143)  # This runs the finally blocks that drop the databases.
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Processes that do what is measured; this one only tells them when, and writes it down."""
+"""Run the measured code in child processes."""
 
 from __future__ import annotations
 
@@ -14,36 +14,25 @@ from benchmarks.peers import ROOT
 
 
 class AgentFailed(Exception):
-    """An agent raised, or ended."""
+    """A child process raised an exception or exited."""
 
 
 def environment(site: str, databases: dict[str, Any], **settings: Any) -> dict[str, str]:
-    """Return the environment of a process that has Django set up for one site.
-
-    Args:
-        site: module of ``benchmarks.sites``.
-        databases: its ``DATABASES``.
-        settings: ``vtrr``, ``celery`` and ``more``; see :class:`Agent`.
-    """
-    told = {"site": site, "databases": databases}
-    told |= {name: settings.get(name) or {} for name in ("vtrr", "celery", "more")}
+    """Return the environment variables for a child process. See :class:`Agent`."""
+    config = {"site": site, "databases": databases}
+    config |= {name: settings.get(name) or {} for name in ("vtrr", "celery", "more")}
     return {
         **os.environ,
         "DJANGO_SETTINGS_MODULE": "benchmarks.sites.settings",
-        "VTRR_BENCH": json.dumps(told),
+        "VTRR_BENCH": json.dumps(config),
     }
 
 
 class Agent:
-    """A process with Django set up for one site; its functions are called one at a time.
+    """A Django process that calls the functions of one module in ``benchmarks.sites``.
 
-    Args:
-        site: module of ``benchmarks.sites``.
-        databases: its ``DATABASES``.
-        interpreter: Python of its environment; None: this one's.
-        vtrr: its ``VTRR`` setting.
-        celery: its settings of Celery, without ``CELERY_``.
-        more: whatever else the site asks for, as ``settings.MORE``.
+    ``databases``, ``vtrr`` and ``more`` become settings. The keys of ``celery`` get a ``CELERY_``
+    prefix.
     """
 
     def __init__(
@@ -86,27 +75,23 @@ class Agent:
                 pipe.close()
 
     def call(self, function: str, **arguments: Any) -> Any:
-        """Call a function of the site and return what it returns.
-
-        Raises:
-            AgentFailed: the function raised; its traceback is on standard error.
-        """
+        """Call one of the site's functions and return its result."""
         self.start(function, **arguments)
         return self.result()
 
     def start(self, function: str, **arguments: Any) -> None:
-        """Begin a call; :meth:`result` must follow."""
+        """Start a call without waiting for its :meth:`result`."""
         assert self._process.stdin is not None  # noqa: S101 - for the type checker
         self._process.stdin.write(json.dumps([function, arguments]) + "\n")
         self._process.stdin.flush()
 
     def result(self) -> Any:
-        """Wait for the end of the call begun last and return what it returned."""
+        """Wait for the current call and return its result."""
         assert self._process.stdout is not None  # noqa: S101 - for the type checker
         line = self._process.stdout.readline()
         if not line:
             raise AgentFailed(f"the process of {self.site} ended with {self._process.wait()}")
-        answer = json.loads(line)
-        if "error" in answer:
-            raise AgentFailed(f"{self.site}: {answer['error']}")
-        return answer["result"]
+        reply = json.loads(line)
+        if "error" in reply:
+            raise AgentFailed(f"{self.site}: {reply['error']}")
+        return reply["result"]

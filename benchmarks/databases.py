@@ -1,7 +1,4 @@
-"""The databases of one run: made for it, removed with it.
-
-Where the servers are is what the tests are told: see ``tests/services.py``.
-"""
+"""Temporary databases on the servers that ``tests/services.py`` configures."""
 
 from __future__ import annotations
 
@@ -18,7 +15,7 @@ from tests import own_redis, services
 
 KINDS = ("sqlite", "postgres", "mariadb", "redis")
 
-# What Django's documentation advises for production. Both sides of every comparison get it.
+# Both sides of every comparison use these production settings.
 _SQLITE: dict[str, Any] = {
     "ENGINE": "django.db.backends.sqlite3",
     "OPTIONS": {
@@ -30,7 +27,7 @@ _SQLITE: dict[str, Any] = {
 
 
 def why_missing(kind: str) -> str | None:
-    """Return why databases of this kind cannot be used; None: they can."""
+    """Return why this kind of database is unavailable, or None."""
     if kind == "redis":
         return _why_no_redis()
     return None if kind == "sqlite" else services.why_missing(kind)
@@ -41,13 +38,13 @@ def _why_no_redis() -> str | None:
         if importlib.util.find_spec(module) is None:
             return f"{module} is not installed; pip install --group dev"
     if shutil.which(own_redis.PROGRAM) is None:
-        return f"no {own_redis.PROGRAM} on the PATH: a server of its own is started for it"
+        return f"{own_redis.PROGRAM} is not on the PATH"
     return None
 
 
 @contextlib.contextmanager
 def redis_server() -> Iterator[str]:
-    """Start a Redis that nobody else uses; give its URL. Nothing is written to disk."""
+    """Start a private Redis server without persistence, and yield its URL."""
     server = own_redis.OwnRedis()
     try:
         yield server.url()
@@ -56,20 +53,14 @@ def redis_server() -> Iterator[str]:
 
 
 class Databases:
-    """Makes fresh databases and drops them all at the end.
-
-    Connections are kept open (``CONN_MAX_AGE=None``), for both sides alike.
-    """
+    """Creates temporary databases. All use persistent connections."""
 
     def __init__(self) -> None:
         self._folder = Path(tempfile.mkdtemp(prefix="vtrr-bench-"))
         self._made: list[tuple[str, str]] = []
 
     def new(self, kind: str) -> dict[str, Any]:
-        """Return an entry for ``DATABASES``: an empty database of this kind.
-
-        For ``redis`` one of SQLite, for the history.
-        """
+        """Create a database and return its settings. Redis gets SQLite for its history."""
         kind = "sqlite" if kind == "redis" else kind
         name = f"vtrr_bench_{os.getpid()}_{len(self._made)}"
         self._made.append((kind, name))
@@ -85,13 +76,13 @@ class Databases:
         for kind, name in self._made:
             if kind != "sqlite":
                 force = " WITH (FORCE)" if kind == "postgres" else ""
-                with contextlib.suppress(Exception):  # the others still have their turn
+                with contextlib.suppress(Exception):  # Drop the others anyway.
                     _run_on_server(kind, f"DROP DATABASE IF EXISTS {name}{force}")
 
 
 @contextlib.contextmanager
 def databases() -> Iterator[Databases]:
-    """Give databases that are gone afterwards."""
+    """Yield a :class:`Databases` and drop its databases afterward."""
     made = Databases()
     try:
         yield made
@@ -102,7 +93,7 @@ def databases() -> Iterator[Databases]:
 def _run_on_server(kind: str, sql: str) -> None:
     at = services.SERVICES[kind].settings()
     if kind == "postgres":
-        import psycopg  # noqa: PLC0415 - only who measures PostgreSQL needs the driver
+        import psycopg  # noqa: PLC0415 - the driver is optional
 
         connection = psycopg.connect(
             host=at["HOST"],

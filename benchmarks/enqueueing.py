@@ -1,4 +1,4 @@
-"""Enqueueing, beside what Django itself needs to insert the same rows."""
+"""Compare enqueuing with inserting the same rows through Django's ORM."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queues in Redis: beside a bare round trip, vtrr-queue, and themselves with little to do."""
+"""Benchmarks of the Redis engine."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from benchmarks.peers import OLD, why_no_vtrr_queue
 PREFETCH = 10
 BULK = 10_000
 PAYLOAD_BYTES = 78
-MOST_BYTES = 450
-MOST_MILLISECONDS = 50
+MAX_BYTES = 450
+MAX_MILLISECONDS = 50
 
 
 def measure_lease(bench: Bench) -> Iterator[Figure]:
-    """Measure jobs leased and acked by one client, beside its bare round trips."""
+    """Compare leasing and acknowledging with bare round trips from the same client."""
     with bench.in_redis() as agent:
         agent.call("prepare")
         for batch in (1, PREFETCH, 100):
-            agent.call("cycle_beside_bare", batch=batch, blocks=2, size=100)  # warm up
+            agent.call("compare_with_round_trips", batch=batch, blocks=2, size=100)  # warm up
             pairs: list[Sequence[float]] = []
             for _ in bench.rounds(12, most=10):
-                pairs += agent.call("cycle_beside_bare", batch=batch, blocks=10, size=300)
+                pairs += agent.call("compare_with_round_trips", batch=batch, blocks=10, size=300)
             yield Figure(
                 database=bench.kind,
                 what=f"lease and ack, {batch} per call",
@@ -38,7 +38,7 @@ def measure_lease(bench: Bench) -> Iterator[Figure]:
 
 
 def measure_enqueue(bench: Bench) -> Iterator[Figure]:
-    """Measure enqueueing to a queue that Celery runs, beside vtrr-queue."""
+    """Compare enqueuing to a Celery queue with vtrr-queue."""
     if (reason := why_no_vtrr_queue()) is not None:
         print(f"Skipping {OLD}: {reason}")
         return
@@ -91,19 +91,21 @@ def measure_memory(bench: Bench) -> Iterator[Figure]:
                 ours=f"{taken:.0f} bytes",
                 other=theirs,
                 ratios=[taken],
-                target=Target(bound=MOST_BYTES, at="most"),
+                target=Target(bound=MAX_BYTES, at="most"),
             )
 
 
 def measure_backlog(bench: Bench) -> Iterator[Figure]:
-    """Measure a lease while very many jobs of very many tenants wait, beside one with few."""
+    """Compare the lease time in a large queue and a small one."""
     jobs, partitions = (100_000, 10_000) if bench.quick else (1_000_000, 100_000)
     with bench.in_redis() as agent:
         agent.call("prepare")
-        agent.call("fill_beside", jobs=jobs, partitions=partitions)
+        agent.call("fill_both", jobs=jobs, partitions=partitions)
         for n in (1, 10):
-            agent.call("lease_beside", rounds=20, n=n)  # warm up
-            rounds = [agent.call("lease_beside", rounds=50, n=n) for _ in bench.rounds(8, most=20)]
+            agent.call("compare_leases", rounds=20, n=n)  # warm up
+            rounds = [
+                agent.call("compare_leases", rounds=50, n=n) for _ in bench.rounds(8, most=20)
+            ]
             small, large = ([spent[name] for spent in rounds] for name in ("default", "large"))
             yield Figure(
                 database=bench.kind,
@@ -116,10 +118,9 @@ def measure_backlog(bench: Bench) -> Iterator[Figure]:
 
 
 def measure_blocking(bench: Bench) -> Iterator[Figure]:
-    """Measure the longest command of calls that have very much to do.
+    """Measure the longest Redis command during bulk operations.
 
-    What Redis measures is the time on the clock, and who shares the machine may have taken
-    it: the best of three counts.
+    Redis reports wall time, which other processes can inflate, so the best of three runs is used.
     """
     part = 10 if bench.quick else 1
     calls = (
@@ -137,7 +138,7 @@ def measure_blocking(bench: Bench) -> Iterator[Figure]:
                 ours=f"{took:.1f} ms",
                 other=name and f"a {name}",
                 ratios=[took],
-                target=Target(bound=MOST_MILLISECONDS, at="most"),
+                target=Target(bound=MAX_MILLISECONDS, at="most"),
             )
 
 

@@ -1,4 +1,4 @@
-"""Leasing and acking, and what a long backlog adds to a lease."""
+"""Measure leasing, and the effect of a large backlog."""
 
 from __future__ import annotations
 
@@ -31,17 +31,19 @@ def measure(bench: Bench) -> Iterator[Figure]:
 
 
 def measure_backlog(bench: Bench) -> Iterator[Figure]:
-    """Measure a lease while one tenant has very many ready jobs, beside one with 100 in all."""
+    """Compare the lease time with one tenant's large backlog and with 100 ready jobs."""
     heavy = 20_000 if bench.quick else 100_000
     databases = {name: bench.databases.new(bench.kind) for name in ("default", "large")}
     queues = {name: {"DATABASE": name} for name in databases}
     with Agent("vtrr", databases, vtrr={"QUEUES": queues}) as agent:
         agent.call("prepare")
-        agent.call("fill_beside", tenants=OTHERS, heavy=heavy)
-        agent.call("lease_beside", rounds=10, n=1)  # warm up
+        agent.call("fill_both", tenants=OTHERS, heavy=heavy)
+        agent.call("compare_leases", rounds=10, n=1)  # warm up
         for n, share in ((1, 1), (10, 1), (1, OTHERS)):
             agent.call("set_heavy_share", share=share)
-            rounds = [agent.call("lease_beside", rounds=20, n=n) for _ in bench.rounds(7, most=20)]
+            rounds = [
+                agent.call("compare_leases", rounds=20, n=n) for _ in bench.rounds(7, most=20)
+            ]
             small, large = ([spent[name] for spent in rounds] for name in databases)
             yield Figure(
                 database=bench.kind,

@@ -1,4 +1,4 @@
-"""What is measured becomes a figure, and figures become a table."""
+"""The configuration of a benchmark, its results and their table."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ VTRR_SETTINGS: dict[str, Any] = {
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Target:
-    """What a ratio has to be."""
+    """The required bound for a ratio."""
 
     bound: float
     at: Literal["least", "most"] = "least"
@@ -35,18 +35,12 @@ class Target:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Figure:
-    """One line of the table.
+    """One row of the table.
 
     Attributes:
-        database: kind of database.
-        what: what was measured.
-        ours: our side, as text.
-        other: the side it is compared with, as text; ``""``: none.
-        ratios: one for each pair of runs; their median counts. Where there is nothing to
-            compare with: the figure itself, and its target.
-        target: what the median has to be; None: it is only for information.
-        profile: function of ``benchmarks.sites.vtrr``, or for Redis of
-            ``benchmarks.sites.in_redis``, that shows where the time goes.
+        ratios: One ratio per pair of runs, or the value itself if there is no peer.
+        target: The bound for the median ratio, if any.
+        profile: The site function that profiles this benchmark.
     """
 
     database: str
@@ -64,7 +58,7 @@ class Figure:
 
     @property
     def spread(self) -> str:
-        """Between which ratios the middle half of the pairs lies."""
+        """The interquartile range of the ratios."""
         if len(self.ratios) < 2:
             return ""
         low, _, high = quantiles(self.ratios, n=4, method="inclusive")
@@ -80,16 +74,14 @@ class Figure:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Bench:
-    """What a measurement gets.
+    """The configuration of one benchmark.
 
     Attributes:
-        kind: of the databases, or ``redis``: then the history is in SQLite.
-        databases: makes them.
-        quick: whether a rough answer will do.
-        peer: interpreter of the peer's environment; None: it is missing.
-        redis: URL of the Redis server of this run; None: it is not measured.
-        scale: how much the admin's pages are measured over, of what is demanded.
-        page: what is in the names of the pages that are measured.
+        kind: The database type, or ``redis``.
+        peer: The Python interpreter that has the peer installed, if any.
+        redis: The Redis URL, if ``kind`` is ``redis``.
+        scale: The fraction of the full data set for the admin pages.
+        page: Only pages with this text in their names are measured.
     """
 
     kind: str
@@ -128,9 +120,9 @@ class Bench:
         return Agent("tasks_db", {"default": database}, interpreter=self.peer)
 
     def rounds(self, seconds: float, most: int, least: int = 3) -> Iterator[int]:
-        """Count rounds: ``least`` of them, then up to ``most`` while ``seconds`` last.
+        """Yield ``least`` round numbers, then up to ``most`` until ``seconds`` have passed.
 
-        With ``quick`` a sixth of the time, and one round at least.
+        A quick run takes a sixth of the time, and at least one round.
         """
         if self.quick:
             seconds, least = seconds / 6, 1
@@ -146,18 +138,18 @@ def rate(per_second: float) -> str:
     return f"{per_second:,.0f}/s"
 
 
-def table(figures: Sequence[Figure]) -> str:
-    """Return the figures as text, one line each."""
+def table(results: Sequence[Figure]) -> str:
+    """Format the results as a table."""
     head = ("database", "measured", "vtrr-django", "compared with", "ratio", "", "target", "")
     rows = [head]
-    for figure in figures:
-        ratio = "" if figure.ratio is None else f"{figure.ratio:.2f}"
-        target = "" if figure.target is None else str(figure.target)
-        spread = f"({figure.spread})" if figure.spread else ""
+    for result in results:
+        ratio = "" if result.ratio is None else f"{result.ratio:.2f}"
+        target = "" if result.target is None else str(result.target)
+        spread = f"({result.spread})" if result.spread else ""
         rows.append(
             (
-                *(figure.database, figure.what, figure.ours, figure.other),
-                *(ratio, spread, target, figure.verdict),
+                *(result.database, result.what, result.ours, result.other),
+                *(ratio, spread, target, result.verdict),
             )
         )
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]

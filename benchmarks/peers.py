@@ -1,7 +1,4 @@
-"""The peers: django-tasks-db in an environment of its own, vtrr-queue in the app's.
-
-What the one needs never meets what the app needs; the other needs the same.
-"""
+"""The libraries to compare with. django-tasks-db gets a separate virtual environment."""
 
 from __future__ import annotations
 
@@ -29,7 +26,7 @@ class PeerMissing(Exception):
 
 
 def why_no_vtrr_queue() -> str | None:
-    """Return why vtrr-queue cannot be measured; None: it can."""
+    """Return why vtrr-queue is unavailable, or None."""
     if importlib.util.find_spec("vtrr_queue") is not None:
         found = metadata.version("vtrr-queue")
         return None if found == OLD.split()[1] else f"expected {OLD}, got {found}"
@@ -39,12 +36,9 @@ def why_no_vtrr_queue() -> str | None:
 
 
 def python() -> Path:
-    """Return the interpreter of the peer's environment, which is made when it is not there.
+    """Return the peer's interpreter, creating its environment if necessary.
 
-    It has the same Python, the same Django and the same database drivers as this one.
-
-    Raises:
-        PeerMissing: pip failed, for want of a network perhaps.
+    It has the same versions of Python, Django and the database drivers as this one.
     """
     wanted = _requirements()
     home = CACHE / f"python-{sys.version_info[0]}.{sys.version_info[1]}"

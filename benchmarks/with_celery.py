@@ -1,4 +1,4 @@
-"""No-op jobs through a prefork Celery worker of 2: plain Celery's tasks, ours, vtrr-queue's."""
+"""Compare no-op jobs on two prefork processes with plain Celery and vtrr-queue."""
 
 from __future__ import annotations
 
@@ -24,19 +24,14 @@ from benchmarks.peers import OLD, ROOT, why_no_vtrr_queue
 PROCESSES = 2
 MAX_CONCURRENCY = 8
 TENANTS = 20
-PATIENCE = 120.0
-"""Seconds within which a round has to be over."""
+TIMEOUT = 120.0
 
 
 @dataclass(slots=True)
-class Spent:
-    """What one round took.
+class Timings:
+    """The timings of one round, in seconds.
 
-    Attributes:
-        enqueued: seconds until all jobs were enqueued, while the worker stood still.
-        worked: seconds from then until the last job had ended.
-        cpu: seconds of processor time of the worker's parent, its pool, and Redis.
-        commands: what Redis was told for each job.
+    ``cpu`` has the worker's parent, its pool and Redis. ``commands`` lists Redis calls per job.
     """
 
     enqueued: float = 0.0
@@ -46,17 +41,9 @@ class Spent:
 
 
 class Side:
-    """Somebody's Celery worker, and the process that enqueues for it.
+    """A Celery worker and its producer. ``name`` is ``plain``, ``ours`` or ``vtrr_queue``.
 
-    The worker stands still (``SIGSTOP``) except while it is measured, so that the sides do
-    not meet.
-
-    Args:
-        bench: of the run.
-        name: ``plain``, ``ours`` or ``vtrr_queue``.
-        db: number of its Redis database, of broker and store alike.
-        drain: ``DRAIN_SECONDS``.
-        profile: whether pool processes are profiled.
+    The worker is suspended while other sides are measured. ``db`` is its Redis database number.
     """
 
     def __init__(
@@ -72,19 +59,19 @@ class Side:
             "MAX_CONCURRENCY": MAX_CONCURRENCY,
             "DRAIN_SECONDS": drain,
         }
-        told: dict[str, Any] = {
+        config: dict[str, Any] = {
             "vtrr": {"QUEUES": {"ours": ours}},
             "celery": {
                 "broker_url": url,
                 "broker_connection_retry_on_startup": True,
                 "task_ignore_result": True,
             },
-            "more": {"side": name, "tally": str(self._folder / "tally")},
+            "more": {"side": name, "counter": str(self._folder / "counter")},
         }
         if profile:
-            told["more"]["profile"] = str(self._folder / "profile")
+            config["more"]["profile"] = str(self._folder / "profile")
         databases = {"default": bench.databases.new("sqlite")}
-        self._agent = Agent("with_celery", databases, **told)
+        self._agent = Agent("with_celery", databases, **config)
         self._agent.call("prepare")
         with (self._folder / "log").open("wb") as log:
             self._worker = subprocess.Popen(  # noqa: S603 - our own interpreter and module
@@ -95,7 +82,7 @@ class Side:
                     *("--hostname", f"{name}-{drain:g}@benchmark"),
                 ],
                 cwd=ROOT,
-                env=environment("with_celery", databases, **told),
+                env=environment("with_celery", databases, **config),
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
@@ -118,17 +105,17 @@ class Side:
             print((self._folder / "log").read_text()[-2000:], file=sys.stderr)
         shutil.rmtree(self._folder, ignore_errors=True)
 
-    def run(self, jobs: int) -> Spent:
-        """Enqueue so many jobs, then have the worker run them."""
-        spent = Spent()
-        began = time.perf_counter()
+    def run(self, jobs: int) -> Timings:
+        """Enqueue jobs, then resume the worker until they have run."""
+        spent = Timings()
+        started = time.perf_counter()
         self._agent.call("fill", n=jobs, tenants=TENANTS)
-        spent.enqueued = time.perf_counter() - began
+        spent.enqueued = time.perf_counter() - started
         before = self._cpu()
-        began_at = time.time()
+        started_at = time.time()
         os.killpg(self._worker.pid, signal.SIGCONT)
         try:
-            spent.worked = self._agent.call("wait", n=jobs, patience=PATIENCE) - began_at
+            spent.worked = self._agent.call("wait", n=jobs, timeout=TIMEOUT) - started_at
         finally:
             os.killpg(self._worker.pid, signal.SIGSTOP)
         spent.cpu = {name: used - before[name] for name, used in self._cpu().items()}
@@ -138,21 +125,21 @@ class Side:
     def _cpu(self) -> dict[str, float]:
         parent = self._worker.pid
         try:
-            told = Path(f"/proc/{parent}/task/{parent}/children").read_text()
+            children = Path(f"/proc/{parent}/task/{parent}/children").read_text()
         except OSError:  # not Linux
             return {}
         return {
             "parent": _cpu_of(parent),
-            "pool": sum(_cpu_of(int(child)) for child in told.split()),
+            "pool": sum(_cpu_of(int(child)) for child in children.split()),
             "Redis": _cpu_of(self._agent.call("server_pid")),
         }
 
     def profile(self, jobs: int) -> str:
-        """Have the worker run so many jobs and end; return where the pool's time went."""
+        """Run jobs, stop the worker and return its pool's profile."""
         self.run(jobs)
         os.killpg(self._worker.pid, signal.SIGCONT)
         self._worker.terminate()
-        self._worker.wait(PATIENCE)
+        self._worker.wait(TIMEOUT)
         return str(self._agent.call("read_profile", n=jobs))
 
 
@@ -162,12 +149,10 @@ def _cpu_of(pid: int) -> float:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """Measure no-op jobs end to end: from the first enqueue to the end of the last job.
+    """Measure no-op jobs from the first enqueue until the last job finishes.
 
-    A round enqueues the jobs while the worker stands still, then lets it run: the times add
-    up to the end-to-end rate, and the worker's alone is a line of its own. Plain Celery's
-    jobs are enqueued one by one, there is no other way; ours and vtrr-queue's in one call
-    for each of 20 tenants.
+    Jobs are enqueued while the worker is suspended. Plain Celery sends them one at a time. The
+    others use one call for each of 20 tenants.
     """
     jobs = 500 if bench.quick else 2000
     why_not = why_no_vtrr_queue()
@@ -188,22 +173,22 @@ def measure(bench: Bench) -> Iterator[Figure]:
         }
         for side in sides.values():
             side.run(100)  # warm up
-        rounds: list[dict[str, Spent]] = []
+        rounds: list[dict[str, Timings]] = []
         for number in bench.rounds(90, most=7):
             turn = list(sides) if number % 2 else list(reversed(sides))
             rounds.append({label: sides[label].run(jobs) for label in turn})
-    yield from _figures(bench.kind, jobs, rounds)
+    yield from _results(bench.kind, jobs, rounds)
 
 
-def _figures(kind: str, jobs: int, rounds: list[dict[str, Spent]]) -> Iterator[Figure]:
+def _results(kind: str, jobs: int, rounds: list[dict[str, Timings]]) -> Iterator[Figure]:
     names = {"ours": "vtrr-django", "drain": "DRAIN_SECONDS=1", "theirs": OLD}
     targets = {"ours": Target(bound=1), "drain": Target(bound=3)}
     for label in [name for name in names if name in rounds[0]]:
         total = {
-            side: [one[side].enqueued + one[side].worked for one in rounds]
+            side: [timings[side].enqueued + timings[side].worked for timings in rounds]
             for side in (label, "plain")
         }
-        worked = {side: [one[side].worked for one in rounds] for side in (label, "plain")}
+        worked = {side: [timings[side].worked for timings in rounds] for side in (label, "plain")}
         for what, spent, target in (
             ("end to end", total, targets.get(label)),
             ("the worker alone", worked, None),
@@ -219,16 +204,16 @@ def _figures(kind: str, jobs: int, rounds: list[dict[str, Spent]]) -> Iterator[F
             )
     for label in rounds[0]:
         cpu = {
-            name: 1e6 * median(one[label].cpu[name] for one in rounds) / jobs
+            name: 1e6 * median(timings[label].cpu[name] for timings in rounds) / jobs
             for name in rounds[0][label].cpu
         }
-        told = ", ".join(f"{name} {used:,.0f}" for name, used in cpu.items())
-        print(f"  {names.get(label, 'plain Celery')}: CPU us per job: {told}")
+        usage = ", ".join(f"{name} {used:,.0f}" for name, used in cpu.items())
+        print(f"  {names.get(label, 'plain Celery')}: CPU us per job: {usage}")
         print(f"    {rounds[-1][label].commands}")
 
 
 def profile(bench: Bench) -> str:
-    """Return where the time of pool processes goes, without drain."""
+    """Profile the pool's processes without ``DRAIN_SECONDS``."""
     with Side(bench, "ours", 0, profile=True) as side:
         side.run(100)
         return side.profile(1000)

@@ -1,4 +1,4 @@
-"""Jobs from their enqueue to their end, with one worker process, beside django-tasks-db."""
+"""Compare the throughput and fairness of one worker process with django-tasks-db."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
 
 
 def _warm_up(bench: Bench, ours: Agent, peer: Agent) -> int:
-    """Run a few jobs on both sides; return how many a round can have in good time."""
+    """Warm up both sides, and return a suitable number of jobs per round."""
     for agent in (ours, peer):
         agent.call("prepare")
         agent.call("end_to_end", n=50)
@@ -75,10 +75,9 @@ def _rate(pairs: list[Any], side: int, what: str, jobs: int) -> str:
 
 
 def measure_fairness(bench: Bench) -> Iterator[Figure]:
-    """Measure how long a light tenant waits beside a heavy one, and under first-in first-out.
+    """Measure a light tenant's wait behind a heavy tenant, and compare it with FIFO.
 
-    Real jobs that sleep, a real worker, another process that enqueues the light tenant's
-    jobs meanwhile.
+    A second process enqueues the light tenant's jobs while the worker runs.
     """
     if bench.peer is None:
         return
@@ -94,7 +93,7 @@ def measure_fairness(bench: Bench) -> Iterator[Figure]:
             worker.start("work_timed_jobs")
             producer.call("trickle", n=light_jobs, pause=PAUSE, seconds=JOB_SECONDS)
             worker.result()
-            # What the light tenant sent last may have come when the worker had gone.
+            # The light tenant's last jobs may have arrived after the worker stopped.
             waits[side] = worker.call("work_timed_jobs")["waits"]
     for what, percent in (("p50", 50), ("p99", 99)):
         light = {side: _percentile(waits[side]["light"], percent) for side in waits}

@@ -1,4 +1,4 @@
-"""A measured process: answers calls, one JSON line each, until standard input ends."""
+"""The child process. It reads calls and writes results as JSON lines."""
 
 from __future__ import annotations
 
@@ -14,21 +14,20 @@ from django.conf import settings
 
 
 def main() -> None:
-    """Set Django up, then answer."""
-    answers = os.fdopen(os.dup(1), "w")
-    os.dup2(2, 1)  # whatever a command prints must not look like an answer
+    replies = os.fdopen(os.dup(1), "w")
+    os.dup2(2, 1)  # Keep the output of commands out of the results.
     django.setup()
     site = importlib.import_module(f"benchmarks.sites.{settings.SITE}")
     for line in sys.stdin:
         function, arguments = json.loads(line)
-        answer: dict[str, Any]
+        reply: dict[str, Any]
         try:
-            answer = {"result": getattr(site, function)(**arguments)}
-        except Exception as error:  # noqa: BLE001 - the caller is told
+            reply = {"result": getattr(site, function)(**arguments)}
+        except Exception as error:  # noqa: BLE001 - it is returned to the parent
             traceback.print_exc()
-            answer = {"error": f"{type(error).__name__}: {error}"}
-        answers.write(json.dumps(answer) + "\n")
-        answers.flush()
+            reply = {"error": f"{type(error).__name__}: {error}"}
+        replies.write(json.dumps(reply) + "\n")
+        replies.flush()
 
 
 main()

@@ -1,4 +1,4 @@
-"""What both sides do alike."""
+"""Helpers that both sides of a comparison use."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ waits: dict[str, list[float]] = {}
 
 
 def no_op() -> None:
-    """Be the smallest job."""
+    """Do nothing."""
 
 
 def timed_job(tenant: str, sent_at: float, seconds: float) -> None:
-    """Note how long this job waited, then take some time."""
+    """Record how long this job waited, then sleep."""
     waits.setdefault(tenant, []).append(time.time() - sent_at)
     time.sleep(seconds)
 
 
 def prepare() -> None:
-    """Make the tables in every database of this process."""
+    """Migrate every database."""
     for alias in connections:
         call_command("migrate", database=alias, verbosity=0, interactive=False)
 
 
 def empty_tables() -> None:
-    """Empty every table of the app, and give the space back."""
+    """Truncate every table."""
     for alias in connections:
         connection = connections[alias]
         tables = [model._meta.db_table for model in apps.get_models()]
@@ -48,7 +48,7 @@ def empty_tables() -> None:
 
 
 def gather_statistics() -> None:
-    """Have the database look at its tables, as one in use has done long since."""
+    """Update the query planner's statistics."""
     for alias in connections:
         connection = connections[alias]
         tables = [model._meta.db_table for model in apps.get_models()]
@@ -61,7 +61,7 @@ def gather_statistics() -> None:
 
 
 def megabytes() -> float:
-    """Return the memory of this process that is in RAM, in MB; 0 where it cannot be told."""
+    """Return this process's resident memory in MB, or 0 if it is unknown."""
     try:
         lines = Path("/proc/self/status").read_text().splitlines()
     except OSError:
@@ -73,7 +73,7 @@ def megabytes() -> float:
 
 
 def profiled(work: Callable[[], object], jobs: int) -> str:
-    """Return where the time of ``work`` goes, which handles so many jobs."""
+    """Profile ``work`` and report the time per job."""
     profile = cProfile.Profile()
     profile.runcall(work)
     return top(pstats.Stats(profile), jobs)
@@ -97,12 +97,12 @@ def top(profile: pstats.Stats, jobs: int, functions: int = 22) -> str:
 
 def commands_per_job(server: Any, jobs: int) -> str:
     """Return what Redis has done since its statistics were reset: calls and time per job."""
-    told = {
-        name.removeprefix("cmdstat_"): one
-        for name, one in server.info("commandstats").items()
-        if one["calls"] * 20 >= jobs
+    info = {
+        name.removeprefix("cmdstat_"): item
+        for name, item in server.info("commandstats").items()
+        if item["calls"] * 20 >= jobs
     }
-    rows = sorted(told.items(), key=lambda row: -row[1]["usec"])
+    rows = sorted(info.items(), key=lambda row: -row[1]["usec"])
     return "Redis, calls and us per job: " + ", ".join(
-        f"{name} {one['calls'] / jobs:.2f} {one['usec'] / jobs:.0f}" for name, one in rows
+        f"{name} {item['calls'] / jobs:.2f} {item['usec'] / jobs:.0f}" for name, item in rows
     )

@@ -1,7 +1,6 @@
-"""Queues in Redis, and vtrr-queue beside them, on one server of their own.
+"""Redis queues and vtrr-queue on a private server.
 
-Queues ``default`` and ``large`` are run by ``vtrr_worker``, so that nothing is sent to a
-broker; ``ours`` is run by Celery, like vtrr-queue's.
+The queues ``default`` and ``large`` don't use a broker. ``ours`` uses Celery, like vtrr-queue.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
 
 try:
     from vtrr_queue import VTRRQueue
-except ImportError:  # benchmarks.peers says why, and asks for nothing of it
+except ImportError:  # The comparisons with it are skipped.
     VTRRQueue = None
 
 __all__ = ["prepare"]
@@ -35,7 +34,7 @@ app.config_from_object("django.conf:settings", namespace="CELERY")
 default, large, ours = map(get_queue, ("default", "large", "ours"))
 server = redis.Redis.from_url(settings.CELERY_BROKER_URL, socket_timeout=60)
 TASK_NAME = "shop.tasks.process"
-"""A name as projects have them, for jobs that nobody runs: it takes memory too."""
+"""A name of typical length, because it adds to each job's memory."""
 
 WORKER_ID = "benchmark"
 
@@ -45,7 +44,7 @@ def one_argument(self: Any, number: int) -> None:
 
 
 def their_one_argument(self: Any, number: int) -> None:
-    """Do as little: a Celery app knows one task by each name."""
+    """Do nothing. Celery needs a separate name for this task."""
 
 
 their_one_argument.__module__, _, their_one_argument.__name__ = TASK_NAME.rpartition(".")
@@ -62,19 +61,19 @@ if VTRRQueue is not None:
 
 
 def _empty() -> None:
-    """Empty the server; what a million jobs took is freed before anything is measured."""
+    """Flush the server and wait until its memory is freed."""
     server.flushall(asynchronous=True)
     while True:
-        told: Any = server.info("memory")
-        if not told["lazyfree_pending_objects"]:
+        info: Any = server.info("memory")
+        if not info["lazyfree_pending_objects"]:
             return
         time.sleep(0.1)
 
 
 def _timed(work: Callable[[], object]) -> float:
-    began = time.perf_counter()
+    started = time.perf_counter()
     work()
-    return time.perf_counter() - began
+    return time.perf_counter() - started
 
 
 # -- leasing ---------------------------------------------------------------------------
@@ -91,20 +90,14 @@ def _ack_and_lease(leased: list[LeasedJob], n: int) -> list[LeasedJob]:
 def _jobs(count: int, partitions: int, payload: str = '{"args":[1],"kwargs":{}}') -> list[NewJob]:
     return [
         NewJob(
-            id=one, task_name=TASK_NAME, payload=payload, partition_key=f"tenant {n % partitions}"
+            id=item, task_name=TASK_NAME, payload=payload, partition_key=f"tenant {n % partitions}"
         )
-        for n, one in enumerate(new_job_ids(count))
+        for n, item in enumerate(new_job_ids(count))
     ]
 
 
-def cycle_beside_bare(batch: int, blocks: int, size: int) -> list[tuple[float, float]]:
-    """Time blocks of ``size`` jobs leased and acked, and of ``size`` bare scripts, in turn.
-
-    Both by the same client; each call of ours acks the batch before and leases the next.
-
-    Returns:
-        Seconds of either for each block.
-    """
+def compare_with_round_trips(batch: int, blocks: int, size: int) -> list[tuple[float, float]]:
+    """Time alternating blocks of lease-and-ack calls and empty scripts on the same client."""
     _empty()
     default.engine.enqueue(_jobs((blocks + 1) * size, 20), {})
     client = default.engine.commands.client  # type: ignore[attr-defined]
@@ -136,23 +129,16 @@ def cycle_beside_bare(batch: int, blocks: int, size: int) -> list[tuple[float, f
 
 
 def _set_brokers(waiting: int) -> None:
-    """Have so many triggers wait in the broker on either side."""
+    """Put this number of triggers in both brokers."""
     server.delete("ours", "theirs")
     for name in ("ours", "theirs") if waiting else ():
         server.lpush(name, *["a trigger"] * waiting)
 
 
 def enqueue_singly(blocks: int, size: int, *, waiting: bool) -> list[tuple[float, float]]:
-    """Time blocks of calls with one job, ours and vtrr-queue's in turn.
+    """Time alternating blocks of single enqueues here and in vtrr-queue.
 
-    Args:
-        blocks: how many of each.
-        size: calls in a block.
-        waiting: whether ``MAX_CONCURRENCY`` triggers wait in the broker already, so that none
-            is sent; else each call finds it empty and sends one.
-
-    Returns:
-        Seconds of either for each block.
+    With ``waiting``, the broker is full and no trigger is sent. Otherwise, each call sends one.
     """
     _empty()
 
@@ -205,12 +191,12 @@ def bytes_per_job(n: int, partitions: int, bulk: int, payload_bytes: int) -> flo
         for partition in range(partitions):
             jobs = [
                 NewJob(
-                    id=one,
+                    id=item,
                     task_name=TASK_NAME,
                     payload=payload,
                     partition_key=f"tenant {partition}",
                 )
-                for one in new_job_ids(count)
+                for item in new_job_ids(count)
             ]
             for batch in [jobs] if bulk > 1 else [[job] for job in jobs]:
                 default.engine.enqueue(batch, {})
@@ -218,7 +204,7 @@ def bytes_per_job(n: int, partitions: int, bulk: int, payload_bytes: int) -> flo
 
 
 def their_bytes_per_job(n: int, partitions: int, payload_bytes: int) -> float:
-    """Return what one takes that vtrr-queue has stored, whose payload names the task too."""
+    """Return the memory per job in vtrr-queue, whose payload includes the task name."""
     _empty()
     _set_brokers(ours.config.max_concurrency)
     shortest = len('{"args": [""], "kwargs": {}}')
@@ -230,45 +216,45 @@ def their_bytes_per_job(n: int, partitions: int, payload_bytes: int) -> float:
 
 
 def _used_memory() -> int:
-    told: Any = server.info("memory")
-    # A hash table that grows is two, until all has moved; Redis goes on when it is idle.
+    info: Any = server.info("memory")
+    # Wait for Redis to finish rehashing, which temporarily uses two tables.
     while True:
         time.sleep(0.2)
         now: Any = server.info("memory")
-        if abs(now["used_memory"] - told["used_memory"]) < 4096:
+        if abs(now["used_memory"] - info["used_memory"]) < 4096:
             return int(now["used_memory"])
-        told = now
+        info = now
 
 
 # -- backlog ---------------------------------------------------------------------------
 
 
-def fill_beside(jobs: int, partitions: int) -> None:
-    """Have 1,000 jobs of 100 partitions wait in ``default``, and ``jobs`` in ``large``."""
+def fill_both(jobs: int, partitions: int) -> None:
+    """Enqueue 1,000 jobs for 100 tenants in ``default``, and ``jobs`` in ``large``."""
     _empty()
     default.engine.enqueue(_jobs(1000, 100), {})
     for _ in range(0, jobs, 100_000):
         large.engine.enqueue(_jobs(min(jobs, 100_000), partitions), {})
 
 
-def lease_beside(rounds: int, n: int) -> dict[str, list[float]]:
-    """Time leases of both queues in turn; what was leased is acked and replaced."""
+def compare_leases(rounds: int, n: int) -> dict[str, list[float]]:
+    """Time leases on both queues alternately, replacing each leased job."""
     spent: dict[str, list[float]] = {"default": [], "large": []}
     for turn in range(rounds):
         for queue in (default, large) if turn % 2 else (large, default):
-            began = time.perf_counter()
+            started = time.perf_counter()
             jobs = queue.lease(n)
-            spent[queue.name].append(time.perf_counter() - began)
+            spent[queue.name].append(time.perf_counter() - started)
             queue.finish_and_lease([_ack(job) for job in jobs], 0, worker_id=WORKER_ID)
             queue.engine.enqueue(
                 [
                     NewJob(
-                        id=one,
+                        id=item,
                         task_name=TASK_NAME,
                         payload='{"args":[1],"kwargs":{}}',
                         partition_key=job.partition_key,
                     )
-                    for one, job in zip(new_job_ids(len(jobs)), jobs, strict=True)
+                    for item, job in zip(new_job_ids(len(jobs)), jobs, strict=True)
                 ],
                 {},
             )
@@ -285,9 +271,9 @@ def _longest(act: Callable[[], object]) -> tuple[float, str]:
     server.slowlog_reset()
     act()
     entries: Any = server.slowlog_get(100_000)
-    took = [(one["duration"] / 1000, one["command"].split()[0].decode()) for one in entries]
-    # What was not logged took less than the least that is; reading the log is not ours.
-    return max((one for one in took if one[1] != "SLOWLOG"), default=(1.0, ""))
+    took = [(item["duration"] / 1000, item["command"].split()[0].decode()) for item in entries]
+    # A command that is not in the log took less than 1 ms.
+    return max((item for item in took if item[1] != "SLOWLOG"), default=(1.0, ""))
 
 
 def block_by_enqueue(n: int) -> tuple[float, str]:
@@ -362,7 +348,7 @@ def profile_redis_bulk(n: int) -> str:
 
 
 def _with_commands(jobs: int, profile: Callable[[], str]) -> str:
-    """Return a profile, and below it what Redis did meanwhile for each job."""
+    """Return a profile, followed by the Redis commands per job."""
     server.config_resetstat()
-    told = profile()
-    return f"{told}\n{common.commands_per_job(server, jobs)}"
+    info = profile()
+    return f"{info}\n{common.commands_per_job(server, jobs)}"

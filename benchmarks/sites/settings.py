@@ -12,17 +12,17 @@ import os
 
 from tests.services import install_mysql_driver
 
-_told = json.loads(os.environ["VTRR_BENCH"])
+_config = json.loads(os.environ["VTRR_BENCH"])
 
-SITE = _told["site"]
-DATABASES = _told["databases"]
+SITE = _config["site"]
+DATABASES = _config["databases"]
 if any(database["ENGINE"].endswith("mysql") for database in DATABASES.values()):
     install_mysql_driver()
 
 INSTALLED_APPS = ["django_tasks_db" if SITE == "tasks_db" else "vtrr_django"]
-VTRR = _told["vtrr"]
-MORE = _told["more"]
-globals().update({f"CELERY_{name.upper()}": value for name, value in _told["celery"].items()})
+VTRR = _config["vtrr"]
+MORE = _config["more"]
+globals().update({f"CELERY_{name.upper()}": value for name, value in _config["celery"].items()})
 TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
 
 if SITE == "pages":

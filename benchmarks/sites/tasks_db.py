@@ -28,13 +28,12 @@ def no_op() -> None:
 
 @task
 def timed_job(tenant: str, sent_at: float, seconds: float) -> None:
-    """Note how long this job waited, then take some time."""
     common.timed_job(tenant, sent_at, seconds)
 
 
 def _work() -> float:
     """Run the worker until nothing waits, as fast as it can; return the seconds it took."""
-    began = time.perf_counter()
+    started = time.perf_counter()
     call_command(
         "db_worker",
         batch=True,
@@ -43,16 +42,16 @@ def _work() -> float:
         reload=False,
         verbosity=0,  # it logs no task
     )
-    return time.perf_counter() - began
+    return time.perf_counter() - started
 
 
 def end_to_end(n: int) -> dict[str, float]:
-    """Enqueue no-op jobs one by one, then work them off."""
+    """Enqueue no-op jobs one at a time, then run them."""
     common.empty_tables()
-    began = time.perf_counter()
+    started = time.perf_counter()
     for _ in range(n):
         no_op.enqueue()
-    enqueued = time.perf_counter() - began
+    enqueued = time.perf_counter() - started
     common.gather_statistics()
     return {"enqueue": enqueued, "work": _work(), "megabytes": common.megabytes()}
 
@@ -73,6 +72,6 @@ def trickle(n: int, pause: float, seconds: float) -> None:
 
 
 def work_timed_jobs() -> dict[str, Any]:
-    """Work everything off; return how long each tenant's jobs waited."""
+    """Run all jobs and return each tenant's wait times."""
     seconds = _work()
     return {"seconds": seconds, "waits": waits}

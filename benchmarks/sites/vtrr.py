@@ -1,4 +1,4 @@
-"""The app's side."""
+"""The measured operations of vtrr-django."""
 
 from __future__ import annotations
 
@@ -44,7 +44,6 @@ def one_argument(self: Any, number: int) -> None:
 
 @queue.task
 def timed_job(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
-    """Note how long this job waited, then take some time."""
     common.timed_job(tenant, sent_at, seconds)
 
 
@@ -52,7 +51,7 @@ def timed_job(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
 
 
 def _row(number: int, tenant: str) -> dict[str, Any]:
-    """Return the columns an enqueue fills, made the way a project would for itself."""
+    """Return the column values that an enqueue would insert."""
     now = time.time_ns() // 1000
     return {
         "id": str(uuid.uuid4()),
@@ -82,21 +81,15 @@ def _enqueue_to_idle(numbers: range) -> None:
 
 
 def _seconds(work: Callable[..., object], *arguments: Any) -> float:
-    began = time.perf_counter()
+    started = time.perf_counter()
     work(*arguments)
-    return time.perf_counter() - began
+    return time.perf_counter() - started
 
 
 def enqueue_singly(blocks: int, size: int, *, idle: bool = False) -> list[tuple[float, float]]:
-    """Time blocks of ``enqueue()`` and of ``create()`` in turn, on a fresh table.
+    """Time alternating blocks of ``enqueue()`` and ``create()`` on an empty table.
 
-    Args:
-        blocks: how many of each.
-        size: calls in a block.
-        idle: whether the partition has nothing else to run, instead of a backlog.
-
-    Returns:
-        Seconds of ``enqueue()`` and of ``create()`` for each block.
+    With ``idle``, each job's tenant has no backlog.
     """
     common.empty_tables()
     one_argument.enqueue(-1, partition_key="acme")
@@ -163,19 +156,19 @@ def cycle(batch: int, seconds: float) -> tuple[int, float, int]:
     with connection.execute_wrapper(count):
         leased = queue.finish_and_lease(list(map(_ack, leased)), batch, worker_id=WORKER_ID)[1]
     done = 0
-    began = now = time.perf_counter()
-    while leased and now - began < seconds:
+    started = now = time.perf_counter()
+    while leased and now - started < seconds:
         done += len(leased)
         leased = queue.finish_and_lease(list(map(_ack, leased)), batch, worker_id=WORKER_ID)[1]
         now = time.perf_counter()
-    return done, now - began, statements
+    return done, now - started, statements
 
 
 def _ack(job: LeasedJob) -> Outcome:
     return Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=0.001)
 
 
-def fill_beside(tenants: int, heavy: int) -> None:
+def fill_both(tenants: int, heavy: int) -> None:
     """Fill two databases: in ``default`` 100 jobs wait, in ``large`` one tenant has ``heavy``.
 
     In both, ``tenants`` other partitions have a job each.
@@ -199,18 +192,18 @@ def _task_of(name: str) -> Any:
     return get_queue(name).task(one_argument.function)
 
 
-def lease_beside(rounds: int, n: int) -> dict[str, list[float]]:
-    """Time leases on both databases in turn; what was leased is acked and replaced."""
+def compare_leases(rounds: int, n: int) -> dict[str, list[float]]:
+    """Time leases on both databases alternately, replacing each leased job."""
     spent: dict[str, list[float]] = {"default": [], "large": []}
     for turn in range(rounds):
         for name in ("default", "large") if turn % 2 else ("large", "default"):
-            one = get_queue(name)
-            began = time.perf_counter()
-            jobs = one.lease(n)
-            spent[name].append(time.perf_counter() - began)
+            item = get_queue(name)
+            started = time.perf_counter()
+            jobs = item.lease(n)
+            spent[name].append(time.perf_counter() - started)
             if len(jobs) < n:
                 raise RuntimeError(f"expected {n} jobs from {name}, got {len(jobs)}")
-            one.finish_and_lease([_ack(job) for job in jobs], 0, worker_id=WORKER_ID)
+            item.finish_and_lease([_ack(job) for job in jobs], 0, worker_id=WORKER_ID)
             for job in jobs:
                 _task_of(name).enqueue(0, partition_key=job.partition_key)
     return spent
@@ -221,21 +214,21 @@ def lease_beside(rounds: int, n: int) -> dict[str, list[float]]:
 
 def _work() -> float:
     """Run the worker until nothing waits; return the seconds it took."""
-    began = time.perf_counter()
+    started = time.perf_counter()
     if "vtrr_worker" in get_commands():
         call_command("vtrr_worker", "--burst", "--queue", "default", verbosity=0)
     else:
         queue.worker(concurrency=1).run_burst()
-    return time.perf_counter() - began
+    return time.perf_counter() - started
 
 
 def end_to_end(n: int) -> dict[str, float]:
-    """Enqueue no-op jobs one by one, then work them off."""
+    """Enqueue no-op jobs one at a time, then run them."""
     common.empty_tables()
-    began = time.perf_counter()
+    started = time.perf_counter()
     for _ in range(n):
         no_op.enqueue(partition_key="acme")
-    enqueued = time.perf_counter() - began
+    enqueued = time.perf_counter() - started
     common.gather_statistics()
     return {"enqueue": enqueued, "work": _work(), "megabytes": common.megabytes()}
 
@@ -256,7 +249,7 @@ def trickle(n: int, pause: float, seconds: float) -> None:
 
 
 def work_timed_jobs() -> dict[str, Any]:
-    """Work everything off; return how long each tenant's jobs waited."""
+    """Run all jobs and return each tenant's wait times."""
     seconds = _work()
     return {"seconds": seconds, "waits": waits}
 
@@ -293,13 +286,13 @@ def profile_worker(n: int) -> str:
     """Return where the time of the worker's executor, the thread that runs jobs, goes."""
     fill(tenants=1, each=n)
     profile = cProfile.Profile()
-    with _slots_profiled(profile):
+    with _executors_profiled(profile):
         _work()
     return common.top(pstats.Stats(profile), n)
 
 
 @contextmanager
-def _slots_profiled(profile: cProfile.Profile) -> Iterator[None]:
+def _executors_profiled(profile: cProfile.Profile) -> Iterator[None]:
     run = Executor.run
     only_one = threading.Lock()
 

@@ -1,7 +1,4 @@
-"""Jobs that Celery runs: plain tasks, ours, and vtrr-queue's, each with a worker of its own.
-
-``celery -A benchmarks.sites.with_celery`` is the worker; ``settings.MORE`` says whose it is.
-"""
+"""The Celery app for the benchmark. ``settings.MORE`` selects which side it runs."""
 
 from __future__ import annotations
 
@@ -36,11 +33,8 @@ _SLOT = struct.Struct("=Qd")
 _SLOTS = 64
 
 
-class Tally:
-    """How many jobs each process of a pool has run, and when its last one ended.
-
-    In a file that all of them map: what a job pays for being counted is a microsecond.
-    """
+class JobCounter:
+    """Each pool process's job count and last finish time, in a memory-mapped file."""
 
     def __init__(self, path: str) -> None:
         file = Path(path)
@@ -58,22 +52,21 @@ class Tally:
         _SLOT.pack_into(self._map, self._slot, count + 1, time.time())
 
     def clear(self) -> None:
-        """Begin anew."""
         self._map[:] = bytes(len(self._map))
 
     def read(self) -> tuple[int, float]:
-        """Return how many jobs all have run, and when the last one ended."""
+        """Return the total count and the last finish time."""
         slots = list(_SLOT.iter_unpack(self._map))
         return sum(count for count, _ in slots), max(ended for _, ended in slots)
 
 
-tally = Tally(settings.MORE["tally"])
+counter = JobCounter(settings.MORE["counter"])
 store = redis.Redis.from_url(settings.CELERY_BROKER_URL)
 
 
 def _no_op(self: Any) -> None:
     """Do nothing."""
-    tally.add()
+    counter.add()
 
 
 if SIDE == "plain":
@@ -97,7 +90,7 @@ else:
 
 def fill(n: int, tenants: int) -> None:
     """Enqueue ``n`` jobs, as many for each tenant."""
-    tally.clear()
+    counter.clear()
     store.config_resetstat()
     if SIDE == "plain":
         for _ in range(n):
@@ -109,20 +102,16 @@ def fill(n: int, tenants: int) -> None:
         )
 
 
-def wait(n: int, patience: float) -> float:
-    """Wait until ``n`` jobs have run; return when the last one ended.
-
-    Raises:
-        TimeoutError: they have not.
-    """
-    deadline = time.monotonic() + patience
-    while (told := tally.read())[0] < n:
+def wait(n: int, timeout: float) -> float:
+    """Wait until ``n`` jobs have run, and return when the last one finished."""
+    deadline = time.monotonic() + timeout
+    while (info := counter.read())[0] < n:
         if time.monotonic() > deadline:
-            raise TimeoutError(f"{told[0]:,} of {n:,} jobs of {SIDE} ran in {patience:.0f} s")
+            raise TimeoutError(f"{info[0]:,} of {n:,} jobs of {SIDE} ran in {timeout:.0f} s")
         time.sleep(0.01)
     while store.llen(SIDE) and time.monotonic() < deadline:
         time.sleep(0.01)  # triggers that find nothing
-    return told[1]
+    return info[1]
 
 
 def commands(n: int) -> str:
@@ -132,8 +121,8 @@ def commands(n: int) -> str:
 
 def server_pid() -> int:
     """Return the process of the Redis server, which runs on this machine."""
-    told: Any = store.info("server")
-    return int(told["process_id"])
+    info: Any = store.info("server")
+    return int(info["process_id"])
 
 
 # -- profile ---------------------------------------------------------------------------
@@ -141,11 +130,11 @@ def server_pid() -> int:
 
 @signals.worker_process_init.connect
 def _profile_process(**kwargs: object) -> None:
-    """Have a pool process note where its time goes, if ``settings.MORE`` asks for it."""
+    """Profile a pool process if ``settings.MORE`` has a path for the result."""
     path = settings.MORE.get("profile")
     if not path:
         return
-    # Not the time on the clock: the process stands still while others are measured.
+    # Use CPU time, because the process is suspended while other sides are measured.
     profile = cProfile.Profile(time.process_time)
 
     def dump(**kwargs: object) -> None:

@@ -24,7 +24,7 @@ from tests.worker.fakes import (
 )
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.execution.worker_id import new_worker_id, process_worker_id
 from vtrr_django.worker import TaskContext, Worker, WorkerError, WorkerSummary
 from vtrr_django.worker.executor import Executor
 
