@@ -15,7 +15,7 @@ from tests.contract.stores import Store
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.tables import COMPLETED, FAILED
+from vtrr_django.engines.sql.models import COMPLETED, FAILED
 from vtrr_django.models import FailedJob
 
 SHORT = 0.05

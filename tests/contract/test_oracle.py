@@ -20,8 +20,8 @@ from hypothesis.stateful import (
 )
 
 from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome
+from tests.contract.oracle import FairQueue
 from tests.contract.stores import Store
-from vtrr_django.domain.fairness import FairQueue
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
 from vtrr_django.domain.states import TRANSITIONS, State
 

@@ -15,9 +15,9 @@ from tests.contract.stores import SQL_STORES, OrmStore
 from vtrr_django.domain.job import OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.dialect import dialect_of
+from vtrr_django.engines.sql.models import JOB, PARTITION
 from vtrr_django.engines.sql.orphans import strays
 from vtrr_django.engines.sql.store import Store as Database
-from vtrr_django.engines.sql.tables import JOB, PARTITION
 
 EXPLAIN = {
     "sqlite": "EXPLAIN QUERY PLAN ",

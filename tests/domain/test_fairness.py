@@ -8,7 +8,8 @@ from collections import deque
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from vtrr_django.domain.fairness import FairQueue, after_charge, initial_charge, new_average
+from tests.contract.oracle import FairQueue
+from vtrr_django.domain.fairness import after_charge, initial_charge, new_average
 
 
 def drain(queue: FairQueue) -> list[str]:

@@ -8,14 +8,14 @@ from operator import attrgetter
 from vtrr_django.engines.sql import partitions
 
 STEPS = {
-    "end busy period": "_busy_period._end_period",
-    "find inactive partitions": "_candidates.awaiting",
+    "end busy period": "_partitions._end_period",
+    "find inactive partitions": "_enqueuer._outdated",
     "refresh partitions": "_partitions.refresh",
     "refresh locked partitions": "_partitions._refresh_locked",
     "read next jobs": "_partitions._heads",
-    "update partitions after finish": "_partitions.settle",
-    "save leased partitions": "_claimer._store_lines",
-    "resolve requeue conflicts": "_inserter._out_of_the_way",
+    "update partitions after finish": "_partitions.after_finish",
+    "save leased partitions": "_leaser._save_partitions",
+    "resolve requeue conflicts": "_enqueuer._resolve_conflicts",
 }
 
 

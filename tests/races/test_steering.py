@@ -117,7 +117,7 @@ def test_cancelling_a_job_that_becomes_due_in_this_moment(store, make_queue, mon
     ids = [queue.publish(Note(), partition_key="a", delay=60) for _ in range(2)]
     store.advance(queue.name, 61)
     engine: Any = queue.engine
-    transact = engine._returns.store.transact
+    transact = engine._reclaimer.store.transact
 
     def halting(work: Callable[[Any], Any]) -> Any:
         return transact(halt.behind(work))
@@ -126,7 +126,7 @@ def test_cancelling_a_job_that_becomes_due_in_this_moment(store, make_queue, mon
         def __getattr__(self, name: str) -> Any:
             return halting if name == "transact" else getattr(engine.store, name)
 
-    monkeypatch.setattr(engine._returns, "store", HaltingStore())
+    monkeypatch.setattr(engine._reclaimer, "store", HaltingStore())
     upkeep = Background(queue.reclaim)
     halt.reached()
     canceller = Background(lambda: queue.cancel(ids[0]))

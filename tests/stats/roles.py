@@ -7,11 +7,11 @@ from tests.races.waiting import until
 from tests.stats.jobs import LEASE_SECONDS, end, lease
 from vtrr_django.engines.sql.store import Cursor, Store
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.stats.recorder import Counted, Recorder
+from vtrr_django.stats.recorder import Counts, Recorder
 from vtrr_django.stats.writer import Told, Writer
 
 
-def did(*partition_keys: str, worker_id: str = "w") -> Counted:
+def did(*partition_keys: str, worker_id: str = "w") -> Counts:
     """Return what a process counts that ran one job of each partition."""
     recorder = Recorder()
     jobs = [lease(key, waited=1.0) for key in partition_keys]

@@ -16,8 +16,8 @@ from tests.races.roles import Note
 from vtrr_django import Queue, RetryPolicy
 from vtrr_django.models import FailedAttempt, QueueTotals
 from vtrr_django.stats import pruning
-from vtrr_django.stats.reader import MOST_ATTEMPTS as SHOWN
-from vtrr_django.stats.recorder import MOST_ATTEMPTS as TOLD
+from vtrr_django.stats.reader import MAX_ATTEMPTS as SHOWN
+from vtrr_django.stats.recorder import MAX_ATTEMPTS as TOLD
 
 pytestmark = pytest.mark.stores("sqlite")
 every_database = pytest.mark.stores("sqlite", "postgres", "mariadb")
@@ -143,14 +143,14 @@ def test_the_table_is_bounded_in_time_and_in_number(queue, store, monkeypatch):
 
     go_wrong("old", "older")
     queue.measure()
-    kept = pruning.ATTEMPTS_KEPT // timedelta(microseconds=1)
+    kept = pruning.ATTEMPT_RETENTION // timedelta(microseconds=1)
     rows(queue, store).update(at=F("at") - bigint(kept + 60_000_000))
-    monkeypatch.setattr(pruning, "MOST_ATTEMPTS", 3)
+    monkeypatch.setattr(pruning, "MAX_ATTEMPTS", 3)
     go_wrong("a", "b")
     measure_first(queue)
     assert [reason for _, _, reason in told(queue, job_id)] == ["b", "a"]
     go_wrong("c", "d", "e", "f", "g")
-    monkeypatch.setattr(pruning, "_MOST_ROWS", 1)
+    monkeypatch.setattr(pruning, "_MAX_ROWS", 1)
     measure_first(queue)
     reasons = [reason for _, _, reason in told(queue, job_id)]
     assert reasons[:3] == ["g", "f", "e"]

@@ -31,10 +31,10 @@ from vtrr_django.stats.pruning import KEPT, TENANTS_KEPT
 from vtrr_django.stats.reader import Reader
 from vtrr_django.stats.recorder import (
     COUNTERS,
+    MAX_WORKERS,
     MOST_PARTITIONS,
-    MOST_WORKERS,
     REST,
-    Counted,
+    Counts,
     Recorder,
 )
 from vtrr_django.stats.writer import MINUTE, Told, Writer, floor
@@ -50,9 +50,9 @@ class Figures:
         self.keeper = Writer(name, Database(store.alias))
         self.reader = Reader(name, Database(store.alias))
 
-    def add(self, counted: Counted | None = None, worker_id: str = "", **more: Any) -> int | None:
+    def add(self, counted: Counts | None = None, worker_id: str = "", **more: Any) -> int | None:
         holding = more.pop("holding", {})
-        told = Told(counted=counted or Counted(), holding=holding, worker_id=worker_id, **more)
+        told = Told(counted=counted or Counts(), holding=holding, worker_id=worker_id, **more)
         return self.keeper.add(told)
 
     def rows(self, model: Any) -> Any:
@@ -80,7 +80,7 @@ def figures(store):
     return Figures(store, store.new_name())
 
 
-def everything() -> Counted:
+def everything() -> Counts:
     """Return one of each."""
     recorder = Recorder()
     jobs = {kind: lease("a", waited=1.0) for kind in OutcomeKind}
@@ -226,11 +226,11 @@ def test_nobody_waits_for_a_writer_that_stands_still(
     process = crew.start("tests.stats.roles:stand_still_while_writing")
     crew.heard("locked")
     crew.stop(process)
-    monkeypatch.setattr(keeping, "_PATIENCE", 0.05)
+    monkeypatch.setattr(keeping, "_LOCK_TIMEOUT", 0.05)
     with pytest.raises(StoreUnavailable):
         figures.add(did("a"))
     for worker_id in ("v", "v", "x"):  # beside that writer's, new and known
-        assert figures.add(Counted(), worker_id) is None
+        assert figures.add(Counts(), worker_id) is None
     crew.resume(process)
     crew.flag("go on")
     crew.join(process)
@@ -283,7 +283,7 @@ def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figu
     century = timedelta(days=36_500)
     monkeypatch.setattr(keeping, "TENANT_STEP", century)
     figures.add(did("early"))
-    counted = Counted()
+    counted = Counts()
     for number in range(3000):
         tenant = counted.tenants[f"t{number}"] = did("x").tenants["x"]
         tenant.leases = 2 if number >= 2500 else 1
@@ -320,24 +320,24 @@ def test_what_is_old_is_trimmed_and_nothing_else(figures, store):
 def test_workers_are_bounded(figures):
     for batch in range(3):
         counted = did("a")
-        counted.workers = {f"w{batch}-{n}": 1 for n in range(MOST_WORKERS)}
+        counted.workers = {f"w{batch}-{n}": 1 for n in range(MAX_WORKERS)}
         figures.add(counted)
     note(figures, 0)
     seen = figures.reader.workers()
-    assert len(seen) == MOST_WORKERS
+    assert len(seen) == MAX_WORKERS
     assert {worker.worker_id.partition("-")[0] for worker in seen} == {"w2"}
-    assert figures.rows(WorkerSighting).count() <= 2 * MOST_WORKERS
+    assert figures.rows(WorkerSighting).count() <= 2 * MAX_WORKERS
 
 
 # -- workers -----------------------------------------------------------------------
 
 
 def test_workers_are_seen(figures):
-    figures.add(Counted(), "idle")
+    figures.add(Counts(), "idle")
     figures.add(did("a", "a", worker_id="busy"), "busy", holding={"busy": 1, "idle": 9})
     [first] = [one for one in figures.reader.workers() if one.worker_id == "busy"]
     figures.add(did("a", worker_id="busy"), "idle", holding={"busy": 3})
-    figures.add(Counted(), "busy", holding={"busy": 2})
+    figures.add(Counts(), "busy", holding={"busy": 2})
     busy, idle = sorted(figures.reader.workers(), key=lambda one: one.worker_id)
     assert (busy.jobs, busy.holding) == (3, 2)
     assert (idle.jobs, idle.holding, idle.leased_at) == (0, 0, None)
@@ -348,7 +348,7 @@ def test_workers_are_seen(figures):
 
 
 def test_an_idle_worker_writes_its_own_row_and_no_other(figures):
-    looked = Counted(looked=True)
+    looked = Counts(reclaim_ran=True)
     figures.add(looked, "w")
     written: list[str] = []
 
@@ -365,12 +365,12 @@ def test_an_idle_worker_writes_its_own_row_and_no_other(figures):
 
 @one_database
 def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures):
-    figures.add(Counted(looked=True), "w")
+    figures.add(Counts(reclaim_ran=True), "w")
     first = figures.reader.totals().reclaimed_at
     long_ago = timedelta(seconds=40) // timedelta(microseconds=1)
     figures.rows(QueueTotals).update(reclaimed_at=F("reclaimed_at") - bigint(long_ago))
-    figures.add(Counted(), "w")
-    figures.add(Counted(looked=True), "w")
+    figures.add(Counts(), "w")
+    figures.add(Counts(reclaim_ran=True), "w")
     again = figures.reader.totals().reclaimed_at
     assert first is not None
     assert again is not None
@@ -379,9 +379,9 @@ def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures):
 
 @one_database
 def test_beat_is_noted_each_time(figures):
-    figures.add(Counted(), beat=True)
+    figures.add(Counts(), beat=True)
     first = figures.reader.totals().beat_at
-    figures.add(Counted(), beat=True)
+    figures.add(Counts(), beat=True)
     again = figures.reader.totals().beat_at
     assert first is not None
     assert again is not None
@@ -424,7 +424,7 @@ def test_gauges_join_the_counts_of_their_minute(figures):
 
 
 def test_gauges_come_first_in_a_minute_in_which_nothing_happened(figures):
-    minute = figures.add(Counted(), "w")
+    minute = figures.add(Counts(), "w")
     assert minute is not None
     note(figures, minute)
     assert [one.leases for one in figures.reader.minutes() if one.ready == 7] == [0]

@@ -17,10 +17,10 @@ from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.stats import recorder as module
 from vtrr_django.stats.recorder import (
     COUNTERS,
+    MAX_WORKERS,
     MOST_PARTITIONS,
-    MOST_WORKERS,
     REST,
-    Counted,
+    Counts,
     Recorder,
 )
 
@@ -43,7 +43,7 @@ def leased(recorder: Recorder, *jobs: LeasedJob, worker_id: str = "w") -> None:
     recorder.leased(jobs, worker_id, LEASE_SECONDS)
 
 
-def counters(counted: Counted) -> dict[str, int]:
+def counters(counted: Counts) -> dict[str, int]:
     """Return the counters that are not 0."""
     return {name: n for name in COUNTERS if (n := getattr(counted, name))}
 
@@ -59,7 +59,7 @@ def test_leases_are_counted_with_what_their_jobs_waited(recorder):
     assert {key: tenant.leases for key, tenant in counted.tenants.items()} == {"a": 2, "b": 1}
     assert counted.tenants["a"].waits.total == pytest.approx(4.0)
     assert counted.workers == {"w": 3}
-    assert recorder.take() == Counted()
+    assert recorder.take() == Counts()
 
 
 def test_a_wait_is_counted_from_the_line_the_job_stood_in_last(recorder):
@@ -71,7 +71,7 @@ def test_a_wait_is_counted_from_the_line_the_job_stood_in_last(recorder):
 def test_no_jobs_are_no_lease(recorder):
     leased(recorder)
     recorder.finished([], [])
-    assert recorder.take() == Counted()
+    assert recorder.take() == Counts()
 
 
 # -- ends --------------------------------------------------------------------------
@@ -161,15 +161,15 @@ def test_renewals_of_others_leases_and_lost_ones_count_nothing(recorder):
     leased(recorder, job)
     recorder.take()
     recorder.renewed([renewal(job, 9.0), renewal(lease(), 9.0)], [False, True], LEASE_SECONDS)
-    assert recorder.take() == Counted()
+    assert recorder.take() == Counts()
     assert recorder.holding() == {}
 
 
 def test_looking_is_noted_and_is_idle(recorder):
     recorder.looked()
     counted = recorder.take()
-    assert (counted.looked, counted.is_idle) == (True, True)
-    assert not recorder.take().looked
+    assert (counted.reclaim_ran, counted.is_idle) == (True, True)
+    assert not recorder.take().reclaim_ran
     recorder.reclaimed([reclaimed(lease(), dead=False)])
     assert not recorder.take().is_idle
 
@@ -218,12 +218,12 @@ def test_partitions_beyond_the_most_are_counted_together(recorder):
 
 
 def test_workers_beyond_the_most_are_not_told_apart(recorder):
-    for number in range(MOST_WORKERS + 10):
+    for number in range(MAX_WORKERS + 10):
         leased(recorder, lease(), worker_id=f"w{number}")
     leased(recorder, lease(), worker_id="w0")
     counted = recorder.take()
-    assert counted.leases == MOST_WORKERS + 11
-    assert len(counted.workers) == MOST_WORKERS
+    assert counted.leases == MAX_WORKERS + 11
+    assert len(counted.workers) == MAX_WORKERS
     assert counted.workers["w0"] == 2
 
 
@@ -257,7 +257,7 @@ def test_what_was_put_back_is_told_with_what_came_since(recorder):
     assert counted.waits.total == pytest.approx(3.0)
     assert counted.runs.total == 3.0
     assert counted.workers == {"w": 1, "v": 1}
-    assert counted.looked
+    assert counted.reclaim_ran
     assert [counted.tenants[key].leases for key in "ab"] == [1, 1]
     assert counted.tenants["a"].completed == 1
 
@@ -274,7 +274,7 @@ def test_put_back_again_and_again_it_stays_bounded(recorder):
 
 
 def test_threads_count_at_the_same_time_and_nothing_is_lost():
-    recorder, taken = Recorder(), list[Counted]()
+    recorder, taken = Recorder(), list[Counts]()
     rounds = 2000
 
     def work() -> None:

@@ -1,1 +1,1 @@
-"""The rules of the queue as pure Python: no Django, no Redis, no clock, no I/O."""
+"""Values and rules in pure Python, without Django or Redis."""

@@ -1,4 +1,4 @@
-"""Cutting what there is into parts: as much as one statement, script or request takes."""
+"""Split items into batches that fit in one statement, script or request."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 def parts(values: Sequence[T], most: int) -> Iterator[Sequence[T]]:
-    """Yield values in order, ``most`` together; fewer in the last part; no part if none."""
+    """Yield consecutive slices of up to ``most`` values."""
     for start in range(0, len(values), most):
         yield values[start : start + most]
 
@@ -17,22 +17,18 @@ def parts(values: Sequence[T], most: int) -> Iterator[Sequence[T]]:
 def packed(
     items: Iterable[T], size: Callable[[T], int], *, largest: int, most: int | None = None
 ) -> Iterator[list[T]]:
-    """Yield items in order, as many together as fit, at least one; no part if none.
+    """Yield batches of up to ``most`` items whose sizes total at most ``largest``.
 
-    Args:
-        items: read one ahead.
-        size: of one item.
-        largest: that the sizes of a part may add up to.
-        most: items of a part; None: as many as ``largest`` lets in.
+    An oversized item gets its own batch. The input is read one item ahead.
     """
-    part: list[T] = []
+    batch: list[T] = []
     total = 0
     for item in items:
-        more = size(item)
-        if part and (total + more > largest or len(part) == most):
-            yield part
-            part, total = [], 0
-        part.append(item)
-        total += more
-    if part:
-        yield part
+        item_size = size(item)
+        if batch and (total + item_size > largest or len(batch) == most):
+            yield batch
+            batch, total = [], 0
+        batch.append(item)
+        total += item_size
+    if batch:
+        yield batch

@@ -1,4 +1,4 @@
-"""What the Celery tasks are called that look after queues: beat's rows name them, health looks."""
+"""The names of the Celery maintenance tasks, shared by beat and the health checks."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ MAINTENANCE_TASK: Final = "vtrr_queue.upkeep"
 """The task for all queues that Celery does not run."""
 
 RECLAIM_TASK_PREFIX: Final = "vtrr_queue.reclaim."
-"""What the names of the others begin with."""
 
 
 def reclaim_task(queue: str) -> str:
-    """Return the task that looks after one queue that Celery runs."""
+    """Return the name of the maintenance task for a queue that Celery runs."""
     return RECLAIM_TASK_PREFIX + queue

@@ -1,9 +1,4 @@
-"""Codecs: how one value travels as JSON, and back.
-
-There is one for every scalar in ``SCALARS``; ``array_of``, ``tuple_of`` and ``dict_of`` make
-those of containers. Which codec an annotation asks for is
-:mod:`~vtrr_django.domain.messages`'s to say.
-"""
+"""Convert message fields to and from JSON types. ``messages`` picks a codec per annotation."""
 
 from __future__ import annotations
 
@@ -14,17 +9,16 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from vtrr_django.domain.arguments import simplify
-from vtrr_django.domain.values import child_path, describe, describe_kind, with_article
+from vtrr_django.domain.values import child_path, describe, describe_kind, simplify, with_article
 from vtrr_django.exceptions import ValidationError
 
 OnUnknown = Callable[[str], object]
-# A parent and a key; made into text only when there is something to say.
+# A parent path and a key. It is only formatted if there is an error.
 Path = str | tuple["Path", str | int]
 
 KINDS: dict[type, str] = {
     type(None): "null",
-    bool: "bool",  # before int, which a bool is too
+    bool: "bool",  # Before int, because bool is a subclass of it.
     int: "number",
     float: "number",
     str: "string",
@@ -35,16 +29,14 @@ KINDS: dict[type, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Codec:
-    """How values of one annotation travel.
+    """Converts the values of one annotation.
 
     Attributes:
-        expected: the annotation in words.
-        kinds: values of ``KINDS`` that its values may arrive as.
-        accepts: whether a value is of this annotation, without looking inside.
-        encode: returns an accepted value as JSON types.
-        decode: returns what ``encode`` was given.
-        plain: whether values travel as they are.
-        cls: the dataclass, if it is one.
+        expected: A description of the type for error messages.
+        kinds: The JSON types (see ``KINDS``) that encoded values can have.
+        accepts: Checks a value's type without checking its contents.
+        plain: Whether values are stored unchanged.
+        cls: The dataclass, if the annotation is one.
     """
 
     expected: str
@@ -56,20 +48,13 @@ class Codec:
     cls: type | None = None
 
 
-# -- running them ------------------------------------------------------------------------
-
-
 def path_text(path: Path) -> str:
-    """Return a path as errors tell it."""
+    """Format a path for an error message."""
     return path if isinstance(path, str) else child_path(path_text(path[0]), path[1])
 
 
 def encode_value(codec: Codec, value: Any, path: Path) -> Any:
-    """Return a value as JSON types.
-
-    Raises:
-        ValidationError: it is not what its annotation says.
-    """
+    """Convert a value to JSON types. Raise ValidationError if it doesn't match its annotation."""
     if codec.accepts(value):
         return codec.encode(value, path)
     simple = simplify(value)
@@ -79,27 +64,23 @@ def encode_value(codec: Codec, value: Any, path: Path) -> Any:
 
 
 def decode_value(codec: Codec, value: Any, path: Path, unknown: OnUnknown) -> Any:
-    """Return the value that :func:`encode_value` was given.
-
-    Raises:
-        ValidationError: it cannot have been one, or its class refuses it.
-    """
+    """Reverse :func:`encode_value`. Raise ValidationError if the value is invalid."""
     if kind_of(value) not in codec.kinds or (codec.plain and not codec.accepts(value)):
         raise _undecodable(codec, value, path)
     try:
         return codec.decode(value, path, unknown)
     except ValidationError:
         raise
-    except (ValueError, TypeError, ArithmeticError) as exc:  # Decimal's are arithmetic
-        if codec.cls is not None:  # the class itself refuses it, in its author's words
+    except (ValueError, TypeError, ArithmeticError) as exc:  # Decimal raises ArithmeticError.
+        if codec.cls is not None:  # Keep the message from the dataclass's own validation.
             problem = f"Could not create {codec.expected}: {exc}"
             raise ValidationError(path_text(path), problem) from exc
-        # Without what Python says: it quotes the value, and so would its traceback.
+        # The original message and traceback would reveal the value.
         raise _undecodable(codec, value, path) from None
 
 
 def _undecodable(codec: Codec, value: Any, path: Path) -> ValidationError:
-    """Return the refusal of an argument of a job, of which it tells only the kind."""
+    """Return an error that names the value's type but not its contents."""
     problem = f"Must be {codec.expected}, not {describe_kind(value)}."
     if kind_of(value) in codec.kinds:
         problem = f"Could not be read as {codec.expected}."
@@ -107,16 +88,13 @@ def _undecodable(codec: Codec, value: Any, path: Path) -> ValidationError:
 
 
 def kind_of(value: object) -> str:
-    """Return the kind of a JSON value, one of ``KINDS``; "": it is none."""
+    """Return a value's JSON type, or "" if it has none."""
     exact = KINDS.get(type(value))
-    return exact or next((kind for of, kind in KINDS.items() if isinstance(value, of)), "")
-
-
-# -- scalars ----------------------------------------------------------------------------
+    return exact or next((kind for cls, kind in KINDS.items() if isinstance(value, cls)), "")
 
 
 def plain(expected: str, kinds: Iterable[str], accepts: Callable[[Any], bool]) -> Codec:
-    """Return the codec of values that travel as they are."""
+    """Return a codec that stores values unchanged."""
     return Codec(
         expected, frozenset(kinds), accepts, lambda v, _: v, lambda v, _p, _u: v, plain=True
     )
@@ -138,9 +116,9 @@ def _converted(
     )
 
 
-def instance(cls: type, *, but: tuple[type, ...] = ()) -> Callable[[Any], bool]:
-    """Return what accepts the instances of a class, except those of ``but``."""
-    return lambda value: isinstance(value, cls) and not isinstance(value, but)
+def instance(cls: type, *, exclude: tuple[type, ...] = ()) -> Callable[[Any], bool]:
+    """Return a check for instances of ``cls`` that are not instances of ``exclude``."""
+    return lambda value: isinstance(value, cls) and not isinstance(value, exclude)
 
 
 def _seconds(value: timedelta) -> int | float:
@@ -158,7 +136,7 @@ SCALARS: dict[Any, Codec] = {
     float: plain("a number", ["number", "bool"], lambda v: isinstance(v, (int, float))),
     str: plain("a string", ["string"], instance(str)),
     date: _converted(
-        "a date", "string", instance(date, but=(datetime,)), date.isoformat, date.fromisoformat
+        "a date", "string", instance(date, exclude=(datetime,)), date.isoformat, date.fromisoformat
     ),
     time: _converted("a time", "string", instance(time), time.isoformat, time.fromisoformat),
     datetime: _converted(
@@ -178,30 +156,27 @@ SCALARS: dict[Any, Codec] = {
 SCALARS[None] = SCALARS[type(None)]
 
 
-# -- containers -------------------------------------------------------------------------
-
-
-def array_of(of: Any, item: Codec) -> Codec:
-    """Return how an array travels, as a ``list``, ``tuple`` or set, whose items have that codec."""
+def array_of(cls: Any, item: Codec) -> Codec:
+    """Return the codec for a list, set or variable-length tuple."""
 
     def encode(values: Iterable[Any], path: Path) -> list[Any]:
         encoded = [encode_value(item, value, (path, i)) for i, value in enumerate(values)]
         # The order of a set differs from process to process; the text should not.
-        return encoded if issubclass(of, (list, tuple)) else sorted(encoded, key=repr)
+        return encoded if issubclass(cls, (list, tuple)) else sorted(encoded, key=repr)
 
     return Codec(
-        with_article(of.__name__),
+        with_article(cls.__name__),
         frozenset({"array"}),
-        instance(of),
+        instance(cls),
         encode,
-        lambda v, path, unknown: of(
+        lambda v, path, unknown: cls(
             decode_value(item, value, (path, i), unknown) for i, value in enumerate(v)
         ),
     )
 
 
 def tuple_of(items: Sequence[Codec]) -> Codec:
-    """Return how a tuple travels that has as many items as there are codecs."""
+    """Return the codec for a fixed-length tuple."""
 
     def decode(values: list[Any], path: Path, unknown: OnUnknown) -> tuple[Any, ...]:
         pairs = enumerate(zip(items, values, strict=True))
@@ -220,7 +195,7 @@ def tuple_of(items: Sequence[Codec]) -> Codec:
 
 
 def dict_of(item: Codec) -> Codec:
-    """Return how a dict with string keys travels whose values have that codec."""
+    """Return the codec for a dict with string keys."""
     return Codec(
         "a dict with string keys",
         frozenset({"object"}),

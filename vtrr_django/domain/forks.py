@@ -1,4 +1,4 @@
-"""Processes that are forked off: what is of their parent only."""
+"""Portable fork handlers."""
 
 from __future__ import annotations
 
@@ -7,9 +7,6 @@ from collections.abc import Callable
 
 
 def at_fork(**calls: Callable[[], object]) -> None:
-    """Have functions called at every fork, as :func:`os.register_at_fork` does.
-
-    Where there is no such thing, as on Windows, nothing is forked either.
-    """
+    """Call :func:`os.register_at_fork`, except on platforms that can't fork, such as Windows."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(**calls)

@@ -1,9 +1,10 @@
-"""How long things took, in few numbers: counts by buckets that grow by powers of two."""
+"""A histogram of durations with exponential buckets."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable
+from functools import partial
 from operator import add
 from typing import Final
 
@@ -13,16 +14,12 @@ BOUNDS: Final[tuple[float, ...]] = tuple(0.005 * 2**power for power in range(22)
 _BUCKETS = len(BOUNDS) + 1
 
 
-def bucket_of(seconds: float) -> int:
-    """Return the number of the bucket a duration is in; a bound is in the one it ends."""
-    return bisect_left(BOUNDS, seconds)
+bucket_of: Final = partial(bisect_left, BOUNDS)
+"""Return the index of a duration's bucket. Upper bounds are inclusive."""
 
 
 class Histogram:
-    """Durations in seconds, as counts by bucket and their sum.
-
-    A quantile is exact to its bucket, whose upper bound is twice its lower one.
-    """
+    """Bucket counts and the sum of the durations in seconds."""
 
     __slots__ = ("counts", "total")
 
@@ -39,33 +36,27 @@ class Histogram:
             return NotImplemented
         return (self.counts, self.total) == (other.counts, other.total)
 
-    __hash__ = None  # type: ignore[assignment] # it changes
+    __hash__ = None  # type: ignore[assignment] # Instances are mutable.
 
     def __repr__(self) -> str:
         return f"<Histogram of {self.count}, {self.total:.3f} s>"
 
     @property
     def count(self) -> int:
-        """How many durations it holds."""
         return sum(self.counts)
 
     def add(self, seconds: float) -> None:
-        """Count one duration; a negative one, of two clocks that differ, as 0."""
+        """Count one duration. Negative values, caused by clock differences, count as 0."""
         seconds = max(0.0, seconds)
         self.counts[bucket_of(seconds)] += 1
         self.total += seconds
 
     def merge(self, other: Histogram) -> None:
-        """Count what ``other`` holds as well."""
         self.counts = list(map(add, self.counts, other.counts))
         self.total += other.total
 
     def quantile(self, q: float) -> float | None:
-        """Return the duration that the share ``q`` (0 to 1) of all is not above.
-
-        Interpolated inside its bucket; what lies beyond the last bound counts as that
-        bound. None: it is empty.
-        """
+        """Interpolate the quantile ``q`` (0 to 1), up to the last bound. Return None if empty."""
         rank, seen = q * self.count, 0
         for bucket, n in enumerate(self.counts):
             if n and seen + n >= rank:
@@ -77,7 +68,7 @@ class Histogram:
         return None
 
     def dump(self) -> str:
-        """Return it as short text for a column; the sum to a microsecond."""
+        """Serialize the histogram for a text column, rounding the sum to microseconds."""
         used = len(self.counts)
         while used and not self.counts[used - 1]:
             used -= 1
@@ -86,7 +77,7 @@ class Histogram:
         return f"{round(self.total, 6)!r} {','.join(map(str, self.counts[:used]))}"
 
     def merge_dump(self, text: str) -> None:
-        """Count what the histogram holds as well of which ``text`` is the :meth:`dump`."""
+        """Add the counts of a serialized histogram."""
         total, _, counts = text.partition(" ")
         if counts:
             self.total += float(total)
@@ -97,7 +88,7 @@ class Histogram:
 
     @classmethod
     def load(cls, text: str) -> Histogram:
-        """Return what :meth:`dump` wrote."""
+        """Reverse :meth:`dump`."""
         histogram = cls()
         histogram.merge_dump(text)
         return histogram

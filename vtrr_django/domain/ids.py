@@ -1,13 +1,10 @@
-"""Job ids: UUIDv7 (RFC 9562), strictly increasing within a process.
+"""Job ids: UUIDv7 values that strictly increase within a process.
 
-RFC 9562, section 6.2, method 2 (monotonic random): below the 48 bits of Unix time in
-milliseconds, all 74 other bits are one number, drawn at random in the first call of
-each millisecond and raised by a random step from 1 to 2**32 by every further id. A
-number that runs over, and a clock that is set back, let the ids run ahead of the
-clock, as the RFC allows, instead of repeating or descending.
+This is method 2 (monotonic random) of RFC 9562, section 6.2. The 74 bits after the timestamp start
+at a random value each millisecond and grow by a random step from 1 to 2**32. If they overflow or
+the clock goes back, ids run ahead of the clock instead of repeating.
 
-``uuid.uuid7`` of Python 3.14 takes no lock around its counter, so two threads may
-be given the same one, and 3.11 to 3.13 have no such function at all.
+``uuid.uuid7`` needs Python 3.14 and doesn't lock its counter.
 """
 
 from __future__ import annotations
@@ -25,12 +22,7 @@ _RANDOM_BITS = 74
 
 
 class IdGenerator:
-    """A source of increasing ids; safe to share between threads, and to carry over a fork.
-
-    Args:
-        clock: returns the Unix time in nanoseconds.
-        entropy: returns as many random bytes as it is asked for.
-    """
+    """A thread-safe source of increasing ids. ``clock`` returns Unix time in nanoseconds."""
 
     def __init__(
         self,
@@ -43,7 +35,7 @@ class IdGenerator:
         self._lock = threading.Lock()
 
     def take(self, n: int) -> list[str]:
-        """Return ``n`` new ids, each greater than all before, compared as text."""
+        """Return ``n`` ids that sort after all earlier ones."""
         if n < 1:
             return []
         steps = unpack(f"<{n}I", self._entropy(4 * n))
@@ -51,26 +43,23 @@ class IdGenerator:
             first = self._last + 1 + steps[0]
             now = self._clock() // 1_000_000
             if now > self._last >> _RANDOM_BITS:
-                first = now << _RANDOM_BITS | self._fresh()
+                first = now << _RANDOM_BITS | self._random_bits()
             numbers = list(accumulate(steps[1:], lambda last, step: last + 1 + step, initial=first))
             self._last = numbers[-1]
         return [_format(number) for number in numbers]
 
     def after_fork(self) -> None:
-        """Part from the parent process: it would go on from the same number.
-
-        The lock may be held by a thread that does not exist in this process.
-        """
+        """Diverge from the parent's sequence, and replace the lock in case it was held."""
         self._lock = threading.Lock()
         # One millisecond ahead: still greater than the ids that were inherited.
-        self._last = ((self._last >> _RANDOM_BITS) + 1) << _RANDOM_BITS | self._fresh()
+        self._last = ((self._last >> _RANDOM_BITS) + 1) << _RANDOM_BITS | self._random_bits()
 
-    def _fresh(self) -> int:
+    def _random_bits(self) -> int:
         return int.from_bytes(self._entropy(10), "big") >> 80 - _RANDOM_BITS
 
 
 def _format(number: int) -> str:
-    """Spread 122 bits over the text of a UUID, round the version (7) and the variant (2)."""
+    """Format 122 bits as a UUID with version 7 and variant 2."""
     high, low = number >> 62, number & (1 << 62) - 1 | 2 << 62
     time_hex, low_hex = f"{high:015x}", f"{low:016x}"
     return f"{time_hex[:8]}-{time_hex[8:12]}-7{time_hex[12:]}-{low_hex[:4]}-{low_hex[4:]}"

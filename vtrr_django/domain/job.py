@@ -1,7 +1,6 @@
-"""The values that cross the seam between :class:`~vtrr_django.queues.queue.Queue` and an engine.
+"""The immutable values that queues and engines exchange.
 
-All are frozen and keyword-only. Times are timezone-aware UTC datetimes taken from
-the store's clock; durations are seconds.
+Timestamps are aware UTC datetimes from the store's clock. Durations are in seconds.
 """
 
 from __future__ import annotations
@@ -25,24 +24,18 @@ MIN_PRIORITY, MAX_PRIORITY = -100, 100
 
 
 class NewJob(NamedTuple):
-    """A job that has been validated and is about to be stored.
+    """A validated job that is about to be stored.
 
-    A tuple, where the other values are frozen dataclasses: those take three times as long
-    to make, and a bulk makes ten thousand. Give its fields by name all the same.
+    This is a named tuple because a frozen dataclass takes three times as long to create.
 
     Attributes:
-        id: 1 to 64 printable ASCII characters, a UUIDv7 unless the caller gave one.
-        task_name: which task or message type runs it.
-        payload: the JSON text ``{"args": [...], "kwargs": {...}}``; stores keep it as it is.
-        partition_key: the tenant, ``""`` when none was given.
-        weight: what it costs its partition, 1 to 1,000,000.
-        priority: -100 to 100; higher goes first inside the partition.
-        delay: seconds from the store's now until it is due; None or 0: ready at once.
-        due_at: the moment it is due, instead of ``delay``; one that is past: ready at once.
-        msg_id: idempotency key, unique per queue, or None.
-        parent_id: id of the job that made this one, or None.
-        given_id: whether the caller chose ``id`` (then an existing job is looked for).
-        delivery_count: attempts it has used already, elsewhere: a job that is taken over.
+        payload: The JSON text ``{"args": [...], "kwargs": {...}}``, which is stored unchanged.
+        partition_key: The tenant, or ``""`` if there is none.
+        delay: The seconds until the job is due, by the store's clock.
+        due_at: An alternative to ``delay``. A time in the past makes the job ready immediately.
+        msg_id: An idempotency key that is unique within the queue.
+        given_id: Whether the caller chose ``id``, so that it must be checked for duplicates.
+        delivery_count: The attempts that an imported job has already used.
     """
 
     id: str
@@ -60,11 +53,7 @@ class NewJob(NamedTuple):
 
 
 def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str) -> None:
-    """Refuse ``job`` if its id belongs to a job of another partition, task or payload.
-
-    Raises:
-        DuplicateJobError: it does.
-    """
+    """Raise DuplicateJobError if ``job`` differs from the existing job with its id."""
     if (partition_key, task_name, payload) != (job.partition_key, job.task_name, job.payload):
         raise DuplicateJobError(
             f"The id {job.id!r} already belongs to a different job (task {task_name}, tenant "
@@ -74,11 +63,10 @@ def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class LeasedJob:
-    """A job together with the right to run it until ``lease_expires_at``.
+    """A job and the right to run it until ``lease_expires_at``.
 
-    ``token`` proves the lease; it is new for every lease, and every finishing verb
-    compares it in the statement that acts. ``ready_at`` is when the job took its place in
-    the line it was leased from: how long it waited is counted from there. None: unknown.
+    ``token`` is unique to this lease and is required to finish or renew it. ``ready_at`` is when
+    the job last became ready, or None if that is unknown.
     """
 
     id: str
@@ -100,14 +88,14 @@ class LeasedJob:
 
 
 LEASE_TIMEOUT = "vtrr_django.LeaseTimeout"
-"""Stands for an exception's class where there was none: the lease ran out."""
+"""The ``error_class`` recorded for an expired lease."""
 
 UNKNOWN_TASK = "unknown task name"
-"""The reason of a job that is put back because its worker has no such task."""
+"""The reason recorded when a worker snoozes a job because its task is not registered."""
 
 
 class OutcomeKind(enum.Enum):
-    """How a lease ends; one member per finishing verb."""
+    """The ways in which a worker can end a lease."""
 
     ACK = "ack"
     FAIL = "fail"
@@ -118,17 +106,13 @@ class OutcomeKind(enum.Enum):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Outcome:
-    """The end of one lease, as the engine is told it.
+    """The result of one lease.
 
     Attributes:
-        kind: which verb.
-        job_id: the job.
-        token: the lease's proof.
-        delay: seconds until the job is due again (RETRY and SNOOZE); 0: it is ready at once.
-        reason: why it failed or is retried, for people.
-        error_class: dotted name of the exception's class, ``""`` when there was none.
-        traceback: formatted traceback, ``""`` when there was none.
-        runtime: seconds the job really ran; None: the store measures from the lease.
+        delay: For RETRY and SNOOZE, the seconds until the job is due again.
+        reason: A readable explanation of the failure or retry.
+        error_class: The dotted name of the exception's class, if there was one.
+        runtime: The seconds the job ran. If None, the store measures from the start of the lease.
     """
 
     kind: OutcomeKind
@@ -146,14 +130,10 @@ class Renewal:
     """A request to extend one lease.
 
     Attributes:
-        job_id: the job.
-        token: the lease's proof.
-        runtime: seconds the job has run so far; None: the store measures from the lease.
-        delivery_count: attempts used so far, where one was used under this lease; None: as the
-            store has it.
-        new_token: the lease's proof from now on, of at most 64 printable ASCII characters: who
-            else has the old one has none any more. Told again, as by a client whose answer got
-            lost, it is accepted again. None: the proof stays.
+        runtime: The seconds run so far. If None, the store measures from the start of the lease.
+        delivery_count: The new number of attempts, if the job was retried under this lease.
+        new_token: A replacement token of up to 64 printable ASCII characters, which invalidates the
+            old one. Repeating the same renewal after a lost reply succeeds.
     """
 
     job_id: str
@@ -165,14 +145,9 @@ class Renewal:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Reclaimed:
-    """What became of one lease that ran out.
+    """A job whose lease expired.
 
-    Attributes:
-        job_id: the job.
-        partition_key: its tenant.
-        task_name: its task.
-        timeouts: how often a lease of this job has run out, this time included.
-        dead: True when it reached ``MAX_TIMEOUTS`` and became a dead letter.
+    ``timeouts`` includes this expiry. ``dead`` means the job reached ``MAX_TIMEOUTS`` and failed.
     """
 
     job_id: str
@@ -184,12 +159,11 @@ class Reclaimed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobInfo:
-    """A live job as it stands, for people; it gives no right to run the job.
+    """A read-only snapshot of a live job.
 
-    ``payload`` is JSON, ``{"args": [...], "kwargs": {...}}``, unless somebody has spoilt it
-    in Redis. ``ready_at`` is when the job joined its line, or when a scheduled one is due.
-    Moments are None where they are unknown, as of jobs that vtrr-queue stored; the worker
-    and the moments of the lease are None unless the job is leased.
+    ``payload`` is the JSON text ``{"args": [...], "kwargs": {...}}``, unless it is corrupt in
+    Redis. ``ready_at`` is when the job became ready, or when a scheduled job is due. Timestamps can
+    be None for jobs stored by vtrr-queue. The worker and lease times are only set for leased jobs.
     """
 
     id: str
@@ -213,10 +187,9 @@ class JobInfo:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobPage:
-    """Some live jobs, and where the next ones are.
+    """A page of live jobs.
 
-    ``next`` is the cursor of the next page, None where there is none. A page may be shorter
-    than was asked for, even empty, and yet have a next.
+    ``next`` is the next page's cursor, or None. Even a short or empty page can have a next page.
     """
 
     jobs: list[JobInfo]
@@ -225,11 +198,10 @@ class JobPage:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class PartitionStats:
-    """One partition of one queue, as an operator sees it.
+    """The job counts and settings of one tenant.
 
-    ``share`` and ``limit`` are the values in force; ``limit`` is None when there is none.
-    ``virtual_time`` is the partition's own, ``lag`` how far it is ahead of the queue's
-    (0 for a partition whose turn is next or that is idle).
+    ``share`` and ``limit`` are the effective values, and a limit of None means no limit. ``lag`` is
+    how far the tenant's ``virtual_time`` is ahead of the queue's. It is 0 if the tenant is next.
     """
 
     partition_key: str
@@ -246,17 +218,17 @@ class PartitionStats:
 
     @property
     def may_run(self) -> bool:
-        """Whether a job of it may be leased, if one is ready and the queue is not paused."""
+        """Whether the tenant is neither paused nor at its limit."""
         return not self.paused and (self.limit is None or self.leased < self.limit)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Due:
-    """What keeps the jobs of a queue waiting, as far as its store knows.
+    """Why a queue's jobs are waiting.
 
     Attributes:
-        held: jobs are ready, and all are of partitions that are paused or at their limit.
-        overdue: a scheduled one is due already.
+        held: Jobs are ready, but all their tenants are paused or at their limit.
+        overdue: A scheduled job is already due.
     """
 
     held: bool = False
@@ -265,12 +237,9 @@ class Due:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class OrphanedJobs:
-    """Live jobs that are where settings look for no queue of their name.
+    """The live jobs of a queue that is not configured to use their store.
 
-    Attributes:
-        queue: the name of the queue they are in.
-        place: where they are, for people; no address, which may hold a password.
-        ready, scheduled, leased: how many there are.
+    ``place`` describes the store without its address, which may contain a password.
     """
 
     queue: str
@@ -282,10 +251,10 @@ class OrphanedJobs:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class QueueStats:
-    """Counts of one queue; ``Queue.stats()`` turns it into the documented dict.
+    """The job counts of one queue. ``Queue.stats()`` converts them to the documented dict.
 
-    ``outbox`` counts ended jobs that are not in the history yet, the first of them since
-    ``outbox_since``; None where the transaction that ends a job writes its history too.
+    ``outbox`` counts ended jobs that are not in the history yet, and ``outbox_since`` is when the
+    oldest one ended. Both are None for engines without an outbox.
     """
 
     paused: bool = False
@@ -304,14 +273,14 @@ class QueueStats:
 
     @property
     def outbox_seconds(self) -> float:
-        """How long the oldest job on the outbox has been on it; 0 where none is."""
+        """The age of the oldest job in the outbox, or 0."""
         if self.outbox_since is None or self.now is None:
             return 0.0
         return max(0.0, (self.now - self.outbox_since).total_seconds())
 
     @property
     def oldest_wait_seconds(self) -> float:
-        """How long the job that is ready longest has waited; 0 where none is."""
+        """How long the oldest ready job has waited, or 0."""
         if self.oldest_ready_at is None or self.now is None:
             return 0.0
         return max(0.0, (self.now - self.oldest_ready_at).total_seconds())

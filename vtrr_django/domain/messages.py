@@ -1,6 +1,6 @@
 """Messages: dataclasses that are published, stored as JSON and handled elsewhere.
 
-The annotations of a class say how its values travel:
+A field's annotation determines how it is stored:
 
 =================================================  ======================================
 annotation                                         JSON
@@ -16,25 +16,17 @@ a dataclass                                        an object
 ``T | None``, ``A | B``                            as its member; see below
 =================================================  ======================================
 
-The members of a union must be told apart in JSON: ``str | int`` can be, ``str |
-datetime`` cannot and is refused. Dataclasses can: where a union has several, each is
-sent with its name under the key ``$message``; one without it (sent when the union had
-one class only) is the first.
+The members of a union must be distinguishable in JSON, so ``str | datetime`` is rejected. If a
+union has several dataclasses, the name is stored under ``$message``. The default is the first one.
 
-**What comes back is equal.** A value that its annotation does not describe is refused
-before it is stored. ``decode`` calls the class, so ``__post_init__`` runs again: it must
-bear that. Fields with ``init=False`` are set to what was sent afterwards; those with
-``compare=False`` too are not part of the value and do not travel, nor does a
-``ClassVar``. An ``InitVar`` is gone once the instance exists and must have a default.
+A decoded message equals the original. Values that don't match their annotation are rejected, except
+that choices, lazy strings and tuples are converted to their plain type. Decoding calls the class,
+so ``__post_init__`` runs again. Fields with ``init=False`` are restored afterwards, unless they
+also have ``compare=False``. ``ClassVar`` and ``InitVar`` are not stored, so an ``InitVar`` needs a
+default.
 
-Choices, lazy strings and tuples are also accepted where the annotation asks for their plain
-type, and arrive as that type.
-
-**Two versions of a class at once**, as in a rolling deploy, or with jobs that waited
-through one: a key that the class does not know is ignored, so that old workers go on
-working, and a key that is missing takes the field's default, so give new fields one.
-A change that old workers must not miss (``dry_run``) is another message, under another
-name: they put back what they do not know.
+To support rolling deploys, unknown keys are ignored and missing keys use the field's default. If
+old workers must not ignore a new field, rename the message. Workers postpone unknown messages.
 """
 
 from __future__ import annotations
@@ -71,15 +63,15 @@ T = TypeVar("T")
 TAG: Final = "$message"
 """The key that names the class where a union has several dataclasses."""
 
-_NOT_A_TYPE = (
+_SUPPORTED_TYPES = (
     "Use str, int, float, bool, None, Any, Literal, date, time, datetime, timedelta, Decimal, "
     "UUID, an Enum, a dataclass, list, tuple, set, frozenset, dict[str, ...] or a union of these."
 )
 
 
 @dataclass(frozen=True, slots=True)
-class _Shape:
-    """One message class: its name, its fields that travel, the classes these mention."""
+class _Schema:
+    """A message class's name, its stored fields, and the dataclasses they refer to."""
 
     name: str
     fields: list[tuple[dataclasses.Field[Any], Codec]]
@@ -87,25 +79,21 @@ class _Shape:
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
-    """The field whose annotation is read, for messages; collects the classes it mentions."""
+class _Context:
+    """The path of the field being inspected, and the nested dataclasses found so far."""
 
     path: str
     nested: list[type]
 
-    def refusal(self, problem: str) -> ValidationError:
+    def error(self, problem: str) -> ValidationError:
         return ValidationError(self.path, problem)
 
 
-# -- what the rest of the app calls -----------------------------------------------------
-
-
 def message_name(cls: type) -> str:
-    """Return the name a message class is published under, at most 255 characters.
+    """Return the class's own ``message_name`` attribute, or its ``__name__``.
 
-    It is the class's ``__name__``, so that processes which define or import the class
-    elsewhere agree, or the string attribute ``message_name`` of the class itself. A base
-    class's is not inherited: two classes would have one name.
+    The module is omitted so that processes can define the class in different places. The attribute
+    is not inherited, because two classes would then share a name.
     """
     own = cls.__dict__.get("message_name", cls.__name__)
     if dataclasses.is_dataclass(cls) and any(f.name == "message_name" for f in fields(cls)):
@@ -114,76 +102,52 @@ def message_name(cls: type) -> str:
 
 
 def check_message(cls: type) -> str:
-    """Return the name of ``cls`` after reading all its annotations, nested classes' too.
-
-    Raises:
-        ValidationError: when ``cls`` is no dataclass, or a field has an annotation that
-            cannot travel; the path is ``Class.field``.
-    """
+    """Check that a dataclass and its nested classes can be stored, and return its name."""
     seen = {cls}
     waiting = [cls]
     while waiting:
-        nested = set(_shape(waiting.pop()).nested) - seen
+        nested = set(_schema(waiting.pop()).nested) - seen
         seen |= nested
         waiting.extend(nested)
     return message_name(cls)
 
 
 def encode(message: object, path: str | None = None) -> dict[str, Any]:
-    """Return a message as JSON types, which ``payload.dump_payload`` accepts.
+    """Convert a message to JSON types, or raise ValidationError.
 
-    Args:
-        message: an instance of a dataclass.
-        path: what errors call it, such as ``messages[3]``; None: the name of its class.
-
-    Raises:
-        ValidationError: when a value is not what its annotation says, or
-            :func:`check_message` refuses the class.
+    ``path`` names the message in errors, such as ``messages[3]``. It defaults to the class's name.
     """
-    shape = _shape(type(message))
-    path = shape.name if path is None else path
+    schema = _schema(type(message))
+    path = schema.name if path is None else path
     try:
-        return _encode_fields(shape, message, path)
+        return _encode_fields(schema, message, path)
     except RecursionError:
         raise ValidationError(
             path, "The message contains itself or is nested too deeply."
         ) from None
 
 
-def ignore_unknown(path: str) -> None:
-    """Do nothing: what :func:`decode` does about an unknown key unless told otherwise."""
-
-
 def refuse_unknown(path: str) -> NoReturn:
-    """Raise ValidationError: for checking a message that somebody hands in by HTTP."""
+    """Reject an unknown key. The HTTP API passes this to :func:`decode`."""
     raise ValidationError(path, "The message has no field with this name.")
 
 
-def decode(cls: type[T], data: Any, *, on_unknown: OnUnknown = ignore_unknown) -> T:
-    """Return the message that :func:`encode` was given.
+def decode(cls: type[T], data: Any, *, on_unknown: OnUnknown = lambda path: None) -> T:
+    """Reverse :func:`encode`, or raise ValidationError.
 
-    Args:
-        cls: the message's class.
-        data: what ``encode`` returned, perhaps in a process with another version of it.
-        on_unknown: called with the path of every key that the class does not know.
-
-    Raises:
-        ValidationError: when ``data`` is not such a message, or the class refuses it.
+    ``on_unknown`` is called with the path of each key that is not a field of the class.
     """
-    shape = _shape(cls)
+    schema = _schema(cls)
     try:
-        message: T = decode_value(_dataclass_codec(cls), data, shape.name, on_unknown)
+        message: T = decode_value(_dataclass_codec(cls), data, schema.name, on_unknown)
     except RecursionError:
-        raise ValidationError(shape.name, "The message is nested too deeply.") from None
+        raise ValidationError(schema.name, "The message is nested too deeply.") from None
     return message
 
 
-# -- fields -----------------------------------------------------------------------------
-
-
-def _encode_fields(shape: _Shape, message: object, path: Path) -> dict[str, Any]:
+def _encode_fields(schema: _Schema, message: object, path: Path) -> dict[str, Any]:
     # A field with init=False need not have been set at all.
-    present = (pair for pair in shape.fields if pair[0].init or hasattr(message, pair[0].name))
+    present = (pair for pair in schema.fields if pair[0].init or hasattr(message, pair[0].name))
     return {
         field.name: encode_value(codec, getattr(message, field.name), (path, field.name))
         for field, codec in present
@@ -191,15 +155,15 @@ def _encode_fields(shape: _Shape, message: object, path: Path) -> dict[str, Any]
 
 
 def _decode_fields(cls: type, data: dict[str, Any], path: Path, unknown: OnUnknown) -> Any:
-    shape = _shape(cls)
+    schema = _schema(cls)
     given: dict[str, Any] = {}
     later: dict[str, Any] = {}
-    for field, codec in shape.fields:
+    for field, codec in schema.fields:
         if field.name in data:
             value = decode_value(codec, data[field.name], (path, field.name), unknown)
             (given if field.init else later)[field.name] = value
         elif field.init and field.default is field.default_factory is dataclasses.MISSING:
-            problem = f"This field is required by {shape.name}. It must be {codec.expected}."
+            problem = f"This field is required by {schema.name}. It must be {codec.expected}."
             raise ValidationError(path_text((path, field.name)), problem)
     for key in data.keys() - given.keys() - later.keys():
         unknown(path_text((path, key)))
@@ -209,20 +173,17 @@ def _decode_fields(cls: type, data: dict[str, Any], path: Path, unknown: OnUnkno
     return message
 
 
-# -- reading annotations ----------------------------------------------------------------
+_SCHEMAS: dict[type, _Schema] = {}
 
 
-_SHAPES: dict[type, _Shape] = {}
+def _schema(cls: type) -> _Schema:
+    schema = _SCHEMAS.get(cls)
+    if schema is None:
+        schema = _SCHEMAS[cls] = _read_schema(cls)
+    return schema
 
 
-def _shape(cls: type) -> _Shape:
-    shape = _SHAPES.get(cls)
-    if shape is None:
-        shape = _SHAPES[cls] = _read_shape(cls)
-    return shape
-
-
-def _read_shape(cls: type) -> _Shape:
+def _read_schema(cls: type) -> _Schema:
     if not dataclasses.is_dataclass(cls):
         raise ValidationError(cls.__name__, "A message must be a dataclass.")
     try:
@@ -237,14 +198,14 @@ def _read_shape(cls: type) -> _Shape:
     nested: list[type] = []
     try:
         codecs = [
-            (field, _codec(hints[field.name], _Place(f"{cls.__name__}.{field.name}", nested)))
+            (field, _codec(hints[field.name], _Context(f"{cls.__name__}.{field.name}", nested)))
             for field in fields(cls)
             if field.init or field.compare
         ]
     except RecursionError:
         problem = "Recursive type aliases are not supported. Use Any instead."
         raise ValidationError(cls.__name__, problem) from None
-    return _Shape(message_name(cls), codecs, nested)
+    return _Schema(message_name(cls), codecs, nested)
 
 
 def _check_signature(cls: Any) -> None:
@@ -259,20 +220,20 @@ def _check_signature(cls: Any) -> None:
             )
 
 
-def _codec(hint: Any, place: _Place) -> Codec:
+def _codec(hint: Any, context: _Context) -> Codec:
     hint = _unwrap(hint)
     known = SCALARS.get(hint)
     if known is not None:
         return known
     build = _BUILDERS.get(typing.get_origin(hint) or hint)
     if build is not None:
-        return build(hint, place)
+        return build(hint, context)
     if isinstance(hint, type) and issubclass(hint, enum.Enum):
-        return _enum_codec(hint, place)
+        return _enum_codec(hint, context)
     if isinstance(hint, type) and dataclasses.is_dataclass(hint):
-        place.nested.append(hint)
+        context.nested.append(hint)
         return _dataclass_codec(hint)
-    raise place.refusal(f"The type {_show(hint)} is not supported. {_NOT_A_TYPE}")
+    raise context.error(f"The type {_show(hint)} is not supported. {_SUPPORTED_TYPES}")
 
 
 _TypeAlias: Any = getattr(typing, "TypeAliasType", ())
@@ -293,10 +254,10 @@ def _show(hint: Any) -> str:
     return hint.__name__ if isinstance(hint, type) else str(hint)
 
 
-def _enum_codec(cls: type[enum.Enum], place: _Place) -> Codec:
+def _enum_codec(cls: type[enum.Enum], context: _Context) -> Codec:
     kinds = {kind_of(member.value) for member in cls}
     if not kinds <= {"null", "bool", "number", "string"}:
-        raise place.refusal(
+        raise context.error(
             f"The values of {cls.__name__} must be strings, numbers, booleans or None."
         )
     return Codec(
@@ -308,11 +269,11 @@ def _enum_codec(cls: type[enum.Enum], place: _Place) -> Codec:
     )
 
 
-def _literal_codec(hint: Any, place: _Place) -> Codec:
+def _literal_codec(hint: Any, context: _Context) -> Codec:
     values = typing.get_args(hint)
     for value in values:
         if isinstance(value, (enum.Enum, bytes)):
-            raise place.refusal(
+            raise context.error(
                 f"{_show(hint)} is not supported because it contains bytes or Enum members. Use "
                 "str or the Enum class instead."
             )
@@ -325,50 +286,50 @@ def _literal_codec(hint: Any, place: _Place) -> Codec:
 
 
 def _dataclass_codec(cls: type) -> Codec:
-    # The shape is looked up late, for a class may hold itself. No subclass is accepted:
-    # its own fields would be lost.
+    # The schema is looked up lazily because a class can refer to itself. Subclasses are rejected
+    # because their extra fields would be lost.
     return Codec(
         with_article(cls.__name__),
         frozenset({"object"}),
         lambda v: type(v) is cls,
-        lambda v, path: _encode_fields(_shape(cls), v, path),
+        lambda v, path: _encode_fields(_schema(cls), v, path),
         lambda v, path, unknown: _decode_fields(cls, v, path, unknown),
         cls=cls,
     )
 
 
-def _array_codec(hint: Any, place: _Place) -> Codec:
+def _array_codec(hint: Any, context: _Context) -> Codec:
     args = typing.get_args(hint)
-    return array_of(typing.get_origin(hint) or hint, _codec(args[0] if args else Any, place))
+    return array_of(typing.get_origin(hint) or hint, _codec(args[0] if args else Any, context))
 
 
-def _tuple_codec(hint: Any, place: _Place) -> Codec:
+def _tuple_codec(hint: Any, context: _Context) -> Codec:
     args = typing.get_args(hint)
     if not args or args[1:] == (...,):
-        return array_of(tuple, _codec(args[0] if args else Any, place))
-    return tuple_of([_codec(arg, place) for arg in args])
+        return array_of(tuple, _codec(args[0] if args else Any, context))
+    return tuple_of([_codec(arg, context) for arg in args])
 
 
-def _dict_codec(hint: Any, place: _Place) -> Codec:
+def _dict_codec(hint: Any, context: _Context) -> Codec:
     key, item_hint = typing.get_args(hint) or (str, Any)
     if key not in (str, Any):
-        raise place.refusal(
+        raise context.error(
             f"Must be dict[str, ...], not {_show(hint)}, because JSON keys are strings."
         )
-    return dict_of(_codec(item_hint, place))
+    return dict_of(_codec(item_hint, context))
 
 
-def _union_codec(hint: Any, place: _Place) -> Codec:
-    members = [_codec(arg, place) for arg in _members(hint)]
+def _union_codec(hint: Any, context: _Context) -> Codec:
+    members = [_codec(arg, context) for arg in _members(hint)]
     classes = [member for member in members if member.cls is not None]
     if len(classes) > 1:
         members = [member for member in members if member.cls is None]
-        members.append(_tagged_codec(classes, place))
+        members.append(_tagged_codec(classes, context))
     by_kind = {kind: [m for m in members if kind in m.kinds] for kind in KINDS.values()}
     for kind, same in by_kind.items():
         if len(same) > 1 and not all(member.plain for member in same):
             both = " and ".join(member.expected for member in same)
-            raise place.refusal(
+            raise context.error(
                 f"This union is ambiguous because {both} have the same JSON type ({kind}). Keep "
                 "only one of them."
             )
@@ -397,11 +358,11 @@ def _members(hint: Any) -> Iterator[Any]:
         yield hint
 
 
-def _tagged_codec(classes: list[Codec], place: _Place) -> Codec:
+def _tagged_codec(classes: list[Codec], context: _Context) -> Codec:
     by_class: dict[Any, str] = {c.cls: message_name(c.cls) for c in classes if c.cls}
     by_name = {by_class[codec.cls]: codec for codec in classes}
     if len(by_name) < len(by_class):
-        raise place.refusal(
+        raise context.error(
             "The dataclasses in a union must have different names: "
             f"{', '.join(by_class.values())}. Rename one or set its message_name."
         )
@@ -418,12 +379,12 @@ def _tagged_codec(classes: list[Codec], place: _Place) -> Codec:
         " or ".join(codec.expected for codec in classes),
         frozenset({"object"}),
         lambda v: type(v) in by_class,
-        lambda v, path: {TAG: by_class[type(v)], **_encode_fields(_shape(type(v)), v, path)},
+        lambda v, path: {TAG: by_class[type(v)], **_encode_fields(_schema(type(v)), v, path)},
         decode,
     )
 
 
-_BUILDERS: dict[Any, Callable[[Any, _Place], Codec]] = {
+_BUILDERS: dict[Any, Callable[[Any, _Context], Codec]] = {
     Union: _union_codec,
     types.UnionType: _union_codec,
     Literal: _literal_codec,

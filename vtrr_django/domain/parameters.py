@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from vtrr_django.domain.arguments import simplify
+from vtrr_django.domain.values import simplify
 from vtrr_django.exceptions import ValidationError
 
 _MAX_CACHED_SHAPES = 100
@@ -37,9 +37,10 @@ class Parameters:
         self._signature = signature
         self._valid_shapes: set[tuple[str, ...]] = set()
         self._shadowed = [
-            (index, one)
-            for index, one in enumerate(signature.parameters.values())
-            if one.name in options and one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY)
+            (index, param)
+            for index, param in enumerate(signature.parameters.values())
+            if param.name in options
+            and param.kind in (param.POSITIONAL_OR_KEYWORD, param.KEYWORD_ONLY)
         ]
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
@@ -52,9 +53,9 @@ class Parameters:
             self._signature.bind(*args, **{simplify(key): None for key in kwargs})
         except TypeError as error:
             hint = self.celery_hint(kwargs) + "".join(
-                f" {_shadow_hint(one.name)}"
-                for one in self._without_value(args, kwargs)
-                if one.default is one.empty
+                f" {_shadow_hint(param.name)}"
+                for param in self._without_value(args, kwargs)
+                if param.default is param.empty
             )
             hint = hint or " The function's first parameter is self, which is passed automatically."
             raise ValidationError(
@@ -80,11 +81,12 @@ class Parameters:
         if not self._shadowed:
             return
         names = {
-            one.name
+            param.name
             for item in items
-            for one in self._without_value(item.get("args", ()), item.get("kwargs") or {})
+            for param in self._without_value(item.get("args", ()), item.get("kwargs") or {})
             # check() reports a required parameter as an error.
-            if one.default is not one.empty and item.get(one.name, shared.get(one.name)) is not None
+            if param.default is not param.empty
+            and item.get(param.name, shared.get(param.name)) is not None
         }
         for name in sorted(names):
             warnings.warn(
@@ -97,9 +99,9 @@ class Parameters:
         if not isinstance(args, Sequence) or not isinstance(kwargs, Mapping):
             return []  # rejected when the payload is validated
         return [
-            one
-            for index, one in self._shadowed
-            if one.name not in kwargs and (one.kind is one.KEYWORD_ONLY or index >= len(args))
+            param
+            for index, param in self._shadowed
+            if param.name not in kwargs and (param.kind is param.KEYWORD_ONLY or index >= len(args))
         ]
 
 

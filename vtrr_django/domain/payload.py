@@ -14,26 +14,24 @@ from collections.abc import Callable
 from datetime import date, time, timedelta
 from typing import Any, NoReturn
 
-from vtrr_django.domain.arguments import simplify
-from vtrr_django.domain.values import child_path, describe
+from vtrr_django.domain.values import child_path, describe, simplify
 from vtrr_django.exceptions import ValidationError
 
 MAX_DEPTH = 30
-"""Lists and dicts may stand this deep inside ``args`` or ``kwargs``, which are depth 0."""
+"""The maximum nesting of lists and dicts. ``args`` and ``kwargs`` are at depth 0."""
 
 MAX_INT_DIGITS = 4300
 """Python's default limit for reading a number back from text (sys.set_int_max_str_digits)."""
 
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _STR_ONLY = frozenset({str})
-_LEAST_BYTES = 2  # an item in a list: a digit and a comma, or a bracket where there is none
-_SAFE_INT_BITS = 2_100  # below 640 digits, the least that limit can be set to
+_MIN_ITEM_BYTES = 2  # A digit and a comma or bracket.
+_SAFE_INT_BITS = 2_100  # Under 640 digits, the lowest value that Python's limit can have.
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
-# json.dumps() builds an encoder for every call that is not all defaults, and JSONEncoder a new
-# encoder in C for every value: a third of what a bulk's payloads take. So that is made once.
-# Circular structures are refused by their depth.
+# The C encoder is created once, because json would otherwise create one per call, which is a third
+# of the encoding time. The depth limit catches circular references.
 _ENCODER = json.JSONEncoder(
     ensure_ascii=False, check_circular=False, allow_nan=False, separators=(",", ":")
 )
@@ -41,7 +39,7 @@ _ENCODER = json.JSONEncoder(
 
 def _make_encode() -> Callable[[Any], str]:
     make: Any = getattr(json.encoder, "c_make_encoder", None)
-    if make is None:  # no CPython
+    if make is None:  # Only CPython has it.
         return _ENCODER.encode
     text: Any = json.encoder.encode_basestring
     chunks = make(None, _ENCODER.default, text, None, ":", ",", False, False, False)
@@ -50,13 +48,13 @@ def _make_encode() -> Callable[[Any], str]:
 
 _encode = _make_encode()
 
-_MESSAGE_CURE = "You can also use a handler, whose dataclass fields support this type."
-_CURES: tuple[tuple[type | tuple[type, ...], str], ...] = (
+_HANDLER_HINT = "You can also use a handler, whose dataclass fields support this type."
+_HINTS: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (enum.Enum, "Pass its .value instead."),
     ((set, frozenset), "Pass a list instead."),
-    ((date, time), f"Convert it to a string with .isoformat(). {_MESSAGE_CURE}"),
-    (timedelta, f"Convert it with .total_seconds(). {_MESSAGE_CURE}"),
-    ((decimal.Decimal, uuid.UUID), f"Pass it as a string. {_MESSAGE_CURE}"),
+    ((date, time), f"Convert it to a string with .isoformat(). {_HANDLER_HINT}"),
+    (timedelta, f"Convert it with .total_seconds(). {_HANDLER_HINT}"),
+    ((decimal.Decimal, uuid.UUID), f"Pass it as a string. {_HANDLER_HINT}"),
     (
         (bytes, bytearray, memoryview),
         "Encode it as base64, or store it elsewhere and pass its key.",
@@ -69,20 +67,14 @@ def dump_payload(
 ) -> str:
     """Return the JSON text ``{"args": [...], "kwargs": {...}}``.
 
-    Tuples are stored as lists, and choices and lazy strings as their values. Subclasses of the
-    JSON types, such as ``SafeString`` and ``OrderedDict``, are stored as the plain type if the
-    result equals the original.
-
-    Args:
-        args: positional arguments.
-        kwargs: keyword arguments.
-        max_bytes: longest text accepted, in bytes of UTF-8.
-        path: what the path in an error starts with, e.g. ``tasks[3]``.
+    Tuples are stored as lists, and choices and lazy strings as their values. Subclasses of the JSON
+    types, such as ``SafeString`` and ``OrderedDict``, are stored as the plain type if the result
+    equals the original.
 
     Raises:
-        ValidationError: for anything else, anything nested deeper than ``MAX_DEPTH``,
-            numbers that are not finite or longer than ``MAX_INT_DIGITS``, keys that are
-            not strings, NUL and lone surrogates, and a text over ``max_bytes``.
+        ValidationError: For other types, excessive nesting, non-finite or huge numbers, non-string
+            keys, NUL, lone surrogates, or more than ``max_bytes`` of UTF-8. The error's path starts
+            with ``path``, such as ``tasks[3]``.
     """
     text = None
     if (type(args) is list or type(args) is tuple) and type(kwargs) is dict:
@@ -91,16 +83,12 @@ def dump_payload(
         text = _encode(_inspect(args, kwargs, max_bytes, path))
     size = len(text) if text.isascii() else len(text.encode())
     if size > max_bytes:
-        _refuse_size(path, max_bytes, size)
+        _raise_too_large(path, max_bytes, size)
     return text
 
 
 def load_payload(text: str | bytes) -> tuple[list[Any], dict[str, Any]]:
-    """Return the args and kwargs that :func:`dump_payload` wrote; other keys are ignored.
-
-    Raises:
-        ValidationError: when ``text`` is not such a payload.
-    """
+    """Return a payload's args and kwargs, ignoring other keys, or raise ValidationError."""
     try:
         body = json.loads(text)
     except (ValueError, RecursionError) as exc:
@@ -114,22 +102,17 @@ def load_payload(text: str | bytes) -> tuple[list[Any], dict[str, Any]]:
 
 
 def _encode_plain(args: Any, kwargs: dict[str, Any], max_bytes: int, path: str) -> str | None:
-    """Return the text of a payload that is certainly good, or None: look closer.
+    """Encode a payload of plain types quickly, or return None if it needs the slow path.
 
-    A loop over levels, not a recursion, so that depth costs nothing. ``room`` ends it
-    early for a structure that is wide, or shares its parts and would unfold to more than
-    ``max_bytes``.
-
-    Raises:
-        ValidationError: it is so.
+    The size budget stops early on huge structures, including those that repeat a shared object.
     """
-    room = max_bytes
+    budget = max_bytes
     level: list[Any] = [args, kwargs]
     for _ in range(MAX_DEPTH + 1):
         below: list[Any] = []
-        room -= _LEAST_BYTES * sum(map(len, level))
-        if room < 0:
-            _refuse_size(path, max_bytes)
+        budget -= _MIN_ITEM_BYTES * sum(map(len, level))
+        if budget < 0:
+            _raise_too_large(path, max_bytes)
         for container in level:
             values = container
             if type(container) is dict:
@@ -150,17 +133,17 @@ def _encode_plain(args: Any, kwargs: dict[str, Any], max_bytes: int, path: str) 
 
 
 def _encode_checked(body: dict[str, Any]) -> str | None:
-    """Encode what has only plain types; None when a number or a text in it may be bad."""
+    """Encode plain types, or return None if a number or string may be invalid."""
     try:
         text = _encode(body)  # ValueError: not finite, or too many digits
         if not text.isascii():
             text.encode()  # UnicodeEncodeError, a ValueError: lone surrogates
     except ValueError:
         return None
-    if "\\u0000" in text:  # NUL, or a backslash that stands before u0000
+    if "\\u0000" in text:  # NUL, or a literal backslash followed by u0000.
         return None
     if len(text) > MAX_INT_DIGITS and sys.get_int_max_str_digits() != MAX_INT_DIGITS:
-        return None  # json did not check the digits by the limit that other processes have
+        return None  # Other processes may have a lower limit on digits.
     return text
 
 
@@ -182,7 +165,7 @@ class _Inspector:
     """The slow path, which converts unusual values and reports the location of invalid ones."""
 
     def __init__(self, max_bytes: int, path: str) -> None:
-        self.max_bytes = self.room = max_bytes
+        self.max_bytes = self.budget = max_bytes
         self.path = path
 
     def visit(self, value: Any, path: str, depth: int) -> Any:
@@ -192,15 +175,15 @@ class _Inspector:
             return value
         if depth > MAX_DEPTH:
             raise ValidationError(path, f"Must not be nested more than {MAX_DEPTH} levels deep.")
-        self.room -= _LEAST_BYTES * len(value)
-        if self.room < 0:
-            _refuse_size(self.path, self.max_bytes)
+        self.budget -= _MIN_ITEM_BYTES * len(value)
+        if self.budget < 0:
+            _raise_too_large(self.path, self.max_bytes)
         if isinstance(value, dict):
             return self._visit_dict(value, path, depth)
         items = list.copy(value)
         _check_equal(value, items, path)
         return [
-            item if _is_good(item) else self.visit(item, f"{path}[{index}]", depth + 1)
+            item if _is_valid_scalar(item) else self.visit(item, f"{path}[{index}]", depth + 1)
             for index, item in enumerate(items)
         ]
 
@@ -220,8 +203,7 @@ class _Inspector:
         return result
 
 
-def _is_good(value: object) -> bool:
-    """Return whether a value is a plain one that is good at a glance."""
+def _is_valid_scalar(value: object) -> bool:
     if type(value) is int:
         return value.bit_length() <= _SAFE_INT_BITS
     if type(value) is str:
@@ -233,7 +215,7 @@ def _is_good(value: object) -> bool:
 
 def _check_scalar(value: object, path: str) -> None:
     if isinstance(value, enum.Enum):
-        _refuse_type(value, path)
+        _raise_unsupported(value, path)
     elif isinstance(value, str):
         _check_text(value, path)
         _check_equal(value, str.__str__(value), path)
@@ -245,7 +227,7 @@ def _check_scalar(value: object, path: str) -> None:
             raise ValidationError(path, f"Must be a finite number, not {describe(value)}.")
         _check_equal(value, float.__float__(value), path)
     elif value is not None:
-        _refuse_type(value, path)
+        _raise_unsupported(value, path)
 
 
 def _check_text(text: str, path: str) -> None:
@@ -282,19 +264,19 @@ def _check_equal(value: object, plain: object, path: str) -> None:
         )
 
 
-def _refuse_type(value: object, path: str) -> NoReturn:
-    cure = next((cure for kinds, cure in _CURES if isinstance(value, kinds)), None)
-    if cure is None:
+def _raise_unsupported(value: object, path: str) -> NoReturn:
+    hint = next((hint for kinds, hint in _HINTS if isinstance(value, kinds)), None)
+    if hint is None:
         if dataclasses.is_dataclass(value):
-            cure = "Convert it with dataclasses.asdict(), or publish it to a handler."
+            hint = "Convert it with dataclasses.asdict(), or publish it to a handler."
         elif hasattr(value, "_meta") and hasattr(value, "pk"):
-            cure = "Pass its primary key and fetch the object in the task."
+            hint = "Pass its primary key and fetch the object in the task."
         else:
-            cure = "Pass a str, int, float, bool, None, list or dict."
-    raise ValidationError(path, f"Cannot store {describe(value)} as JSON. {cure}")
+            hint = "Pass a str, int, float, bool, None, list or dict."
+    raise ValidationError(path, f"Cannot store {describe(value)} as JSON. {hint}")
 
 
-def _refuse_size(path: str, max_bytes: int, size: int | None = None) -> NoReturn:
+def _raise_too_large(path: str, max_bytes: int, size: int | None = None) -> NoReturn:
     measured = "" if size is None else f" ({size:,} bytes of JSON)"
     raise ValidationError(
         path or "payload",

@@ -90,10 +90,10 @@ class RetryPolicy:
             ValidationError: ``attempt`` is not a non-negative integer.
         """
         check_integer(attempt, "attempt", 0, MAX_INT32)
-        longest = self._longest(attempt)
-        return longest * random() if self.jitter else longest
+        seconds = self._capped_delay(attempt)
+        return seconds * random() if self.jitter else seconds
 
-    def _longest(self, attempt: int) -> float:
+    def _capped_delay(self, attempt: int) -> float:
         base, cap = float(self.base_delay), float(self.max_delay)
         if not base or not cap:
             return 0.0
@@ -120,10 +120,10 @@ class RetryPolicy:
         for name in mapping:
             if name not in names:
                 near = difflib.get_close_matches(str(name).lower(), names, 1, 0.5)
-                cure = (
+                hint = (
                     f"Did you mean {near[0]!r}?" if near else f"Valid keys are {', '.join(names)}."
                 )
-                raise ConfigurationError(f"{path}: Unknown key {describe(name)}. {cure}")
+                raise ConfigurationError(f"{path}: Unknown key {describe(name)}. {hint}")
         try:
             return cls(**mapping)
         except ValidationError as exc:

@@ -1,4 +1,4 @@
-"""What has to answer for a queue to be used, and what hangs together when it does not."""
+"""Identify stores and servers, so that one outage is not waited for once per queue."""
 
 from __future__ import annotations
 
@@ -9,40 +9,35 @@ from urllib.parse import urlsplit
 
 T = TypeVar("T")
 
-_PORT = 6379
+_REDIS_PORT = 6379
 
 
 class StoreKey(NamedTuple):
-    """Where a queue, or its history, is kept.
+    """Identifies where a queue or its history is stored.
 
-    Attributes:
-        store: who uses the same one shares its fate: an address with database and credentials.
-        server: what a store is in. One that is silent is so to all who ask; one that refuses
-            may refuse this database, or these credentials, alone.
+    ``store`` includes the database and credentials. A network error affects the whole ``server``,
+    while an error reply may affect only that store.
     """
 
     store: Hashable
     server: Hashable
 
-    def known(self, away: Mapping[Hashable, T]) -> T | None:
-        """Return what is noted of this place among those that are away; None: nothing is."""
-        return next((away[key] for key in self if key in away), None)
+    def known(self, outages: Mapping[Hashable, T]) -> T | None:
+        """Return the recorded outage of this store or its server, if any."""
+        return next((outages[key] for key in self if key in outages), None)
 
     def lost(self, error: BaseException) -> Hashable:
-        """Return what is away, as a question to this place failed like that."""
-        return self.server if _is_silence(error) else self.store
+        """Return the key under which to record this error as an outage."""
+        return self.server if _is_network_error(error) else self.store
 
 
 def server_of(addresses: Iterable[str]) -> tuple[Hashable, ...] | None:
-    """Return what URLs that differ in database and credentials only have in common.
-
-    None: they are no URLs of servers.
-    """
+    """Return the URLs without their databases and credentials, or None if any is invalid."""
     servers: list[Hashable] = []
     for address in addresses:
         try:
             url = urlsplit(address)
-            where = (url.hostname, url.port or _PORT) if url.hostname else (url.path,)
+            where = (url.hostname, url.port or _REDIS_PORT) if url.hostname else (url.path,)
         except ValueError:
             return None
         if not url.scheme or where == ("",):
@@ -51,8 +46,7 @@ def server_of(addresses: Iterable[str]) -> tuple[Hashable, ...] | None:
     return tuple(servers) if servers else None
 
 
-def _is_silence(error: BaseException | None) -> bool:
-    """Return whether it was the network that failed, not what somebody answered."""
+def _is_network_error(error: BaseException | None) -> bool:
     while error is not None:
         if isinstance(error, OSError):
             return not isinstance(error, ssl.SSLError)

@@ -52,10 +52,9 @@ _QUEUE_NAME = re.compile(rf"[A-Za-z0-9_-]{{1,{MAX_QUEUE_NAME_LENGTH}}}")
 
 
 def describe(value: object) -> str:
-    """Return what ``value`` is, short and printable, for an error message.
+    """Describe a value briefly for an error message.
 
-    Only plain values are shown; of others only the type, for their repr may be long,
-    secret or (a QuerySet) a database query.
+    Objects are described by their type, because their repr may be long, be secret or run a query.
     """
     if isinstance(value, enum.Enum):
         return f"{type(value).__name__}.{value.name}"
@@ -66,25 +65,21 @@ def describe(value: object) -> str:
     if isinstance(value, float):
         return json.dumps(value)
     if isinstance(value, int):
-        # Longer ones tell a reader nothing, and past MAX_INT_DIGITS repr() raises.
+        # Huge integers are unreadable, and repr() can raise for them.
         bits = value.bit_length()
         return str(int(value)) if bits <= 128 else f"an integer of {bits:,} bits"
     return with_article(type(value).__name__)
 
 
 def describe_kind(value: object) -> str:
-    """Return what ``value`` is without a bit of it: where it is a job's argument.
-
-    What is said of a job ends in logs and statistics, which more people read than may see
-    what tenants sent.
-    """
+    """Describe only a value's type. Use this for job arguments, which must not appear in logs."""
     kinds = {type(None): "null", bool: "a boolean", str: "a string", list: "a list"}
     kinds |= {int: "an integer", float: "a number", dict: "an object"}
     return kinds.get(type(value)) or with_article(type(value).__name__)
 
 
 def with_article(name: str) -> str:
-    """Return ``name`` behind "a" or "an"."""
+    """Prefix a name with "a" or "an"."""
     return f"{'an' if name[:1] in 'AEIOaeio' else 'a'} {name}"
 
 
@@ -123,40 +118,44 @@ def _as_number(value: object) -> object:
     return value
 
 
-def check_number(value: object, path: str, least: float, most: float) -> float:
+def check_number(value: object, path: str, minimum: float, maximum: float) -> float:
     """Return an int, float or Decimal within the bounds as a float."""
     value = _as_number(value)
-    if not isinstance(value, (int, float)) or isinstance(value, bool) or not least <= value <= most:
-        lowest = f"{least:,f}".rstrip("0").rstrip(".")  # 0.000001 rather than 1e-06
+    if (
+        not isinstance(value, (int, float))
+        or isinstance(value, bool)
+        or not minimum <= value <= maximum
+    ):
+        lowest = f"{minimum:,f}".rstrip("0").rstrip(".")  # 0.000001 rather than 1e-06
         raise ValidationError(
-            path, f"Must be a number from {lowest} to {most:,}, not {describe(value)}."
+            path, f"Must be a number from {lowest} to {maximum:,}, not {describe(value)}."
         )
     return float(value)
 
 
-def check_seconds(value: object, path: str, least: float, most: float) -> float:
+def check_seconds(value: object, path: str, minimum: float, maximum: float) -> float:
     """Return a number or a timedelta within the bounds as a float of seconds."""
-    if type(value) is float and least <= value <= most:
+    if type(value) is float and minimum <= value <= maximum:
         return value
-    return check_number(as_seconds(value), path, least, most)
+    return check_number(as_seconds(value), path, minimum, maximum)
 
 
-def check_integer(value: object, path: str, least: int, most: int) -> int:
-    """Return ``value`` as an int; refuse all but an int within the bounds."""
-    if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
+def check_integer(value: object, path: str, minimum: int, maximum: int) -> int:
+    """Return an integer within the bounds."""
+    if not isinstance(value, int) or isinstance(value, bool) or not minimum <= value <= maximum:
         raise ValidationError(
-            path, f"Must be an integer from {least:,} to {most:,}, not {describe(value)}."
+            path, f"Must be an integer from {minimum:,} to {maximum:,}, not {describe(value)}."
         )
     return int(value)
 
 
-def _check_name(value: object, path: str, longest: int) -> str:
+def _check_name(value: object, path: str, max_length: int) -> str:
     """Return ``value`` as a plain str of 1 to ``longest`` characters, none of them control."""
-    if not isinstance(value, str) or not 1 <= len(value) <= longest:
+    if not isinstance(value, str) or not 1 <= len(value) <= max_length:
         got = describe(value)
         if isinstance(value, str) and value:
             got = f"{len(value):,} characters"
-        raise ValidationError(path, f"Must be a string of 1 to {longest} characters, not {got}.")
+        raise ValidationError(path, f"Must be a string of 1 to {max_length} characters, not {got}.")
     bad = None if value.isprintable() else _UNPRINTABLE.search(value)
     if bad:
         raise ValidationError(
@@ -167,24 +166,18 @@ def _check_name(value: object, path: str, longest: int) -> str:
     return str.__str__(value)
 
 
-def _check_key(value: object, path: str, longest: int) -> str:
+def _check_key(value: object, path: str, max_length: int) -> str:
     if not isinstance(value, str):
         value = as_text(value)
         if not isinstance(value, str):
             raise ValidationError(
                 path, f"Must be a string, an integer or a UUID, not {describe(value)}."
             )
-    return _check_name(value, path, longest)
+    return _check_name(value, path, max_length)
 
 
 def check_partition_key(value: object, path: str, *, required: bool) -> str:
-    """Return a partition key: 1 to 255 characters, no control characters.
-
-    Args:
-        value: A string, an integer or a UUID.
-        path: The name of the value in error messages.
-        required: Whether to reject ``""``, the key of jobs without a tenant.
-    """
+    """Return a tenant key of up to 255 characters. ``required`` rejects the empty key."""
     if not required and isinstance(value, str) and value == "":
         return ""
     return _check_key(value, path, MAX_PARTITION_KEY_LENGTH)
@@ -224,7 +217,7 @@ def check_lookup_id(value: object, path: str) -> str:
 
 
 def check_parent_id(value: object, path: str) -> str | None:
-    """Return the id of the job that made this one, or None."""
+    """Return a parent job's id, or None."""
     return None if value is None else check_job_id(value, path)
 
 
@@ -250,7 +243,7 @@ def check_priority(value: object, path: str) -> int:
 
 
 def check_limit(value: object, path: str) -> int | None:
-    """Return an in-flight limit: a whole number >= 1 (a column's 31 bits), or None."""
+    """Return a concurrency limit, which is a positive 32-bit integer or None."""
     return None if value is None else check_integer(value, path, 1, MAX_INT32)
 
 
@@ -287,12 +280,35 @@ def check_due_at(value: object, path: str) -> datetime:
             "timezone.make_aware().",
         )
     try:
-        moment = value.astimezone(UTC)
+        utc = value.astimezone(UTC)
     except OverflowError:  # the first or last day of the calendar
-        moment = value
-    if not MIN_DUE_YEAR <= moment.year <= MAX_DUE_YEAR:
+        utc = value
+    if not MIN_DUE_YEAR <= utc.year <= MAX_DUE_YEAR:
         raise ValidationError(
             path,
-            f"The year must be from {MIN_DUE_YEAR} to {MAX_DUE_YEAR}, not {moment.year}.",
+            f"The year must be from {MIN_DUE_YEAR} to {MAX_DUE_YEAR}, not {utc.year}.",
         )
-    return moment
+    return utc
+
+
+def simplify(value: object) -> Any:
+    """Convert a choice or a lazy string to its value, and a tuple to a list.
+
+    Other values are returned unchanged, including members of enums that are neither strings nor
+    integers. Those don't equal their values, so comparisons in the task would silently fail.
+    """
+    if isinstance(value, str):
+        return str.__str__(value) if isinstance(value, enum.Enum) else value
+    if isinstance(value, int):
+        return int.__int__(value) if isinstance(value, enum.Enum) else value
+    if isinstance(value, tuple):
+        return list(value)
+    return str(value) if _is_lazy_string(type(value)) else value
+
+
+def _is_lazy_string(kind: type) -> bool:
+    # The domain doesn't import Django. A lazy() class has the methods of its result's type.
+    return hasattr(kind, "casefold") and any(
+        (base.__module__, base.__name__) == ("django.utils.functional", "Promise")
+        for base in kind.__mro__
+    )

@@ -1,1 +1,1 @@
-"""The stores behind a queue: one package per engine, one contract in ``base``."""
+"""Storage engines. ``base`` defines the contract that ``sql`` and ``redis`` implement."""

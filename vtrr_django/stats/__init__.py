@@ -1,7 +1,5 @@
-"""Figures over time: counted in every process, kept in the database, small and bounded.
+"""Queue statistics over time.
 
-``recorder`` counts in memory what a process does with a queue, ``keeping`` adds that to
-the database every few seconds and once a minute notes how the queue stands (its SQL is in
-``statements``), ``trimming`` deletes what is old, ``reading`` is what pages, metrics and
-health checks ask.
+``recorder`` counts in memory in each process, and ``writer`` adds those counts to the database
+every few seconds. ``reader`` serves the admin, metrics and health checks.
 """

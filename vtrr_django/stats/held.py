@@ -1,7 +1,7 @@
-"""Whether a change lets jobs go on that nobody could have taken before.
+"""Detect when resuming or raising a limit unblocks waiting jobs.
 
-From then on their waiting counts, for who judges workers. So it matters what is no such change:
-what is done again, or to a tenant without jobs, must not make up for a queue that nobody serves.
+Health checks measure waiting time from the last such change. Repeating a change, or applying it to
+a tenant without jobs, must not reset that time and hide a queue that has no workers.
 """
 
 from __future__ import annotations
@@ -11,49 +11,47 @@ from typing import Final
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.engines.base import Engine
 
-LONG: Final = 60.0
-"""Seconds after which it is not for this tenant's jobs alone that workers are missed."""
+_LONG_WAIT_SECONDS: Final = 60.0
+"""If another tenant's runnable jobs have waited this long, workers were already missing."""
 
-_MOST = 10_000
-"""Partitions that are looked at, those with the most ready jobs first."""
+_MAX_PARTITIONS = 10_000
 
 
 def holds_back(engine: Engine, partition_key: str | None) -> bool:
-    """Return whether jobs wait that a pause or a limit holds back: the tenant's, or the queue's.
-
-    Args:
-        engine: of the queue.
-        partition_key: the tenant; None: the queue is what is paused, or not.
-    """
+    """Return whether a pause or limit blocks a tenant's waiting jobs, or (None) the queue's."""
     if partition_key is None:
         depth = engine.depth()
-        return depth.paused and _waits(depth)
+        return depth.paused and _has_waiting(depth)
     return any(
-        _waits(one) and not one.may_run
-        for one in engine.partitions(partition_key=partition_key, limit=1)
+        _has_waiting(tenant) and not tenant.may_run
+        for tenant in engine.partitions(partition_key=partition_key, limit=1)
     )
 
 
 def goes_on(engine: Engine, partition_key: str | None) -> bool:
-    """Return whether what was held back may run now, and nothing else has waited for long."""
+    """Return whether the blocked jobs can now run, and no other jobs have waited long."""
     depth = engine.depth()
     if depth.paused:
         return False
     if partition_key is None:
         return True
-    if not any(one.may_run for one in engine.partitions(partition_key=partition_key, limit=1)):
+    if not any(
+        tenant.may_run for tenant in engine.partitions(partition_key=partition_key, limit=1)
+    ):
         return False
-    if depth.now is None or depth.oldest_wait_seconds <= LONG:
+    if depth.now is None or depth.oldest_wait_seconds <= _LONG_WAIT_SECONDS:
         return True
     return not any(
-        one.ready
-        and one.may_run
-        and one.partition_key != partition_key
-        and one.oldest_ready_at is not None
-        and (depth.now - one.oldest_ready_at).total_seconds() > LONG
-        for one in engine.partitions(limit=max(1, min(depth.partitions_waiting, _MOST)))
+        tenant.ready
+        and tenant.may_run
+        and tenant.partition_key != partition_key
+        and tenant.oldest_ready_at is not None
+        and (depth.now - tenant.oldest_ready_at).total_seconds() > _LONG_WAIT_SECONDS
+        for tenant in engine.partitions(
+            limit=max(1, min(depth.partitions_waiting, _MAX_PARTITIONS))
+        )
     )
 
 
-def _waits(counted: PartitionStats | QueueStats) -> bool:
-    return bool(counted.ready or counted.scheduled)
+def _has_waiting(stats: PartitionStats | QueueStats) -> bool:
+    return bool(stats.ready or stats.scheduled)

@@ -1,4 +1,4 @@
-"""What this process has done with one queue since it last told the database."""
+"""Count a queue's activity in memory until it is saved to the database."""
 
 from __future__ import annotations
 
@@ -24,28 +24,27 @@ from vtrr_django.domain.job import (
 )
 
 REST: Final = "\x1f"
-"""Stands for all partitions beyond the most that are told apart; no partition is named so."""
+"""The key that combines all tenants beyond ``MOST_PARTITIONS``. It is not a valid tenant key."""
 
 MOST_PARTITIONS: Final = 1000
-"""Partitions that are told apart, in one process and in one sample."""
+"""The number of tenants tracked separately, per process and per sample."""
 
-MOST_WORKERS: Final = 500
-"""Workers that are told apart, in one process and in the table."""
+MAX_WORKERS: Final = 500
 
-MOST_ATTEMPTS: Final = 50
-"""Failed attempts that one process tells about each time, the newest."""
+MAX_ATTEMPTS: Final = 50
+"""The number of recent failed attempts that a process keeps between saves."""
 
 JobNames = dict[str, tuple[str | None, str]]
 """Maps a lease token to its job's task name (None if unknown) and partition key."""
 
-_MOST_HELD = 20_000
-_HELD_PAST_ITS_END = 3600.0
-"""Seconds for which an end of a lease is still expected after the lease ran out."""
+_MAX_TRACKED_LEASES = 20_000
+_EXPIRED_LEASE_SECONDS = 3600.0
+"""How long an expired lease is tracked in case its outcome still arrives."""
 
 
 @dataclass(slots=True)
 class Tenant:
-    """What happened to one partition."""
+    """One tenant's activity."""
 
     leases: int = 0
     completed: int = 0
@@ -54,7 +53,6 @@ class Tenant:
     waits: Histogram = field(default_factory=Histogram)
 
     def merge(self, other: Tenant) -> None:
-        """Add ``other``."""
         self.leases += other.leases
         self.completed += other.completed
         self.failed += other.failed
@@ -63,15 +61,7 @@ class Tenant:
 
 
 class Attempt(NamedTuple):
-    """An attempt that went wrong, after which its job was to run again.
-
-    Attributes:
-        job_id: the job.
-        at: when, by this process's monotonic clock.
-        worker_id: who ran it; "": unknown.
-        error_class: dotted name of the exception's class, "" if there was none.
-        reason: for people.
-    """
+    """A failed attempt that will be retried. ``at`` is monotonic time. Unknown values are ""."""
 
     job_id: str
     at: float
@@ -80,28 +70,18 @@ class Attempt(NamedTuple):
     reason: str
 
 
-def _no_attempts() -> deque[Attempt]:
-    return deque(maxlen=MOST_ATTEMPTS)
-
-
 COUNTERS: Final = (
     *("leases", "completed", "failed", "retried", "snoozed", "released", "reclaimed", "refused"),
 )
-"""Fields of :class:`Counted`, and columns of ``QueueTotals``."""
+"""Fields of :class:`Counts`, and columns of ``QueueTotals``."""
 
 
 @dataclass(slots=True)
-class Counted:
-    """What happened on a queue: the counters, and what they do not tell.
+class Counts:
+    """A queue's activity since the last save.
 
-    Attributes:
-        waits: how long jobs waited for their lease.
-        runs: how long jobs ran.
-        tenants: by partition key, or ``REST``.
-        workers: leases by worker id.
-        attempts: the newest that went wrong.
-        looked: whether somebody looked for leases that ran out.
-        unknown: whether a job was put back because a worker had no such task.
+    ``workers`` counts leases by worker id. ``reclaim_ran`` and ``unknown_task`` record whether
+    reclaim ran and whether a worker leased a job of an unregistered task.
     """
 
     leases: int = 0
@@ -116,17 +96,17 @@ class Counted:
     runs: Histogram = field(default_factory=Histogram)
     tenants: dict[str, Tenant] = field(default_factory=dict)
     workers: dict[str, int] = field(default_factory=dict)
-    attempts: deque[Attempt] = field(default_factory=_no_attempts)
-    looked: bool = False
-    unknown: bool = False
+    attempts: deque[Attempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS))
+    reclaim_ran: bool = False
+    unknown_task: bool = False
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing happened, but perhaps somebody looked."""
+        """Whether no job changed state."""
         return not (self.tenants or any(getattr(self, name) for name in COUNTERS))
 
     def tenant(self, partition_key: str) -> Tenant:
-        """Return the figures of a partition, to be added to."""
+        """Return a tenant's counters, creating them if necessary."""
         found = self.tenants.get(partition_key)
         if found is None:
             if len(self.tenants) >= MOST_PARTITIONS:
@@ -134,20 +114,18 @@ class Counted:
             found = self.tenants.setdefault(partition_key, Tenant())
         return found
 
-    def got(self, worker_id: str, leases: int) -> None:
-        """Note leases of a worker."""
-        if worker_id in self.workers or len(self.workers) < MOST_WORKERS:
+    def add_leases(self, worker_id: str, leases: int) -> None:
+        if worker_id in self.workers or len(self.workers) < MAX_WORKERS:
             self.workers[worker_id] = self.workers.get(worker_id, 0) + leases
 
-    def add_up(self) -> None:
-        """Make the leases and waits of all those of the tenants: counting each once is cheaper."""
+    def sum_tenants(self) -> None:
+        """Sum the tenants' leases and waits, which is cheaper than counting each job twice."""
         self.leases, self.waits = 0, Histogram()
         for tenant in self.tenants.values():
             self.leases += tenant.leases
             self.waits.merge(tenant.waits)
 
-    def merge(self, other: Counted) -> None:
-        """Add ``other``."""
+    def merge(self, other: Counts) -> None:
         for name in COUNTERS:
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.waits.merge(other.waits)
@@ -155,10 +133,10 @@ class Counted:
         for key, tenant in other.tenants.items():
             self.tenant(key).merge(tenant)
         for worker_id, leases in other.workers.items():
-            self.got(worker_id, leases)
+            self.add_leases(worker_id, leases)
         self.attempts.extend(other.attempts)
-        self.looked = self.looked or other.looked
-        self.unknown = self.unknown or other.unknown
+        self.reclaim_ran = self.reclaim_ran or other.reclaim_ran
+        self.unknown_task = self.unknown_task or other.unknown_task
 
 
 _ACK, _RELEASE, _SNOOZE = OutcomeKind.ACK, OutcomeKind.RELEASE, OutcomeKind.SNOOZE
@@ -166,35 +144,34 @@ _ACK, _RELEASE, _SNOOZE = OutcomeKind.ACK, OutcomeKind.RELEASE, OutcomeKind.SNOO
 _recorders: WeakSet[Recorder] = WeakSet()
 
 
-def _forget() -> None:
-    """Begin anew in a forked process: what the parent has counted, the parent will tell."""
+def _reset_all() -> None:
+    """Reset the recorders in a forked child, because the parent saves its own counts."""
     for recorder in list(_recorders):
-        recorder._begin()
+        recorder._reset()
 
 
-at_fork(after_in_child=_forget)
+at_fork(after_in_child=_reset_all)
 
 
 class Recorder:
-    """Counts for one queue in one process; its threads call it at the same time.
+    """Thread-safe counters for one queue in one process.
 
-    Every job passes here twice, so loops name attributes once and call little.
+    Every job passes through here twice, so the loops avoid calls and attribute lookups.
     """
 
     def __init__(self) -> None:
-        self._begin()
+        self._reset()
         _recorders.add(self)
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self._lock = threading.Lock()
-        self._counted = Counted()
-        # Who ends a lease names its token only. The token -> partition, worker, when the lease
-        # began and when it runs out by this process's clock, seconds charged to the partition,
-        # and the task name if it is known.
+        self._counted = Counts()
+        # Maps tokens to (partition key, worker id, start, expiry, seconds charged, task name).
+        # Times are monotonic. An outcome itself only has the token.
         self._held: dict[str, tuple[str, str, float, float, float, str | None]] = {}
 
     def leased(self, jobs: Sequence[LeasedJob], worker_id: str, lease_seconds: float) -> None:
-        """Count leases, and how long their jobs waited by the clock of the store."""
+        """Count leases and their waiting times, measured by the store's clock."""
         if not jobs:
             return
         now = time.monotonic()
@@ -202,9 +179,9 @@ class Recorder:
         with self._lock:
             counted, held = self._counted, self._held
             tenants = counted.tenants
-            if len(held) + len(jobs) > _MOST_HELD:
-                self._make_room()
-            counted.got(worker_id, len(jobs))
+            if len(held) + len(jobs) > _MAX_TRACKED_LEASES:
+                self._evict_oldest()
+            counted.add_leases(worker_id, len(jobs))
             for job in jobs:
                 key = job.partition_key
                 held[job.token] = key, worker_id, now, until, 0.0, job.task_name
@@ -214,11 +191,11 @@ class Recorder:
                 tenant.leases += 1
                 waits = tenant.waits
                 waits.counts[bucket_of(wait)] += 1
-                if wait > 0.0:  # else it came in by another clock
+                if wait > 0.0:  # Clock differences can make it negative.
                     waits.total += wait
 
     def took_over(self, job: LeasedJob, worker_id: str, lease_seconds: float) -> None:
-        """Know of a lease that another process began."""
+        """Track a lease that another process handed to this one."""
         now = time.monotonic()
         until = now + lease_seconds
         with self._lock:
@@ -227,37 +204,29 @@ class Recorder:
     def heard_of(
         self, token: str, partition_key: str, worker_id: str, *, age: float, lease_seconds: float
     ) -> None:
-        """Know of a lease that another process gave out, unless it was this one.
-
-        Args:
-            token: of the lease.
-            partition_key: of its job.
-            worker_id: who holds it; "": unknown.
-            age: seconds since it began.
-            lease_seconds: for how long it may last from now on.
-        """
+        """Track a lease granted ``age`` seconds ago, unless this process already knows it."""
         now = time.monotonic()
         with self._lock:
             if token not in self._held:
-                if len(self._held) >= _MOST_HELD:
-                    self._make_room()
+                if len(self._held) >= _MAX_TRACKED_LEASES:
+                    self._evict_oldest()
                 held = partition_key, worker_id, now - age, now + lease_seconds, 0.0, None
                 self._held[token] = held
 
     def seen(self, worker_id: str) -> None:
-        """Note that a worker is alive, though it may have been given nothing."""
+        """Record that a worker is alive, even if it has leased nothing."""
         with self._lock:
-            self._counted.got(worker_id, 0)
+            self._counted.add_leases(worker_id, 0)
 
-    def _make_room(self) -> None:
-        """Forget the leases known longest, many at once: nobody has ended them here."""
-        for token in list(islice(self._held, _MOST_HELD // 4)):
+    def _evict_oldest(self) -> None:
+        """Stop tracking the oldest leases, which were probably finished by other processes."""
+        for token in list(islice(self._held, _MAX_TRACKED_LEASES // 4)):
             del self._held[token]
 
     def renewed(
         self, renewals: Sequence[Renewal], done: Sequence[bool], lease_seconds: float
     ) -> None:
-        """Charge running jobs to their partitions, so that a long one shows while it runs."""
+        """Add elapsed run time to the tenants, so that long jobs are visible while they run."""
         until = time.monotonic() + lease_seconds
         with self._lock:
             for renewal, accepted in zip(renewals, done, strict=True):
@@ -265,10 +234,10 @@ class Recorder:
                 if held is None or not accepted:
                     continue
                 key, worker_id, since, _, charged, task_name = held
-                ran = renewal.runtime or 0.0
-                if ran > charged:
-                    self._counted.tenant(key).worker_seconds += ran - charged
-                    charged = ran
+                runtime = renewal.runtime or 0.0
+                if runtime > charged:
+                    self._counted.tenant(key).worker_seconds += runtime - charged
+                    charged = runtime
                 token = renewal.new_token or renewal.token
                 self._held[token] = key, worker_id, since, until, charged, task_name
 
@@ -292,71 +261,71 @@ class Recorder:
                 if kind is _RELEASE:
                     counted.released += 1
                     continue
-                ran, tenant = outcome.runtime, None
+                runtime, tenant = outcome.runtime, None
                 if held is not None:
                     key, _, since, _, charged, _ = held
                     tenant = tenants.get(key) or counted.tenant(key)
-                    ran = now - since if ran is None else ran
-                    if ran > charged:
-                        tenant.worker_seconds += ran - charged
-                if ran is not None:
-                    runs.counts[bucket_of(ran)] += 1
-                    runs.total += ran
-                _count_end(kind, counted, tenant)
+                    runtime = now - since if runtime is None else runtime
+                    if runtime > charged:
+                        tenant.worker_seconds += runtime - charged
+                if runtime is not None:
+                    runs.counts[bucket_of(runtime)] += 1
+                    runs.total += runtime
+                _count_outcome(kind, counted, tenant)
                 if kind is not _ACK:
-                    _note_reason(outcome, counted, now, "" if held is None else held[1])
+                    _record_reason(outcome, counted, now, "" if held is None else held[1])
         return names
 
     def reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
-        """Count leases that ran out, and the dead letters they became."""
+        """Count expired leases and the failures they caused."""
         now = time.monotonic()
         with self._lock:
             counted = self._counted
             counted.reclaimed += len(jobs)
             for job in jobs:
                 if job.dead:
-                    _count_end(OutcomeKind.FAIL, counted, counted.tenant(job.partition_key))
+                    _count_outcome(OutcomeKind.FAIL, counted, counted.tenant(job.partition_key))
                 else:
                     lost = Attempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
                     counted.attempts.append(lost)
 
     def looked(self) -> None:
-        """Note that somebody looked for leases that ran out."""
+        """Record that reclaim ran."""
         with self._lock:
-            self._counted.looked = True
+            self._counted.reclaim_ran = True
 
-    def take(self) -> Counted:
-        """Return what has been counted, and begin anew."""
-        long_ago = time.monotonic() - _HELD_PAST_ITS_END
+    def take(self) -> Counts:
+        """Return the counts and reset them."""
+        cutoff = time.monotonic() - _EXPIRED_LEASE_SECONDS
         with self._lock:
-            counted, self._counted = self._counted, Counted()
-            for token in [token for token, held in self._held.items() if held[3] < long_ago]:
+            counted, self._counted = self._counted, Counts()
+            for token in [token for token, held in self._held.items() if held[3] < cutoff]:
                 del self._held[token]
-        counted.add_up()
+        counted.sum_tenants()
         return counted
 
-    def put_back(self, counted: Counted) -> None:
-        """Count again what could not be kept."""
+    def put_back(self, counted: Counts) -> None:
+        """Restore counts that could not be saved."""
         with self._lock:
             counted.merge(self._counted)
             self._counted = counted
 
     def holding(self) -> Counter[str]:
-        """Return how many leases each worker of this process holds that have not run out."""
+        """Count each worker's unexpired leases."""
         now = time.monotonic()
         with self._lock:
             return Counter(held[1] for held in self._held.values() if held[3] >= now)
 
 
-def _note_reason(outcome: Outcome, counted: Counted, now: float, worker_id: str) -> None:
+def _record_reason(outcome: Outcome, counted: Counts, now: float, worker_id: str) -> None:
     if outcome.kind is OutcomeKind.RETRY:
-        told = outcome.error_class, outcome.reason
-        counted.attempts.append(Attempt(outcome.job_id, now, worker_id, *told))
+        error = outcome.error_class, outcome.reason
+        counted.attempts.append(Attempt(outcome.job_id, now, worker_id, *error))
     elif outcome.kind is _SNOOZE and outcome.reason == UNKNOWN_TASK:
-        counted.unknown = True
+        counted.unknown_task = True
 
 
-def _count_end(kind: OutcomeKind, counted: Counted, tenant: Tenant | None) -> None:
+def _count_outcome(kind: OutcomeKind, counted: Counts, tenant: Tenant | None) -> None:
     if kind is _ACK:
         counted.completed += 1
         if tenant is not None:
@@ -367,5 +336,5 @@ def _count_end(kind: OutcomeKind, counted: Counted, tenant: Tenant | None) -> No
             tenant.failed += 1
     elif kind is OutcomeKind.RETRY:
         counted.retried += 1
-    else:  # a release is counted where it is met
+    else:  # The caller counts releases.
         counted.snoozed += 1

@@ -1,4 +1,4 @@
-"""The statements that write figures: each adds many rows, or to the rows that exist, at once."""
+"""The SQL statements that save statistics."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Final
 
+from vtrr_django.domain.batches import parts
 from vtrr_django.engines.sql.models import (
     FailedAttempt,
     PartitionSample,
@@ -24,20 +25,16 @@ ATTEMPTS: Final = FailedAttempt._meta.db_table
 
 MICROSECOND: Final = timedelta(microseconds=1)
 
-_MOST_ROWS = 500
+_MAX_ROWS = 500
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Addition:
-    """An INSERT that, where a row of the key exists, changes that instead.
+class Upsert:
+    """An INSERT that updates the existing row if ``key`` conflicts.
 
-    Attributes:
-        table: its name.
-        key: columns of a unique constraint.
-        added: columns whose value is added to what is there.
-        replaced: columns that take the new value.
-        kept: columns that take the new value unless it is NULL.
-        fixed: columns that only a new row takes.
+    ``added`` columns are incremented, ``replaced`` ones are overwritten, ``kept`` ones are
+    overwritten unless the new value is NULL, and ``fixed`` ones are only set in new rows. Django's
+    ``bulk_create(update_conflicts=True)`` can only overwrite.
     """
 
     table: str
@@ -48,19 +45,18 @@ class Addition:
     fixed: tuple[str, ...] = ()
 
     def run(self, cursor: Cursor, rows: Sequence[Sequence[Any]]) -> None:
-        """Add rows; their values in the order of the attributes' columns, no key twice."""
-        if not rows or (len(rows) == 1 and self._change(cursor, rows[0])):
+        """Upsert rows with distinct keys. Their values follow the order of the attributes."""
+        if not rows or (len(rows) == 1 and self._update(cursor, rows[0])):
             return
         if cursor.dialect.clock_is_parameter:
             # SQLite prepares the statement once and steps it for each row.
             cursor.run_each(self._sql(cursor, 1), rows)
             return
-        for start in range(0, len(rows), _MOST_ROWS):
-            chunk = rows[start : start + _MOST_ROWS]
+        for chunk in parts(rows, _MAX_ROWS):
             cursor.run(self._sql(cursor, len(chunk)), [value for row in chunk for value in row])
 
-    def _change(self, cursor: Cursor, row: Sequence[Any]) -> bool:
-        """Change the row that exists, if one does: in InnoDB that locks nothing beside it."""
+    def _update(self, cursor: Cursor, row: Sequence[Any]) -> bool:
+        """Try a plain UPDATE, which avoids InnoDB's gap locks."""
         changes = [
             *(f"{column} = {column} + %s" for column in self.added),
             *(f"{column} = %s" for column in self.replaced),
@@ -90,28 +86,28 @@ class Addition:
         )
 
 
-ADD_MINUTE: Final = Addition(
+ADD_MINUTE: Final = Upsert(
     table=MINUTES,
     key=("queue", "at"),
     added=("leases", "completed", "failed", "reclaimed"),
     fixed=("waiting",),
 )
 
-NOTE_MINUTE: Final = Addition(
+SAMPLE_MINUTE: Final = Upsert(
     table=MINUTES,
     key=("queue", "at"),
     replaced=("ready", "scheduled", "leased", "oldest_wait", "waiting"),
     fixed=("leases", "completed", "failed", "reclaimed"),
 )
 
-ADD_TENANTS: Final = Addition(
+ADD_TENANTS: Final = Upsert(
     table=TENANTS,
     key=("queue", "at", "partition_key"),
     added=("leases", "completed", "failed", "worker_seconds"),
     replaced=("waits",),
 )
 
-SEE_WORKERS: Final = Addition(
+SAVE_WORKERS: Final = Upsert(
     table=WORKERS,
     key=("queue", "worker_id"),
     added=("jobs",),

@@ -1,4 +1,4 @@
-"""Writing figures down: counters, samples by the minute, workers seen."""
+"""Save counters, per-minute samples and worker activity to the database."""
 
 from __future__ import annotations
 
@@ -13,25 +13,24 @@ from typing import Any, Final, TypeVar
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
-from vtrr_django.engines.sql.known import MAX_KEYS
-from vtrr_django.engines.sql.lock_timeout import SHORT_TIMEOUT, lock_timeout
-from vtrr_django.engines.sql.store import Cursor, Row, Store, placeholders
+from vtrr_django.engines.sql.store import (
+    SHORT_TIMEOUT,
+    Cursor,
+    Row,
+    Store,
+    lock_timeout,
+    placeholders,
+)
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.stats.pruning import trim
-from vtrr_django.stats.recorder import (
-    COUNTERS,
-    MOST_PARTITIONS,
-    REST,
-    Counted,
-    Tenant,
-)
+from vtrr_django.stats.recorder import COUNTERS, MOST_PARTITIONS, REST, Counts, Tenant
 from vtrr_django.stats.statements import (
     ADD_ATTEMPT,
     ADD_MINUTE,
     ADD_TENANTS,
     MICROSECOND,
-    NOTE_MINUTE,
-    SEE_WORKERS,
+    SAMPLE_MINUTE,
+    SAVE_WORKERS,
     TENANTS,
     TOTALS,
 )
@@ -42,18 +41,18 @@ MINUTE: Final = timedelta(minutes=1)
 TENANT_STEP: Final = timedelta(minutes=5)
 
 TOP_BACKLOGS: Final = 10
-"""Tenants whose waiting jobs are noted each minute."""
+"""The number of tenants whose backlog is sampled each minute."""
 
-LOOKED_STEP: Final = timedelta(seconds=30)
-"""How exact the last look for leases that ran out is kept while nothing else happens."""
+_RECLAIM_RESOLUTION: Final = timedelta(seconds=30)
+"""How often the time of the last reclaim is updated on an idle queue."""
 
-_PATIENCE, _LONGEST_PAUSE = 5.0, 0.02
-"""Seconds to wait while another process writes, and between two looks."""
+_LOCK_TIMEOUT, _MAX_POLL_INTERVAL = 5.0, 0.02
+"""The seconds to wait for another writer, in total and between attempts."""
 
 
-def floor(moment: datetime, step: timedelta) -> datetime:
-    """Return when the step of time began that ``moment`` is in."""
-    return from_microseconds(_floor(to_microseconds(moment), step))
+def floor(timestamp: datetime, step: timedelta) -> datetime:
+    """Round a timestamp down to a multiple of ``step``."""
+    return from_microseconds(_floor(to_microseconds(timestamp), step))
 
 
 def _floor(microseconds: int, step: timedelta) -> int:
@@ -62,55 +61,46 @@ def _floor(microseconds: int, step: timedelta) -> int:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Told:
-    """What a process has to tell.
+    """One process's counts since its last save.
 
-    Attributes:
-        counted: what it counted.
-        holding: leases that its workers hold, by worker id.
-        worker_id: the worker that is alive and says so; "": none.
-        beat: whether Celery's beat asked for it.
+    ``holding`` counts current leases by worker id. ``worker_id`` is the reporting worker, if any,
+    and ``beat`` is whether Celery beat triggered the report.
     """
 
-    counted: Counted
+    counted: Counts
     holding: Mapping[str, int]
     worker_id: str = ""
     beat: bool = False
 
 
 class Writer:
-    """The figures of one queue, in the database of its history."""
+    """Saves one queue's statistics in the database that has its history."""
 
     def __init__(self, name: str, store: Store) -> None:
         self.name = name
         self.store = store
 
-    def add(self, told: Told) -> int | None:
-        """Write down what a process tells.
+    def add(self, report: Told) -> int | None:
+        """Save a report, or raise StoreUnavailable and save nothing.
 
-        Returns the minute whose gauges the caller is to take, or None: in each minute one
-        caller is.
-
-        Nobody waits for another writer who never ends, as a process that was stopped in the
-        middle of it: the row that all lock is passed over, and looked at again.
-
-        Raises:
-            StoreUnavailable: nothing was added.
+        Return the current minute to the one caller that should sample it, and None to the others.
         """
         self.store.lock_for_writing()
-        if told.counted.is_idle and not told.beat and self._add_idle(told):
+        if report.counted.is_idle and not report.beat and self._add_idle(report):
             return None
-        minute, is_first = self._until_done(lambda cursor: self._add(cursor, told), _PATIENCE)
-        return minute if is_first else None
+        minute, needs_sample = self._transact_when_unlocked(
+            lambda cursor: self._add(cursor, report), _LOCK_TIMEOUT
+        )
+        return minute if needs_sample else None
 
-    def _until_done(self, work: Callable[[Cursor], T | None], seconds: float) -> T:
-        """Do ``work`` in a transaction, again while it returns None: another process writes.
+    def _transact_when_unlocked(self, work: Callable[[Cursor], T | None], seconds: float) -> T:
+        """Repeat a transaction while ``work`` returns None because the totals row is locked.
 
-        Raises:
-            StoreUnavailable: that one does so for too long.
+        Polling avoids blocking forever on a process that was suspended while holding the lock.
         """
         deadline = time.monotonic() + seconds
         while True:
-            # Not durable: a database that crashes takes no more along than a process does.
+            # A database crash loses no more counts than a process crash would.
             found = self.store.transact(work, durable=False)
             if found is not None:
                 return found
@@ -119,28 +109,22 @@ class Writer:
                     f"Timed out after {seconds:g} s waiting for another process to save "
                     f"statistics for queue {self.name}."
                 )
-            time.sleep(random.uniform(0.0, _LONGEST_PAUSE))  # noqa: S311 - spreads writers only
+            time.sleep(random.uniform(0.0, _MAX_POLL_INTERVAL))  # noqa: S311 - spreads writers only
 
     def note_resumed(self) -> None:
-        """Note that jobs which waited may run from now on, so that nobody is to blame for before.
-
-        It waits for no other writer for long: whoever lets jobs go on has done so already.
-
-        Raises:
-            StoreUnavailable: it was not noted.
-        """
+        """Record that waiting jobs were unblocked. Raise StoreUnavailable after a short wait."""
         with lock_timeout(SHORT_TIMEOUT):
-            self._until_done(self._note_resumed, SHORT_TIMEOUT)
+            self._transact_when_unlocked(self._save_resumed, SHORT_TIMEOUT)
 
-    def _note_resumed(self, cursor: Cursor) -> bool | None:
+    def _save_resumed(self, cursor: Cursor) -> bool | None:
         row = self._lock(cursor)
         if row is None:
             return None
-        self._change_totals(cursor, Counted(), {"resumed_at": row[0]})
+        cursor.run(f"UPDATE {TOTALS} SET resumed_at = %s WHERE queue = %s", [row[0], self.name])
         return True
 
-    def _add_idle(self, told: Told) -> bool:
-        """Note that a worker is alive, if there is no more to say; it locks no common row."""
+    def _add_idle(self, report: Told) -> bool:
+        """Record only the workers, without locking the totals. Return False if more is needed."""
         dialect = self.store.dialect
         rows = self.store.read(
             f"SELECT {dialect.clock}, sampled_at, reclaimed_at FROM {TOTALS} WHERE queue = %s",
@@ -149,43 +133,43 @@ class Writer:
         if not rows:
             return False
         now, sampled_at, reclaimed_at = rows[0]
-        looked_lately = reclaimed_at is not None and now - reclaimed_at < LOOKED_STEP // MICROSECOND
-        if _is_first(now, sampled_at) or (told.counted.looked and not looked_lately):
-            return False
-        self.store.persist(
-            lambda: self.store.in_cursor(lambda cursor: self._see(cursor, now, told))
+        reclaim_is_recent = (
+            reclaimed_at is not None and now - reclaimed_at < _RECLAIM_RESOLUTION // MICROSECOND
         )
+        if _needs_sample(now, sampled_at) or (report.counted.reclaim_ran and not reclaim_is_recent):
+            return False
+        self.store.call(lambda cursor: self._save_workers(cursor, now, report))
         return True
 
-    def _add(self, cursor: Cursor, told: Told) -> tuple[int, bool] | None:
-        """Add everything; None: another process is adding."""
+    def _add(self, cursor: Cursor, report: Told) -> tuple[int, bool] | None:
+        """Return the minute and whether it needs a sample, or None if the totals are locked."""
         row = self._lock(cursor)
         if row is None:
             return None
         now, sampled_at, waits, runs = row
-        counted, minute = told.counted, _floor(now, MINUTE)
-        is_first = _is_first(now, sampled_at)
+        counted, minute = report.counted, _floor(now, MINUTE)
+        needs_sample = _needs_sample(now, sampled_at)
         values: dict[str, Any] = {
             "waits": _merged(waits, counted.waits) if counted.waits else None,
             "runs": _merged(runs, counted.runs) if counted.runs else None,
             "leased_at": now if counted.leases else None,
-            "reclaimed_at": now if counted.looked else None,
-            "beat_at": now if told.beat else None,
-            "unknown_at": now if counted.unknown else None,
-            "sampled_at": minute if is_first else None,
+            "reclaimed_at": now if counted.reclaim_ran else None,
+            "beat_at": now if report.beat else None,
+            "unknown_at": now if counted.unknown_task else None,
+            "sampled_at": minute if needs_sample else None,
         }
-        self._change_totals(cursor, counted, values)
-        figures = (counted.leases, counted.completed, counted.failed, counted.reclaimed)
-        if any(figures):
-            ADD_MINUTE.run(cursor, [(self.name, minute, *figures, "")])
+        self._update_totals(cursor, counted, values)
+        counters = (counted.leases, counted.completed, counted.failed, counted.reclaimed)
+        if any(counters):
+            ADD_MINUTE.run(cursor, [(self.name, minute, *counters, "")])
         if counted.tenants:
             self._add_tenants(cursor, _floor(now, TENANT_STEP), counted.tenants)
         self._add_attempts(cursor, now, counted)
-        self._see(cursor, now, told)
-        return minute, is_first
+        self._save_workers(cursor, now, report)
+        return minute, needs_sample
 
     def _lock(self, cursor: Cursor) -> Row | None:
-        """Lock the queue's totals: no two write its figures at once. None: another does."""
+        """Lock and return the queue's totals, or return None if another writer has them."""
         dialect = cursor.dialect
         select = f"SELECT {dialect.clock}, sampled_at, waits, runs FROM {TOTALS} WHERE queue = %s"
 
@@ -194,11 +178,11 @@ class Writer:
 
         rows = found(dialect.lock_skip)
         if not rows and not found(""):
-            self._begin_totals(cursor)
+            self._create_totals(cursor)
             rows = found(dialect.lock_skip)
         return rows[0] if rows else None
 
-    def _begin_totals(self, cursor: Cursor) -> None:
+    def _create_totals(self, cursor: Cursor) -> None:
         dialect, columns = cursor.dialect, ("queue", *COUNTERS, "waits", "runs")
         cursor.run(
             f"{dialect.insert_new} {TOTALS} ({', '.join(columns)}) "
@@ -206,7 +190,7 @@ class Writer:
             [self.name, *(0 for _ in COUNTERS), "", ""],
         )
 
-    def _change_totals(self, cursor: Cursor, counted: Counted, values: Mapping[str, Any]) -> None:
+    def _update_totals(self, cursor: Cursor, counted: Counts, values: Mapping[str, Any]) -> None:
         counts = {name: n for name in COUNTERS if (n := getattr(counted, name))}
         known = {column: value for column, value in values.items() if value is not None}
         changes = [
@@ -220,89 +204,83 @@ class Writer:
             )
 
     def _add_tenants(self, cursor: Cursor, at: int, tenants: Mapping[str, Tenant]) -> None:
-        """Add to the rows of tenants; while there is room, those with most leases get new ones."""
-        known = self._known_waits(cursor, at, [*tenants, REST])
-        strangers = [key for key in tenants if key not in known and key != REST]
-        crowd: set[str] = set()
-        if strangers:
+        """Update the tenants' rows. Near the limit, only the busiest tenants get new rows."""
+        sql = f"SELECT partition_key, waits FROM {TENANTS} WHERE queue = %s AND at = %s"
+        known: dict[str, str] = dict(
+            cursor.rows_in(f"{sql} AND partition_key IN", [self.name, at], [*tenants, REST])
+        )
+        new_keys = [key for key in tenants if key not in known and key != REST]
+        overflow: set[str] = set()
+        if new_keys:
             [(count,)] = cursor.rows(
                 f"SELECT COUNT(*) FROM {TENANTS} WHERE queue = %s AND at = %s "
                 "AND partition_key <> %s",
                 [self.name, at, REST],
             )
-            strangers.sort(key=lambda key: -tenants[key].leases)
-            crowd.update(strangers[max(0, MOST_PARTITIONS - count) :])
-        apart = {key: tenant for key, tenant in tenants.items() if key not in crowd}
-        if crowd:
-            apart[REST] = rest = Tenant()
-            for key in crowd | (tenants.keys() & {REST}):
+            new_keys.sort(key=lambda key: -tenants[key].leases)
+            overflow.update(new_keys[max(0, MOST_PARTITIONS - count) :])
+        separate = {key: tenant for key, tenant in tenants.items() if key not in overflow}
+        if overflow:
+            separate[REST] = rest = Tenant()
+            for key in overflow | (tenants.keys() & {REST}):
                 rest.merge(tenants[key])
-        # In the order of the key, as everybody who writes several rows.
+        # All writers lock rows in key order.
         ADD_TENANTS.run(
             cursor,
             [
                 (
-                    *(self.name, at, key, one.leases, one.completed, one.failed),
-                    *(one.worker_seconds, _merged(known.get(key, ""), one.waits)),
+                    *(self.name, at, key, tenant.leases, tenant.completed, tenant.failed),
+                    *(tenant.worker_seconds, _merged(known.get(key, ""), tenant.waits)),
                 )
-                for key, one in sorted(apart.items())
+                for key, tenant in sorted(separate.items())
             ],
         )
 
-    def _add_attempts(self, cursor: Cursor, now: int, counted: Counted) -> None:
-        """Write down what went wrong, at the times of the database's clock."""
-        here = time.monotonic()
+    def _add_attempts(self, cursor: Cursor, now: int, counted: Counts) -> None:
+        """Save failed attempts, converting their times to the database's clock."""
+        local_now = time.monotonic()
         cursor.run_each(
             ADD_ATTEMPT,
             [
                 (
-                    *(self.name, one.job_id, now - round((here - one.at) * 1_000_000)),
-                    *(one.worker_id, one.error_class[:255], one.reason),
+                    *(self.name, attempt.job_id, now - round((local_now - attempt.at) * 1_000_000)),
+                    *(attempt.worker_id, attempt.error_class[:255], attempt.reason),
                 )
-                for one in counted.attempts
+                for attempt in counted.attempts
             ],
         )
 
-    def _known_waits(self, cursor: Cursor, at: int, keys: list[str]) -> dict[str, str]:
-        """Return the histograms of the rows that exist, by partition key."""
-        known: dict[str, str] = {}
-        for start in range(0, len(keys), MAX_KEYS):
-            chunk = keys[start : start + MAX_KEYS]
-            rows = cursor.rows(
-                f"SELECT partition_key, waits FROM {TENANTS} WHERE queue = %s AND at = %s "
-                f"AND partition_key IN {placeholders(chunk)}",
-                [self.name, at, *chunk],
-            )
-            known.update((key, waits) for key, waits in rows)
-        return known
-
-    def _see(self, cursor: Cursor, now: int, told: Told) -> None:
-        """Note workers that lease, and the one that is alive."""
-        leases = {told.worker_id: 0} if told.worker_id else {}
-        leases |= told.counted.workers
+    def _save_workers(self, cursor: Cursor, now: int, report: Told) -> None:
+        leases = {report.worker_id: 0} if report.worker_id else {}
+        leases |= report.counted.workers
         rows = [
-            (self.name, worker_id, n, now, told.holding.get(worker_id, 0), now if n else None, now)
+            (
+                self.name,
+                worker_id,
+                n,
+                now,
+                report.holding.get(worker_id, 0),
+                now if n else None,
+                now,
+            )
             for worker_id, n in sorted(leases.items())
         ]
-        SEE_WORKERS.run(cursor, rows)
+        SAVE_WORKERS.run(cursor, rows)
 
-    def note(self, minute: int, stats: QueueStats, longest: Iterable[PartitionStats]) -> None:
-        """Note how the queue stood in a minute, and trim what is too old."""
-        waiting = {one.partition_key: one.ready for one in longest if one.ready}
+    def note(self, minute: int, stats: QueueStats, busiest: Iterable[PartitionStats]) -> None:
+        """Save a minute's queue depth and delete expired statistics."""
+        waiting = {tenant.partition_key: tenant.ready for tenant in busiest if tenant.ready}
         gauges = (stats.ready, stats.scheduled, stats.leased, stats.oldest_wait_seconds)
         row = (self.name, minute, *gauges, json.dumps(waiting), 0, 0, 0, 0)
-        # One statement that commits by itself: its lock does not outlast a stopped process.
-        self.store.persist(
-            lambda: self.store.in_cursor(lambda cursor: NOTE_MINUTE.run(cursor, [row]))
-        )
+        # Autocommit keeps a suspended process from holding the lock.
+        self.store.call(lambda cursor: SAMPLE_MINUTE.run(cursor, [row]))
         self.store.transact(lambda cursor: trim(cursor, self.name), durable=False)
 
 
-def _is_first(now: int, sampled_at: int | None) -> bool:
-    """Return whether nobody has taken this minute's gauges.
+def _needs_sample(now: int, sampled_at: int | None) -> bool:
+    """Return whether this minute has not been sampled yet.
 
-    A moment of the next minute is of one who was a little faster; one further ahead, of a
-    clock that has been put back since.
+    A sample from the next minute comes from a faster writer. A later one means the clock went back.
     """
     minute = _floor(now, MINUTE)
     return sampled_at is None or not minute <= sampled_at <= minute + MINUTE // MICROSECOND

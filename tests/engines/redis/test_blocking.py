@@ -37,9 +37,9 @@ class Meter:
         self.largest = (0, "")
         intercept(engine, lambda name, args, run: self._measure(name, run))
         commands: Any = engine.commands
-        call, look = commands.call, commands.look
+        call, look = commands.call, commands.read
         commands.call = lambda *args: self._measure(args[0], lambda: call(*args))
-        commands.look = lambda *all_: self._measure(all_[0][0], lambda: look(*all_))
+        commands.read = lambda *all_: self._measure(all_[0][0], lambda: look(*all_))
 
     def _counters(self):
         info = self._client.info()

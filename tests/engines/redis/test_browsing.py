@@ -97,7 +97,7 @@ def test_ranks_that_change_between_two_commands(store, times):
     assert ids_of(page.jobs) == ids[:300]
     other, gone = store.engine_named(engine.name), iter(range(0, 240, 80))
     commands: Any = engine.commands
-    look, left = commands.look, [None] * times
+    look, left = commands.read, [None] * times
 
     def late(*asked: tuple[Any, ...]) -> Any:
         if asked[0][0] == "ZRANGE" and left:
@@ -106,7 +106,7 @@ def test_ranks_that_change_between_two_commands(store, times):
             assert len(other.cancel(ids[first : first + 80])) == 80
         return look(*asked)
 
-    commands.look = late
+    commands.read = late
     assert ids_of(engine.jobs(SCHEDULED, after=page.next).jobs) == ids[300:350]
     assert not left
 
@@ -120,7 +120,7 @@ class Reads:
     def __init__(self, engine: RedisEngine) -> None:
         self.members = self.commands = 0
         commands: Any = engine.commands
-        look = commands.look
+        look = commands.read
 
         def counted(*asked: tuple[Any, ...]) -> Any:
             replies = look(*asked)
@@ -131,7 +131,7 @@ class Reads:
                     self.members += len(reply) // (2 if flat else 1)
             return replies
 
-        commands.look = counted
+        commands.read = counted
 
 
 @pytest.mark.parametrize("state", [READY, SCHEDULED])

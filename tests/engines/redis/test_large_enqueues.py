@@ -23,7 +23,7 @@ COUNT = 250
 @pytest.fixture(autouse=True)
 def _small_batches(monkeypatch):
     """Make batches smaller, so that COUNT jobs need at least three."""
-    monkeypatch.setattr(codec, "ROW_JOBS", 100)
+    monkeypatch.setattr(codec, "PACKED_BATCH_JOBS", 100)
     monkeypatch.setattr(codec, "BATCH_JOBS", 50)
 
 

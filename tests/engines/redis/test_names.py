@@ -43,7 +43,7 @@ def kept(engine: RedisEngine) -> tuple[int, int]:
 @pytest.fixture
 def ten_minutes_pass(monkeypatch):
     """Return what lets all that has happened be as long ago as names are remembered."""
-    return lambda: monkeypatch.setattr(outbox, "KEEP_NAMES", 0.0)
+    return lambda: monkeypatch.setattr(outbox, "ID_RETENTION_SECONDS", 0.0)
 
 
 # -- between the look and the script -----------------------------------------------
@@ -153,7 +153,7 @@ def test_names_are_remembered_until_the_history_has_them(store, kind, ten_minute
     assert kept(engine) == (2, 1)
     ten_minutes_pass()
     # It is still on its way.
-    engine._outbox.forget_names()
+    engine._outbox.expire_ids()
     assert kept(engine) == (2, 1)
     engine.archive()
     assert kept(engine) == (0, 0)

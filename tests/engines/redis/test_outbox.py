@@ -138,7 +138,7 @@ def test_what_was_not_committed_stays_on_the_outbox(box, monkeypatch):
         raise Dies
 
     with monkeypatch.context() as patch:
-        patch.setattr(engine._history, "drop_earlier_deaths", dies)
+        patch.setattr(engine._history, "drop_earlier_failures", dies)
         with pytest.raises(Dies):
             engine.archive()
     assert (box.completed(), box.waiting("completed")) == ([], 15)
@@ -200,7 +200,7 @@ def test_a_database_that_is_away_keeps_nobody_from_working(box, monkeypatch):
 
 
 def test_many_more_completed_jobs_than_are_kept_are_not_carried(box, monkeypatch):
-    monkeypatch.setattr(commands, "CARRIED", 20)
+    monkeypatch.setattr(commands, "MIN_OUTBOX_SIZE", 20)
     engine = box.engine(completed_retention=10)
     put(engine, *["a"] * 600)
     jobs = drain(engine, 100)
@@ -241,7 +241,7 @@ def entries_read(engine: RedisEngine) -> list[int]:
     """Return what will hold how many entries each look at an outbox read."""
     read: list[int] = []
     told: Any = engine.commands
-    call, look = told.call, told.look
+    call, look = told.call, told.read
 
     def also_call(*command: Any) -> Any:
         reply = call(*command)
@@ -258,7 +258,7 @@ def entries_read(engine: RedisEngine) -> list[int]:
         )
         return replies
 
-    told.call, told.look = also_call, also_look
+    told.call, told.read = also_call, also_look
     return read
 
 
@@ -290,7 +290,7 @@ def test_a_new_msg_id_does_not_read_what_is_on_its_way(box, inside):
         again = [one._replace(id=new_job_id()) if one.msg_id else one for one in named]
         assert engine.known(again) == [one.id for one in named]
         assert engine.enqueue(again, {}) == [one.id for one in named]
-        assert 0 < max(read) <= outbox._LOOKS
+        assert 0 < max(read) <= outbox._LOOKUP_BATCH
         with pytest.raises(DuplicateJobError, match="own3"):
             put(engine, "b", id="own3", given_id=True)
     # It is for others to move.
@@ -329,7 +329,7 @@ def forget_all(box: Box) -> None:
 
 @pytest.mark.parametrize("inside", [False, True])
 def test_a_requeue_reads_a_long_outbox_some_at_a_time(box, monkeypatch, inside):
-    monkeypatch.setattr(outbox, "MOVE", 7)
+    monkeypatch.setattr(outbox, "ARCHIVE_BATCH", 7)
     engine = box.engine()
     ids = dead(engine, 30)
     assert engine.requeue(ids[:20]) == ids[:20]
@@ -397,7 +397,7 @@ def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
 ):
     engine, other = box.engine(), box.engine()
     ids = dead(engine)
-    forget, calls = History.forget_dead, []
+    forget, calls = History.delete_failed, []
 
     def undone_once(*args: Any) -> None:
         calls.append(args)
@@ -407,7 +407,7 @@ def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
             raise Conflict("others were quicker")
         forget(*args)
 
-    monkeypatch.setattr(History, "forget_dead", undone_once)
+    monkeypatch.setattr(History, "delete_failed", undone_once)
     assert engine.requeue() == ids
     assert len(calls) == 2
     engine.archive()
@@ -426,7 +426,7 @@ def test_letters_with_a_later_death_on_its_way_hold_up_no_others(box, monkeypatc
         raise Dies
 
     with monkeypatch.context() as patch, pytest.raises(Dies):
-        patch.setattr(History, "forget_dead", die)
+        patch.setattr(History, "delete_failed", die)
         engine.requeue(haunted)
     assert all(engine.finish([outcome(FAIL, one, reason="second") for one in take(engine, 250)]))
     with transaction.atomic(using=box.database):

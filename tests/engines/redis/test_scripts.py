@@ -150,10 +150,10 @@ def test_sets_of_arguments_fit_on_luas_stack():
     """``unpack`` never sees more than 7,000 values: what is bounded, is bounded here."""
     from vtrr_django.engines.redis import codec, engine, outbox
 
-    assert 2 * engine._LEASES <= 7000
-    assert max(engine._CHUNK, engine._RETURNS, outbox.MOVE) <= 7000
+    assert 2 * engine._LEASES_PER_SCRIPT <= 7000
+    assert max(engine._CHUNK, engine._RETURNS, outbox.ARCHIVE_BATCH) <= 7000
     assert 2 * codec.BATCH_JOBS <= 7000
-    assert codec.ROW_JOBS <= 7000
+    assert codec.PACKED_BATCH_JOBS <= 7000
     bounded = {
         "ids",
         "gone",

@@ -1,158 +1,246 @@
-"""Pages of live jobs, read slice by slice by commands of Redis' own: no script walks a queue.
+"""List live jobs page by page.
 
-What is read at different moments need not fit together: a job whose record has gone
-meanwhile is passed over.
+This uses plain commands, so that no script has to scan a queue. The reads are not atomic, and jobs
+that disappear between them are skipped.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import heapq
+import itertools
+import uuid
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.states import State
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.redis.lines import Lines, StoreKey, id_of, partition_of
-from vtrr_django.engines.redis.records import Found, Records, as_text
+from vtrr_django.engines.redis.job_info import JobRef, as_text, read_jobs
 
-_LOOKED_AT: Final = 1000
-"""Scheduled or leased jobs that one call looks at, at least, to find those of one partition."""
+# The format of ready jobs is described in lib/ready.lua.
+_NUL, _IS_UUID = b"\x00", b"u"
+_POSITION_BYTES, _ENTRY_BYTES, _BLOCK_ENTRIES = 7, 23, 100
+_HIGHEST = b"\xff" * (_ENTRY_BYTES + 1)
 
-_LOOKS: Final = 3
-"""How often one looks again for what may just have moved."""
+_SCAN_LIMIT: Final = 1000
+"""How many scheduled or leased jobs one call scans to find those of one partition."""
+
+_MAX_ATTEMPTS: Final = 3
+"""How often a read is attempted when jobs move between two commands."""
 
 _OVERLAP: Final = 50
-"""Jobs that may go, between two commands, before a page begins."""
+"""How many earlier jobs can be removed between finding a rank and reading from it."""
 
 
 class Browser:
-    """The jobs of one queue, as people look through them."""
+    """Reads one queue's live jobs."""
 
-    def __init__(self, name: str, commands: Commands) -> None:
+    def __init__(self, commands: Commands) -> None:
         self._commands = commands
         self._keys = commands.keys
-        self._lines = Lines(commands)
-        self._records = Records(name, commands)
 
     def find(self, job_id: str) -> JobInfo | None:
-        """Return a live job by its id."""
         keys = self._keys
-        for _ in range(_LOOKS):
-            expires, leased, due, waits = self._commands.look(
+        for _ in range(_MAX_ATTEMPTS):
+            expires, leased, due, waiting = self._commands.read(
                 ("ZSCORE", keys["inflight"], job_id),
                 ("HEXISTS", keys["inflight_task"], job_id),
                 ("ZSCORE", keys["scheduled"], job_id),
                 ("HEXISTS", keys["task"], job_id),
             )
-            state, second = (State.LEASED, expires) if leased else (State.SCHEDULED, due)
+            state, score = (State.LEASED, expires) if leased else (State.SCHEDULED, due)
             if not leased and due is None:
                 state = State.READY
-            if leased or waits:
-                found = Found(job_id, None if second is None else float(second))
-                for info in self._records.read(state, [found]):
+            if leased or waiting:
+                found = JobRef(job_id, None if score is None else float(score))
+                for info in read_jobs(self._commands, state, [found]):
                     return info
         return None
 
     def page(
         self, state: State, partition_key: str | None, after: str | None, limit: int
     ) -> JobPage:
-        """Return one page; see :meth:`Engine.jobs`."""
         if state is State.READY:
             return self._ready(partition_key, after, limit)
         return self._by_time(state, partition_key, after, limit)
 
-    # -- ready ---------------------------------------------------------------------
-
     def _ready(self, key: str | None, after: str | None, limit: int) -> JobPage:
-        place = None
-        if after is not None:
-            try:
-                place = StoreKey.parse(*read_cursor(after, State.READY.name, str, str))
-            except ValueError:  # a ValidationError is one too
-                raise bad_cursor(after) from None
-            if key is not None and not place.is_of(key):
-                raise bad_cursor(after)
-        found = self._lines.read(key, place, limit + 1)
-        page = found.members[:limit]
-        jobs = [Found(id_of(one), None, as_text(partition_of(one))) for one in page]
-        more = len(found.members) > limit
+        member, block = (b"", b"") if after is None else _parse_ready_cursor(after, key)
+        members, spans = self._read_ready(key, member, block, limit + 1)
+        refs = [
+            JobRef(_job_id(item), None, as_text(_prefix(item)[:-1])) for item in members[:limit]
+        ]
         return JobPage(
-            jobs=self._records.read(State.READY, jobs),
-            next=write_cursor(State.READY.name, *found.place(limit - 1).words()) if more else None,
+            jobs=read_jobs(self._commands, State.READY, refs),
+            next=_ready_cursor(members[limit - 1], spans) if len(members) > limit else None,
         )
 
-    # -- scheduled and leased ------------------------------------------------------
+    def _read_ready(
+        self, key: str | None, after: bytes, block: bytes, count: int
+    ) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
+        """Merge ``line`` and ``backlog``. Return the next members and each block's first and last.
+
+        ``after`` and ``block`` come from the cursor, and are empty for the first page.
+        """
+        backlog = self._keys["backlog"]
+        lowest, highest = b"-", b"+"
+        if key is not None:
+            lowest, highest = b"[" + key.encode() + _NUL, b"(" + key.encode() + b"\x01"
+        size = count // _BLOCK_ENTRIES + 2
+        commands: list[tuple[Any, ...]] = []
+        first = lowest
+        if after:
+            # Blocks that start before the cursor may continue after it.
+            prefix = _prefix(after)
+            bound = after[: len(prefix) + _POSITION_BYTES] + _HIGHEST
+            commands.append(("ZREVRANGEBYLEX", backlog, b"[" + bound, b"[" + prefix, "LIMIT", 0, 1))
+            if block:
+                commands.append(_range(backlog, b"[" + prefix + block, b"[" + bound, 1))
+            lowest, first = b"(" + after, b"(" + bound
+        # In this order, a job that is unpacked meanwhile is read twice instead of being missed.
+        commands.append(_range(backlog, first, highest, size))
+        commands.append(_range(self._keys["line"], lowest, highest, count))
+        *earlier, later, members = self._commands.read(*commands)
+        blocks = itertools.chain(sorted(set().union(*earlier)), self._blocks(later, highest, size))
+        spans: list[tuple[bytes, bytes]] = []
+        merged = heapq.merge(members, _entries(blocks, spans))
+        distinct = (member for member, _ in itertools.groupby(merged))
+        remaining = itertools.dropwhile(lambda member: member <= after, distinct)
+        return list(itertools.islice(remaining, count)), spans
+
+    def _blocks(self, blocks: Sequence[bytes], highest: bytes, size: int) -> Iterator[bytes]:
+        """Yield blocks, and fetch more on demand because some hold only a few jobs."""
+        key = self._keys["backlog"]
+        while blocks:
+            yield from blocks
+            if len(blocks) < size:
+                return
+            [blocks] = self._commands.read(_range(key, b"(" + blocks[-1], highest, size))
 
     def _by_time(self, state: State, key: str | None, after: str | None, limit: int) -> JobPage:
-        where = self._keys["inflight" if state is State.LEASED else "scheduled"]
-        place = None if after is None else read_cursor(after, state.name, float, str)
-        most = limit if key is None else max(limit, _LOOKED_AT)
-        slice_ = self._slice(where, place, most + 1)
-        looked_at, jobs = self._pick(slice_[:most], key, limit)
-        last = slice_[looked_at - 1] if len(slice_) > looked_at else None
+        zset = self._keys["inflight" if state is State.LEASED else "scheduled"]
+        position = None if after is None else read_cursor(after, state.name, float, str)
+        size = limit if key is None else max(limit, _SCAN_LIMIT)
+        refs = self._slice(zset, position, size + 1)
+        scanned, jobs = self._pick(refs[:size], key, limit)
+        last = refs[scanned - 1] if len(refs) > scanned else None
         return JobPage(
-            jobs=self._records.read(state, jobs),
-            next=None if last is None else write_cursor(state.name, last.second or 0.0, last.id),
+            jobs=read_jobs(self._commands, state, jobs),
+            next=None if last is None else write_cursor(state.name, last.score or 0.0, last.id),
         )
 
-    def _slice(self, where: str, place: Sequence[Any] | None, count: int) -> list[Found]:
-        """Return the next jobs behind a place, in order.
-
-        Ranks change as others go. So it begins a little before the place, and looks whether
-        that was far enough.
-        """
-        if place is None:
-            return self._pairs(where, 0, count)
-        behind = (place[0], place[1])
-        found: list[Found] = []
-        for _ in range(_LOOKS):
-            start = max(0, self._rank_behind(where, *behind) - _OVERLAP)
-            found = self._pairs(where, start, _OVERLAP + count)
-            if not start or (found and found[0].order <= behind):
+    def _slice(self, zset: str, position: Sequence[Any] | None, count: int) -> list[JobRef]:
+        """Return the jobs after a position. Ranks can shift, so the read starts earlier."""
+        if position is None:
+            return self._pairs(zset, 0, count)
+        after = (position[0], position[1])
+        found: list[JobRef] = []
+        for _ in range(_MAX_ATTEMPTS):
+            start = max(0, self._rank_after(zset, *after) - _OVERLAP)
+            found = self._pairs(zset, start, _OVERLAP + count)
+            if not start or (found and found[0].order <= after):
                 break
-        return [one for one in found if one.order > behind][:count]
+        return [ref for ref in found if ref.order > after][:count]
 
-    def _pick(self, found: list[Found], key: str | None, limit: int) -> tuple[int, list[Found]]:
-        """Return how many were looked at, and up to ``limit`` of one partition (None: any)."""
+    def _pick(self, found: list[JobRef], key: str | None, limit: int) -> tuple[int, list[JobRef]]:
+        """Filter by partition. Return the number of jobs scanned and up to ``limit`` matches."""
         if key is None or not found:
             return len(found), found
-        [metas] = self._commands.look(("HMGET", self._keys["meta"], *(one.id for one in found)))
-        picked: list[Found] = []
-        for index, (one, meta) in enumerate(zip(found, metas, strict=True)):
+        [metas] = self._commands.read(("HMGET", self._keys["meta"], *(ref.id for ref in found)))
+        picked: list[JobRef] = []
+        for index, (ref, meta) in enumerate(zip(found, metas, strict=True)):
             if as_text(meta).partition(":")[2] == key:
-                picked.append(one)
+                picked.append(ref)
             if len(picked) == limit:
                 return index + 1, picked
         return len(found), picked
 
-    def _rank_behind(self, where: str, second: float, job_id: str) -> int:
-        """Return the rank of the first job behind that one, which may have gone.
-
-        Jobs of one moment are in the order of their ids: a few probes find the place.
-        """
-        now_at, rank, low, high = self._commands.look(
-            ("ZSCORE", where, job_id),
-            ("ZRANK", where, job_id),
-            ("ZCOUNT", where, "-inf", f"({second!r}"),
-            ("ZCOUNT", where, "-inf", repr(second)),
+    def _rank_after(self, zset: str, score: float, job_id: str) -> int:
+        """Return the rank after a job. If it was removed, bisect the ids with the same score."""
+        current, rank, low, high = self._commands.read(
+            ("ZSCORE", zset, job_id),
+            ("ZRANK", zset, job_id),
+            ("ZCOUNT", zset, "-inf", f"({score!r}"),
+            ("ZCOUNT", zset, "-inf", repr(score)),
         )
-        if now_at is not None and rank is not None and float(now_at) == second:
+        if current is not None and rank is not None and float(current) == score:
             return int(rank) + 1
         low, high = int(low), int(high)
         while low < high:
             middle = (low + high) // 2
-            [there] = self._commands.look(("ZRANGE", where, middle, middle))
-            if there and there[0] <= job_id.encode():
+            [members] = self._commands.read(("ZRANGE", zset, middle, middle))
+            if members and members[0] <= job_id.encode():
                 low = middle + 1
             else:
                 high = middle
         return low
 
-    def _pairs(self, where: str, start: int, count: int) -> list[Found]:
-        """Return ``count`` jobs from a rank on."""
-        [reply] = self._commands.look(("ZRANGE", where, start, start + count - 1, "WITHSCORES"))
-        # RESP3 has them pair by pair.
+    def _pairs(self, zset: str, start: int, count: int) -> list[JobRef]:
+        [reply] = self._commands.read(("ZRANGE", zset, start, start + count - 1, "WITHSCORES"))
+        # RESP3 returns pairs, and RESP2 a flat list.
         nested = bool(reply) and isinstance(reply[0], (list, tuple))
         pairs = reply if nested else zip(reply[::2], reply[1::2], strict=True)
-        return [Found(as_text(member), float(score)) for member, score in pairs]
+        return [JobRef(as_text(member), float(score)) for member, score in pairs]
+
+
+def _ready_cursor(member: bytes, spans: Sequence[tuple[bytes, bytes]]) -> str:
+    """Encode a page's last member and the start of the earliest partly read block."""
+    # Two blocks can overlap if a bulk enqueue split one between the reads. See backlog.lua.
+    unfinished = [first for first, last in spans if first <= member < last]
+    block = min(unfinished, default=b"")[len(_prefix(member)) :]
+    entry = block[:_POSITION_BYTES] + block[_POSITION_BYTES + 1 :]
+    return write_cursor(State.READY.name, member.hex(), entry.hex())
+
+
+def _parse_ready_cursor(cursor: str, key: str | None) -> tuple[bytes, bytes]:
+    try:
+        member, block = map(bytes.fromhex, read_cursor(cursor, State.READY.name, str, str))
+    except ValueError:
+        raise bad_cursor(cursor) from None
+    prefix = _prefix(member)
+    wrong_partition = key is not None and prefix != key.encode() + _NUL
+    if wrong_partition or len(member) - len(prefix) <= _POSITION_BYTES + 1:
+        raise bad_cursor(cursor)
+    return member, block
+
+
+def _job_id(member: bytes) -> str:
+    rest = member[len(_prefix(member)) + _POSITION_BYTES :]
+    if rest[:1] == _IS_UUID:
+        return str(uuid.UUID(bytes=rest[1:]))
+    return rest[1:].decode("utf-8", "replace")
+
+
+def _prefix(member: bytes) -> bytes:
+    return member[: member.find(_NUL) + 1]
+
+
+def _range(key: str, start: bytes, end: bytes, count: int) -> tuple[Any, ...]:
+    return ("ZRANGEBYLEX", key, start, end, "LIMIT", 0, count)
+
+
+def _entries(blocks: Iterable[bytes], spans: list[tuple[bytes, bytes]]) -> Iterator[bytes]:
+    """Yield the members of possibly overlapping blocks in order, and record each block's span."""
+    waiting: list[bytes] = []
+    for block in blocks:
+        entries = _unpack(block)
+        spans.append((entries[0], entries[-1]))
+        while waiting and waiting[0] < entries[0]:
+            yield heapq.heappop(waiting)
+        for entry in entries:
+            heapq.heappush(waiting, entry)
+    while waiting:
+        yield heapq.heappop(waiting)
+
+
+def _unpack(block: bytes) -> list[bytes]:
+    """Convert a block to members in the format of the ``line`` key."""
+    start = _prefix(block)
+    return [
+        start
+        + block[at : at + _POSITION_BYTES]
+        + _IS_UUID
+        + block[at + _POSITION_BYTES : at + _ENTRY_BYTES]
+        for at in range(len(start), len(block), _ENTRY_BYTES)
+    ]

@@ -1,4 +1,4 @@
-"""What ``vtrr_django.checks`` asks of a queue in Redis, and of its server."""
+"""System checks for a Redis queue's settings and server."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from vtrr_django.engines.redis.commands import explain, missing_replicas
 from vtrr_django.engines.redis.routing import Router, missing_hash_tag
 from vtrr_django.exceptions import ConfigurationError
 
-OLDEST: Final = (6, 2)
+_MIN_VERSION: Final = (6, 2)
 
 _LOOPBACK = re.compile(r"localhost(\.localdomain)?|127(\.\d+){1,3}|::1?|0\.0\.0\.0")
 
 
 def check_way(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
-    """E012: settings lead to no Redis; W007: it may hang; W008: jobs in a cache.
+    """Check for invalid settings (E012), missing timeouts (W007) and a shared cache (W008).
 
     Nothing is sent to Redis, except by a cache's cluster client.
     """
@@ -173,15 +173,15 @@ def _check_replication(
 
 
 def _check_info(info: dict[str, Any], where: str) -> Iterator[CheckMessage]:
-    version = str(info["redis_version"])  # Valkey says which Redis it is compatible with
-    if tuple(int(part) for part in version.split(".")[:2]) < OLDEST:
+    version = str(info["redis_version"])  # Valkey reports the compatible Redis version.
+    if tuple(int(part) for part in version.split(".")[:2]) < _MIN_VERSION:
         yield Error(
             f"Redis 6.2 or newer is required, but the server runs {version}.",
             hint="Upgrade Redis, or use another server for this queue.",
             obj=where,
             id="vtrr.E013",
         )
-    # The other policies evict keys with an expiry time, and no job is in one.
+    # The other policies only evict keys that expire, and a queue has none.
     if info.get("maxmemory") and str(info.get("maxmemory_policy")).startswith("allkeys"):
         yield checks.Warning(
             f"Redis uses maxmemory-policy {info['maxmemory_policy']}, so it will delete jobs when "

@@ -1,4 +1,4 @@
-"""The way to Redis: one client per process for each ``CACHE`` alias or ``URL``."""
+"""Create one Redis client per process for each ``CACHE`` alias or ``URL``."""
 
 from __future__ import annotations
 
@@ -27,44 +27,31 @@ Client: TypeAlias = redis.Redis | redis.RedisCluster
 
 REDIS_ERRORS: Final = (redis.RedisError, RedisClusterException)
 
-INSTALL: Final = (
+_INSTALL_HINT: Final = (
     'Install django-redis with "pip install django-redis" (the vtrr-django[redis] extra).'
 )
 
 SCHEMES: Final = ("redis", "rediss", "unix")
 
 SOCKET_TIMEOUT: Final = 5.0
-"""Seconds after which a Redis that does not answer is away; no script takes a tenth of one."""
 
 CONNECT_TIMEOUT: Final = 3.0
 
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-"""Seconds. Firewalls forget a silent connection after minutes, and dead peers are noticed.
-
-By name, for not every system has all. redis-py's own health check would say no more: it
-raises, where a closed connection is replaced.
-"""
+"""Keeps firewalls from dropping idle connections. Not every platform has all three options. redis-
+py's health check is not used, because it raises instead of reconnecting."""
 
 _clients: dict[tuple[str, str], Client] = {}
 
 
 def connect(options: Mapping[str, Any], queue: str = "...") -> Client:
-    """Return the client for ``CACHE`` or ``URL``. Only a cache's cluster client connects now.
+    """Return the client for a queue's ``CACHE`` or ``URL``, or raise ConfigurationError.
 
-    It is the same one in all threads, and safe to use after a fork: redis-py's pools notice.
-    Whether it decodes responses, and whether it speaks RESP2 or RESP3, is the project's to say.
+    The client is shared between threads and is safe to use after a fork. Only a cache's cluster
+    client connects immediately.
 
-    A client made from ``URL`` repeats no command by itself. One whose answer got lost may have
-    been obeyed, and a second ack of the same lease would be refused. Connections that Redis has
-    closed are noticed, and replaced, before a command is sent. Timeouts are the constants of
-    this module unless the query of the URL says otherwise.
-
-    Args:
-        options: of the queue, with exactly one of ``CACHE`` and ``URL``.
-        queue: the name of the queue, for error messages.
-
-    Raises:
-        ConfigurationError: the settings do not lead to a Redis client.
+    A ``URL`` client never retries, because a command whose reply was lost may have run, and a
+    second ack would be rejected. Closed connections are replaced before a command is sent.
     """
     path = f"VTRR['QUEUES'][{queue!r}]"
     given = [(key, str(options[key])) for key in ("CACHE", "URL") if options.get(key)]
@@ -77,18 +64,18 @@ def connect(options: Mapping[str, Any], queue: str = "...") -> Client:
     found = _clients.get((key, value))
     if found is None:
         make = _from_cache if key == "CACHE" else _from_url
-        # No lock: a process forked while another thread holds it would wait for ever. A client
-        # that loses this race has not connected yet.
+        # There is no lock, because a fork could inherit it while held. The client that loses a race
+        # is discarded before it connects.
         found = _clients.setdefault((key, value), make(value, f"{path}[{key!r}]"))
     return found
 
 
-def _forget(*, setting: str, **kwargs: Any) -> None:
+def _clear_clients(*, setting: str, **kwargs: Any) -> None:
     if setting == "CACHES":
         _clients.clear()
 
 
-setting_changed.connect(_forget, dispatch_uid="vtrr_django.engines.redis.client")
+setting_changed.connect(_clear_clients, dispatch_uid="vtrr_django.engines.redis.client")
 
 
 def close_idle_connections(client: redis.Redis) -> None:
@@ -110,9 +97,6 @@ def detect_closed_connections(client: Any) -> None:
     """
     if redis.__version__.startswith("8.0."):
         client.connection_pool.maint_notifications_enabled = lambda: False
-
-
-# -- Cluster -----------------------------------------------------------------------
 
 
 def is_cluster_node(client: Any) -> bool:
@@ -144,9 +128,6 @@ def connect_cluster(node: redis.Redis) -> redis.RedisCluster:
     return redis.RedisCluster(url=url, require_full_coverage=False, **options)
 
 
-# -- URL ---------------------------------------------------------------------------
-
-
 def _from_url(url: str, path: str) -> redis.Redis:
     scheme = url.partition("://")[0] if "://" in url else ""
     if scheme not in SCHEMES:
@@ -169,25 +150,18 @@ def _from_url(url: str, path: str) -> redis.Redis:
             },
         }
     try:
-        urlsplit(url).port  # noqa: B018 - raises what redis-py would, in better words
-        # What the URL's query says goes over these.
-        return redis.Redis.from_url(
-            url,
-            retry=Retry(NoBackoff(), 0),
-            **limits,
-        )
+        urlsplit(url).port  # noqa: B018 - gives a clearer error than redis-py's
+        # Options in the URL's query string take precedence.
+        return redis.Redis.from_url(url, retry=Retry(NoBackoff(), 0), **limits)
     except ValueError as error:
         raise ConfigurationError(f"{path}: Invalid Redis URL: {error}") from error
-
-
-# -- CACHE -------------------------------------------------------------------------
 
 
 def _from_cache(alias: str, path: str) -> Client:
     try:
         cache: Any = caches[alias]
     except InvalidCacheBackendError as error:
-        _refuse_alias(alias, path, error)
+        _raise_bad_alias(alias, path, error)
     if isinstance(cache, RedisCache):
         found: redis.Redis = cache._cache.get_client(write=True)
         return found
@@ -196,17 +170,17 @@ def _from_cache(alias: str, path: str) -> Client:
 
         client = get_redis_connection(alias, write=True)
     except (ImportError, ImproperlyConfigured, NotImplementedError, TypeError) as error:
-        _refuse_backend(alias, path, str(error) or "its client does not use a single server")
+        _raise_bad_backend(alias, path, str(error) or "its client does not use a single server")
     if not isinstance(client, Client):
-        _refuse_backend(alias, path, f"its client is a {type(client).__name__}")
+        _raise_bad_backend(alias, path, f"its client is a {type(client).__name__}")
     return client
 
 
-def _refuse_alias(alias: str, path: str, error: Exception) -> NoReturn:
+def _raise_bad_alias(alias: str, path: str, error: Exception) -> NoReturn:
     known = sorted(settings.CACHES)
-    if alias in known:  # its backend cannot be imported
-        cure = f" {INSTALL}" if "redis" in str(error) else ""
-        raise ConfigurationError(f"{path}: Could not load CACHES[{alias!r}]: {error}.{cure}") from (
+    if alias in known:  # The cache's backend could not be imported.
+        hint = f" {_INSTALL_HINT}" if "redis" in str(error) else ""
+        raise ConfigurationError(f"{path}: Could not load CACHES[{alias!r}]: {error}.{hint}") from (
             error
         )
     near = difflib.get_close_matches(alias, known, n=1)
@@ -216,9 +190,10 @@ def _refuse_alias(alias: str, path: str, error: Exception) -> NoReturn:
     ) from error
 
 
-def _refuse_backend(alias: str, path: str, reason: str) -> NoReturn:
+def _raise_bad_backend(alias: str, path: str, reason: str) -> NoReturn:
     raise ConfigurationError(
         f"{path}: CACHES[{alias!r}] uses {settings.CACHES[alias]['BACKEND']!r}, which provides no "
         f"usable Redis connection ({reason}). Use URL instead, or a "
-        f"'django_redis.cache.RedisCache' cache for one server, Sentinel or Cluster. {INSTALL}"
+        "'django_redis.cache.RedisCache' cache for one server, Sentinel or Cluster. "
+        + _INSTALL_HINT
     )

@@ -1,4 +1,4 @@
-"""Running scripts for one queue: its keys, its rules, and Redis' errors in our words."""
+"""Run a queue's scripts and commands, and translate Redis errors."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 
-CARRIED: Final = 10_000
-"""Completed jobs that may be on their way to the database, whatever the retention: there those
-of the last minutes are spared, and so they must get there."""
+MIN_OUTBOX_SIZE: Final = 10_000
+"""The outbox holds at least this many completed jobs even if the retention is lower, because the
+history needs the most recent ones to recognize repeated enqueues."""
 
 WAIT_MILLISECONDS: Final = 2000
 
@@ -70,7 +70,7 @@ class Commands:
         commands = [*commands, (*self._script(name)[1], *args)]
         return self._execute(lambda node: _send_many(node, commands, transaction=True))[-1]
 
-    def look(self, *commands: Command) -> list[Any]:
+    def read(self, *commands: Command) -> list[Any]:
         """Run read-only commands in one round trip."""
         return list(self._execute(lambda node: _send_many(node, commands)))
 
@@ -115,10 +115,10 @@ class Commands:
         try:
             return self._router.run(operation)
         except REDIS_ERRORS as error:
-            raise self._refused(error) from error
+            raise self._translate_error(error) from error
 
     def _verify(self) -> None:
-        """See, once, that no key holds something else: in a script it would be too late."""
+        """Check the types of all keys. A type error inside a script would leave it half done."""
         commands = [("TYPE", self.keys[key]) for key in KEYS]
         types = self._execute(lambda node: _send_many(node, commands), verify=False)
         for (key, kind), found in zip(KEYS.items(), map(text, types), strict=True):
@@ -130,8 +130,8 @@ class Commands:
                 )
         self._verified = True
 
-    def _refused(self, error: Exception) -> VTRRError:
-        if "WRONGTYPE" in str(error):  # it came later
+    def _translate_error(self, error: Exception) -> VTRRError:
+        if "WRONGTYPE" in str(error):  # A key changed after the first check.
             try:
                 self._verify()
             except ConfigurationError as found:
@@ -188,9 +188,9 @@ def _send_many(node: Any, commands: Sequence[Command], *, transaction: bool = Fa
 
 
 def _rules(config: QueueConfig) -> str:
-    """Return ARGV 1 of the scripts; see ``state.lua``."""
-    carried = config.completed_retention and max(config.completed_retention, CARRIED)
-    rules = (config.partition_limit, config.most_of_one, None, config.max_timeouts, carried)
+    """Encode the queue's settings as ``ARGV[1]``. See ``clock.lua``."""
+    outbox_size = config.completed_retention and max(config.completed_retention, MIN_OUTBOX_SIZE)
+    rules = (config.partition_limit, config.most_of_one, None, config.max_timeouts, outbox_size)
     words = ["-" if rule is None else str(rule) for rule in rules]
     words[2] = "1" if config.cost == "runtime" else "0"
     return " ".join(words)

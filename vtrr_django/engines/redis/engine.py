@@ -1,12 +1,12 @@
-"""The Redis engine: every transition is one script, so it happens whole or not at all."""
+"""The Redis engine. Each state transition is one atomic Lua script."""
 
 from __future__ import annotations
 
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
-from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from vtrr_django.domain.batches import parts
 from vtrr_django.domain.config import QueueConfig
@@ -25,42 +25,32 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.redis import codec
+from vtrr_django.engines.redis import codec, inspect
 from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.redis.enqueue import Incoming
-from vtrr_django.engines.redis.inspect import Figures
+from vtrr_django.engines.redis.enqueue import Enqueuer
 from vtrr_django.engines.redis.orphans import strays
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.engines.sql.history import History
+from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, so_far
 
-T = TypeVar("T")
-
 _RETURNS = 100
-"""Due jobs promoted, and as many leases reclaimed, in one script."""
+"""The maximum number of jobs promoted, and of leases reclaimed, in one script."""
 
-_LEASES = 200
-"""Jobs leased in one script."""
+_LEASES_PER_SCRIPT = 200
 
 _CHUNK = 250
-"""Jobs, or partitions, in one script of a verb that takes as many as there are."""
+"""The number of jobs or partitions per script in other bulk operations."""
 
-_ARCHIVED_PER_RECLAIM = 5000
+_ARCHIVE_LIMIT = 5000
 
 _PURGE_PASSES = 40
 
 
 class RedisEngine(Engine):
-    """One queue in one Redis; its history is in the database.
-
-    Args:
-        name: of the queue.
-        config: its settings; ``CACHE`` or ``URL`` lead to Redis.
-        client: a redis-py client to use instead.
-    """
+    """One queue in Redis, with its history in the database. ``client`` overrides CACHE and URL."""
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
@@ -70,22 +60,17 @@ class RedisEngine(Engine):
         self.store = Store(config.database)
         self._history = History(name, config, self.store)
         self._outbox = Outbox(self.commands, self._history, self.store)
-        self._incoming = Incoming(self.commands, self._outbox, rerun=config.rerun_finished_ids)
-        self._figures = Figures(name, config, self.commands)
-        self._browser = Browser(name, self.commands)
-
-    # -- coming in -----------------------------------------------------------------
+        self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)
+        self._browser = Browser(self.commands)
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        return self._incoming.enqueue(jobs, shares)
+        return self._enqueuer.enqueue(jobs, shares)
 
     def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
-        return self._incoming.known(jobs)
+        return self._enqueuer.known(jobs)
 
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
-        return self._incoming.known(jobs, rerun=self.config.rerun_finished_ids)
-
-    # -- running -------------------------------------------------------------------
+        return self._enqueuer.known(jobs, rerun=self.config.rerun_finished_ids)
 
     def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
         return self.finish_and_lease([], n, worker_id=worker_id, lease_seconds=lease_seconds)[1]
@@ -97,90 +82,93 @@ class RedisEngine(Engine):
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
         done: list[bool] = []
-        *first, last = list(_chunks(outcomes)) or [[]]
+        *first, last = list(parts(outcomes, _CHUNK)) or [[]]
         for chunk in first:
-            done += self._cycle(chunk, 0, "", 0.0)[0]
-        told, jobs = self._cycle(last, min(n, _LEASES), worker_id, lease_seconds)
-        done += told
-        while len(jobs) < n and len(jobs) % _LEASES == 0 and jobs:
+            done += self._run_lease_script(chunk, 0, "", 0.0)[0]
+        accepted, jobs = self._run_lease_script(
+            last, min(n, _LEASES_PER_SCRIPT), worker_id, lease_seconds
+        )
+        done += accepted
+        while len(jobs) < n and len(jobs) % _LEASES_PER_SCRIPT == 0 and jobs:
             try:
-                more = self._cycle([], min(n - len(jobs), _LEASES), worker_id, lease_seconds)[1]
-            except StoreUnavailable:  # what is leased has to be run
+                more = self._run_lease_script(
+                    [], min(n - len(jobs), _LEASES_PER_SCRIPT), worker_id, lease_seconds
+                )[1]
+            except StoreUnavailable:  # The jobs leased so far must still be returned.
                 break
             if not more:
                 break
             jobs += more
         return done, jobs
 
-    def _cycle(
+    def _run_lease_script(
         self, outcomes: Sequence[Outcome], n: int, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
         if not outcomes and not n:
             return [], []
-        flat = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
+        args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
         token = secrets.token_hex(8) + "-" if n else ""
         done, now, leased, reclaimed = self.commands.run(
-            "lease", len(outcomes), n, lease_seconds, token, worker_id, _RETURNS, *flat
+            "lease", len(outcomes), n, lease_seconds, token, worker_id, _RETURNS, *args
         )
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
         jobs: list[LeasedJob] = []
         if leased:
             expires = int(now) + round(lease_seconds * 1_000_000)
-            jobs, spoilt = codec.decode_leased(self.name, leased, expires)
-            if spoilt:
-                self.finish(spoilt)
+            jobs, failures = codec.decode_leased(self.name, leased, expires)
+            if failures:
+                self.finish(failures)
         return [flag == "1" for flag in codec.text(done)], jobs
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []
-        for chunk in _chunks(renewals):
-            flat: list[Any] = []
-            for one in chunk:
-                ran = "" if one.runtime is None else repr(float(one.runtime))
-                count = "" if one.delivery_count is None else one.delivery_count
-                flat += [one.job_id, one.token, ran, count, one.new_token or ""]
-            reply = codec.text(self.commands.run("renew", lease_seconds, *flat))
+        for chunk in parts(renewals, _CHUNK):
+            args: list[Any] = []
+            for renewal in chunk:
+                runtime = "" if renewal.runtime is None else repr(float(renewal.runtime))
+                count = "" if renewal.delivery_count is None else renewal.delivery_count
+                args += [renewal.job_id, renewal.token, runtime, count, renewal.new_token or ""]
+            reply = codec.text(self.commands.run("renew", lease_seconds, *args))
             done += [flag == "1" for flag in reply]
         return done
 
-    # -- upkeep --------------------------------------------------------------------
-
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
-        self._incoming.complete()
+        self._enqueuer.bulk.recover()
         self._adopt()
         reclaimed: list[Reclaimed] = []
         with so_far(lambda: len(reclaimed)):
             for start in range(0, limit, _RETURNS):
-                most = min(_RETURNS, limit - start)
-                promoted, reply = self.commands.run("reclaim", most)
+                count = min(_RETURNS, limit - start)
+                promoted, reply = self.commands.run("reclaim", count)
                 reclaimed += (found := codec.decode_reclaimed(reply))
                 if found:
                     self.on_reclaimed(found)
-                if int(promoted) < most and len(found) < most:
+                if int(promoted) < count and len(found) < count:
                     break
         return reclaimed
 
     def _adopt(self) -> None:
-        """Take in what vtrr-queue left; a lease does it too, for what it comes across."""
-        passed_over = 0
-        while True:
-            looked_at, stay = map(int, self.commands.run("adopt", passed_over, _CHUNK))
-            if not looked_at:
-                return
-            passed_over += stay
+        """Import jobs written by vtrr-queue, so that they are counted and listed.
 
-    def archive(self, limit: int = _ARCHIVED_PER_RECLAIM) -> int:
+        Doing this once at startup is not enough, because old producers can still be running.
+        """
+        offset = 0
+        while True:
+            scanned, remaining = map(int, self.commands.run("adopt", offset, _CHUNK))
+            if not scanned:
+                return
+            offset += remaining
+
+    def archive(self, limit: int = _ARCHIVE_LIMIT) -> int:
         return self._outbox.archive(limit)
 
     def prune(self, batch: int = 1000) -> dict[str, int]:
-        for keys in _chunks(self._figures.partition_keys()):
+        for keys in parts(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
             self.commands.run("forget", *keys)
-        self._outbox.archive(_ARCHIVED_PER_RECLAIM)
-        self._outbox.forget_names()
+        self._outbox.archive(_ARCHIVE_LIMIT)
+        self._outbox.expire_ids()
         return self._history.prune(batch)
-
-    # -- steering ------------------------------------------------------------------
 
     def _set_paused(
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]
@@ -189,7 +177,8 @@ class RedisEngine(Engine):
         if partition_key is None:
             self.commands.run("pause", flag)
         else:
-            self._configure(partition_key, shares, paused=flag)
+            declared = _setting(shares.get(partition_key, UNSET))
+            self.commands.run("partition", partition_key, "", "", flag, declared)
 
     def set_partition(
         self,
@@ -199,56 +188,42 @@ class RedisEngine(Engine):
         limit: int | Unset | None = UNSET,
         shares: Mapping[str, float] = NO_SHARES,
     ) -> None:
-        self._configure(partition_key, shares, share=_setting(share), limit=_setting(limit))
-
-    def _configure(
-        self,
-        key: str,
-        shares: Mapping[str, float],
-        *,
-        share: str = "",
-        limit: str = "",
-        paused: str = "",
-    ) -> None:
-        declared = f"{shares[key]:.17g}" if key in shares else ""
-        self.commands.run("partition", key, share, limit, paused, declared)
+        declared = _setting(shares.get(partition_key, UNSET))
+        self.commands.run(
+            "partition", partition_key, _setting(share), _setting(limit), "", declared
+        )
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
-        gone: set[str] = set()
-        with so_far(lambda: len(gone)):
-            for chunk in _chunks(ids):
-                gone |= set(map(codec.text, self.commands.run("cancel", *chunk)))
-        return [job_id for job_id in ids if job_id in gone]
+        removed: set[str] = set()
+        with so_far(lambda: len(removed)):
+            for chunk in parts(ids, _CHUNK):
+                removed |= set(map(codec.text, self.commands.run("cancel", *chunk)))
+        return [job_id for job_id in ids if job_id in removed]
 
     def purge(self, partition_key: str | None = None) -> int:
-        which = ("0", "") if partition_key is None else ("1", partition_key)
+        scope = ("0", "") if partition_key is None else ("1", partition_key)
         self._adopt()
         count = 0
-        # What falls due meanwhile moves from one place to the other.
+        # Repeat, because jobs can move between scheduled and ready during a pass.
         with so_far(lambda: count):
             for _ in range(_PURGE_PASSES):
                 before = count
-                for removed in chain(self._purge_scheduled(which), self._purge_ready(which)):
+                for removed in self._purge_scheduled(scope):
+                    count += removed
+                while removed := int(self.commands.run("purge", *scope, _CHUNK)):
                     count += removed
                 if count == before:
                     break
         return count
 
-    def _purge_ready(self, which: tuple[str, str]) -> Iterator[int]:
-        """Remove chunk after chunk; yield how many jobs each was."""
-        while removed := int(self.commands.run("purge", *which, _CHUNK)):
-            yield removed
-
-    def _purge_scheduled(self, which: tuple[str, str]) -> Iterator[int]:
-        passed_over = 0
+    def _purge_scheduled(self, scope: tuple[str, str]) -> Iterator[int]:
+        offset = 0
         while True:
-            looked_at, removed = map(
-                int, self.commands.run("scheduled", *which, passed_over, _CHUNK)
-            )
-            if not looked_at:
+            scanned, removed = map(int, self.commands.run("scheduled", *scope, offset, _CHUNK))
+            if not scanned:
                 return
             yield removed
-            passed_over += looked_at - removed
+            offset += scanned - removed
 
     def requeue(
         self,
@@ -257,57 +232,52 @@ class RedisEngine(Engine):
         limit: int = 1000,
         shares: Mapping[str, float] = NO_SHARES,
     ) -> list[str]:
-        back: list[str] = []
-        revive = partial(self._incoming.revive, shares=shares)
-        with so_far(lambda: len(back)):
-            if ids is not None:
-                for chunk in _chunks(ids):
-                    back += self._outbox.requeue(chunk, len(chunk), revive)[0]
-                return back
-            while len(back) < limit:
-                most = min(_CHUNK, limit - len(back))
-                found, letters = self._outbox.requeue(None, most, revive)
-                back += found
-                if letters < most:
-                    break
-        return back
+        requeued: list[str] = []
+        store = partial(self._enqueuer.requeue, shares=shares)
+        requeue = partial(self._outbox.requeue, store=store)
+        with so_far(lambda: len(requeued)):
+            for jobs in requeue_in_batches(requeue, ids, limit, _CHUNK):
+                requeued += [job.id for job in jobs]
+        return requeued
 
     def discard(self, ids: Sequence[str]) -> list[str]:
-        gone: set[str] = set()
-        with so_far(lambda: len(gone)):
-            for chunk in _chunks(ids):
-                gone |= set(self._outbox.discard(chunk))
-        return [job_id for job_id in ids if job_id in gone]
-
-    # -- looking -------------------------------------------------------------------
+        removed: set[str] = set()
+        with so_far(lambda: len(removed)):
+            for chunk in parts(ids, _CHUNK):
+                removed |= set(self._outbox.discard(chunk))
+        return [job_id for job_id in ids if job_id in removed]
 
     def stats(self) -> QueueStats:
         self._adopt()
-        self._outbox.archive(_ARCHIVED_PER_RECLAIM)
-        return self._figures.stats(self._history)
+        self._outbox.archive(_ARCHIVE_LIMIT)
+        stats = inspect.depth(self.commands, count_ended=True)
+        if self.config.completed_retention == 0:
+            stats = replace(stats, completed=0)
+        return self._history.add_stats(stats)
 
     def depth(self) -> QueueStats:
         self._adopt()
-        return self._figures.depth()
+        return inspect.depth(self.commands)
 
     def due(self, depth: QueueStats) -> Due:
-        return self._figures.due(depth)
+        return inspect.due(self.commands, depth)
 
     @classmethod
     def strays(cls, engines: Sequence[Engine]) -> list[OrphanedJobs]:
-        return strays([one.commands for one in engines if isinstance(one, RedisEngine)])
+        return strays([engine.commands for engine in engines if isinstance(engine, RedisEngine)])
 
     def replication_problem(self) -> str:
         return self.commands.replication_problem()
 
     def waiting(self) -> int:
-        return self._figures.waiting()
+        depth = inspect.depth(self.commands)  # Celery calls this often, so it skips _adopt().
+        return 0 if depth.paused else depth.ready
 
     def partitions(
         self, *, partition_key: str | None = None, limit: int = 1000
     ) -> list[PartitionStats]:
         self._adopt()
-        return self._figures.partitions(partition_key, limit)
+        return inspect.partitions(self.commands, self.config, partition_key, limit)
 
     def jobs(
         self,
@@ -328,18 +298,16 @@ class RedisEngine(Engine):
         return self._outbox.live_ids(ids)
 
     def dead_letters(self, ids: Sequence[str] | None = None, *, limit: int = 1000) -> list[NewJob]:
-        return self._outbox.letters(ids, limit)
+        self._outbox.archive()
+        return self._history.failed_jobs(ids, limit)
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
-        return self._outbox.failed_job_ids(partition_key)
+        self._outbox.archive()
+        return self._history.failed_job_ids(partition_key)
 
 
 def _setting(value: float | Unset | None) -> str:
-    """Return a partition's setting as ``partition.lua`` takes it."""
+    """Encode a setting for ``set_partition.lua``."""
     if isinstance(value, Unset):
         return ""
     return "-" if value is None else f"{value:.17g}"
-
-
-def _chunks(values: Sequence[T]) -> Iterator[Sequence[T]]:
-    return parts(values, _CHUNK)

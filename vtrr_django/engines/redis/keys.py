@@ -1,4 +1,4 @@
-"""The names of a queue's keys; no other module and no script builds one."""
+"""The names and types of a queue's Redis keys. Scripts never build key names."""
 
 from __future__ import annotations
 
@@ -32,7 +32,6 @@ KEYS: Final = {
     "outbox_completed": "stream",
     "outbox_failed": "stream",
 }
-"""Every key of a queue, and its type."""
 
 
 def key_prefix(queue: str, *, hash_tag: bool) -> str:

@@ -1,9 +1,8 @@
-"""The Lua files as scripts: parts put together, keys declared, run by their digests.
+"""Assemble Lua scripts from ``lua/`` and the shared files in ``lua/lib/``.
 
-A file's header says what it ``NEEDS`` (files whose functions it uses; they come before
-it), what it ``USES`` (modules: they are made when they are first called, since making
-functions is much of what a short script costs) and which ``KEYS`` it uses. In Lua,
-``key.<name>`` stands for the full name of one.
+A file's header declares its dependencies. ``NEEDS`` lists files that are included before it.
+``USES`` lists modules, which are initialized on first use because defining functions is much of a
+short script's cost. ``KEYS`` lists the keys it refers to as ``key.<name>``.
 """
 
 from __future__ import annotations
@@ -36,16 +35,8 @@ return reply
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """One transition, as Redis is sent it.
+    """An assembled script, the names of its ``KEYS`` in order, and its SHA-1 for EVALSHA."""
 
-    Attributes:
-        name: of the file, without its suffix.
-        source: the whole Lua source.
-        keys: the keys it uses, in the order of its KEYS.
-        digest: SHA-1 of the source, by which Redis knows it.
-    """
-
-    name: str
     source: str
     keys: tuple[str, ...]
     digest: str
@@ -53,17 +44,20 @@ class Script:
 
 def read_source(name: str) -> str:
     """Return the Lua file of that name."""
-    path = resources.files("vtrr_django.engines.redis") / "lua" / f"{name}.lua"
+    folder = resources.files("vtrr_django.engines.redis") / "lua"
+    path = folder / f"{name}.lua"
+    if not path.is_file():
+        path = folder / "lib" / f"{name}.lua"
     return path.read_text(encoding="utf-8")
 
 
 def read_header(source: str) -> dict[str, list[str]]:
-    """Return what a file says it ``NEEDS``, ``USES`` and of ``KEYS``."""
+    """Parse a file's ``NEEDS``, ``USES`` and ``KEYS``."""
     return {word: values.replace("--", "").split() for word, values in _HEADER.findall(source)}
 
 
 def _needed(name: str, seen: list[str]) -> list[str]:
-    """Return a file and all it needs, what is needed first."""
+    """Return a file and its includes, in dependency order."""
     for needed in read_header(read_source(name)).get("NEEDS", []):
         _needed(needed, seen)
     if name not in seen:
@@ -105,4 +99,4 @@ def load(name: str, *, replicated: bool = False) -> Script:
     keys = tuple(key for key in KEYS if key in used)
     source = _KEY.sub(lambda found: f"KEYS[{keys.index(found[1]) + 1}]", lua)
     digest = hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest()
-    return Script(name, source, keys, digest)
+    return Script(source, keys, digest)

@@ -1,1 +1,1 @@
-"""What all engines keep in the database: the tables, transactions on them, the history."""
+"""The SQL engine, and the history tables and transaction helpers that both engines use."""

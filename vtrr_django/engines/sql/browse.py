@@ -1,4 +1,4 @@
-"""Pages of live jobs, each read from where the last one ended, in the order of an index."""
+"""List live jobs with keyset pagination."""
 
 from __future__ import annotations
 
@@ -12,15 +12,12 @@ from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import MAX_PRIORITY, MIN_PRIORITY, JobInfo, JobPage
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.store import Row, Store, placeholders
-from vtrr_django.engines.sql.tables import JOB
-
-_QUEUES = 100
-"""Queues in one statement."""
+from vtrr_django.engines.sql.models import JOB
+from vtrr_django.engines.sql.store import MAX_UNION, Row, Store, placeholders
 
 
-class _Job(NamedTuple):
-    """The columns of a live job that people are shown."""
+class _JobRow(NamedTuple):
+    """The columns needed for a JobInfo and its cursor."""
 
     seq: int
     id: str
@@ -43,14 +40,7 @@ class _Job(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _Listing:
-    """Jobs in the order of an index.
-
-    Attributes:
-        state: of the jobs.
-        index: which has them in this order, behind the queue and what else is the same.
-        order: column -> its type.
-        condition: what more has to hold.
-    """
+    """The jobs in one state, in the order of an index. ``order`` maps columns to their types."""
 
     state: State
     index: str
@@ -58,11 +48,11 @@ class _Listing:
     condition: str = ""
 
 
-_IN_LINE: Mapping[str, type[str | int]] = {"precedence": int, "scheduled_at": int, "seq": int}
+_BY_PRIORITY: Mapping[str, type[str | int]] = {"precedence": int, "scheduled_at": int, "seq": int}
 _BY_DUE: Mapping[str, type[str | int]] = {"scheduled_at": int, "seq": int}
 
 _LISTINGS = {
-    State.READY: _Listing(State.READY, "vtrr_job_line", {"partition_key": str, **_IN_LINE}),
+    State.READY: _Listing(State.READY, "vtrr_job_line", {"partition_key": str, **_BY_PRIORITY}),
     State.SCHEDULED: _Listing(State.SCHEDULED, "vtrr_job_due", _BY_DUE),
     State.LEASED: _Listing(
         State.LEASED,
@@ -72,22 +62,18 @@ _LISTINGS = {
         " AND lease_expires_at IS NOT NULL",
     ),
 }
-_LINE = _Listing(State.READY, "vtrr_job_line", _IN_LINE)
-"""Those of one partition."""
-_SCHEDULED = _Listing(State.SCHEDULED, "vtrr_job_line", _BY_DUE)
-"""Those of one partition and priority."""
+_PARTITION_READY = _Listing(State.READY, "vtrr_job_line", _BY_PRIORITY)
+_PARTITION_SCHEDULED = _Listing(State.SCHEDULED, "vtrr_job_line", _BY_DUE)
 
-_ALL = ", ".join(_Job._fields)
+_COLUMNS = ", ".join(_JobRow._fields)
 
-_UNITED = 250
-"""Statements in one: SQLite takes 500."""
 
-_Found = tuple[Row, _Job | None]
-"""A place in a listing, and the job that was found there, unless it has gone since."""
+_Entry = tuple[Row, _JobRow | None]
+"""A position in a listing and its job, or None if the job has since moved."""
 
 
 class Browser:
-    """The jobs of one queue, as people look through them."""
+    """Reads one queue's live jobs."""
 
     def __init__(self, name: str, store: Store) -> None:
         self.name = name
@@ -96,12 +82,11 @@ class Browser:
     def page(
         self, state: State, partition_key: str | None, after: str | None, limit: int
     ) -> JobPage:
-        """Return one page; see :meth:`Engine.jobs`."""
         order = _LISTINGS[state].order
-        place = None if after is None else read_cursor(after, state.name, *order.values())
-        if place and state is State.READY and partition_key not in (None, place[0]):
+        position = None if after is None else read_cursor(after, state.name, *order.values())
+        if position and state is State.READY and partition_key not in (None, position[0]):
             raise bad_cursor(after)
-        found = self._find(state, partition_key, place, limit + 1)
+        found = self._find(state, partition_key, position, limit + 1)
         page = found[:limit]
         more = len(found) > limit
         return JobPage(
@@ -110,112 +95,97 @@ class Browser:
         )
 
     def find(self, job_id: str) -> JobInfo | None:
-        """Return a live job by its id."""
         rows = self.store.read(
-            f"SELECT {_ALL} FROM {JOB} WHERE queue = %s AND id = %s", [self.name, job_id]
+            f"SELECT {_COLUMNS} FROM {JOB} WHERE queue = %s AND id = %s", [self.name, job_id]
         )
-        return self._info(_Job(*rows[0])) if rows else None
-
-    # -- reading -------------------------------------------------------------------
+        return self._info(_JobRow(*rows[0])) if rows else None
 
     def _find(
-        self, state: State, key: str | None, place: Sequence[Any] | None, limit: int
-    ) -> list[_Found]:
+        self, state: State, key: str | None, position: Sequence[Any] | None, limit: int
+    ) -> list[_Entry]:
         if key is not None and state is State.SCHEDULED:
-            return self._find_scheduled(key, place, limit)
+            return self._find_scheduled(key, position, limit)
         listing, fixed = _LISTINGS[state], {} if key is None else {"partition_key": key}
         if key is not None and state is State.READY:
-            listing, place = _LINE, place and place[1:]
-        store_key = attrgetter(*_LISTINGS[state].order)
-        jobs = [_Job(*row) for row in self._slice(listing, _ALL, fixed, place, limit)]
-        return [(store_key(job), job) for job in jobs]
-
-    def _slice(
-        self,
-        listing: _Listing,
-        columns: str,
-        fixed: Mapping[str, Any],
-        place: Sequence[Any] | None,
-        limit: int,
-    ) -> list[Row]:
-        """Read on from a place, in order: rows of which the columns in ``fixed`` say so.
-
-        Comparing whole rows, ``(a, b) > (x, y)``, would be one statement; but not every
-        database answers that from an index. So first those with the same a, then the others.
-        """
-        found: list[Row] = []
-        for sql, params in self._statements(listing, columns, fixed, place):
-            found += self.store.read(sql, [*params, limit - len(found)])
-            if len(found) == limit:
+            listing, position = _PARTITION_READY, position and position[1:]
+        position_of = attrgetter(*_LISTINGS[state].order)
+        jobs: list[_JobRow] = []
+        for sql, params in self._statements(listing, _COLUMNS, fixed, position):
+            jobs += map(_JobRow._make, self.store.read(sql, [*params, limit - len(jobs)]))
+            if len(jobs) == limit:
                 break
-        return found
+        return [(position_of(job), job) for job in jobs]
 
     def _statements(
         self,
         listing: _Listing,
         columns: str,
         fixed: Mapping[str, Any],
-        place: Sequence[Any] | None,
+        position: Sequence[Any] | None,
     ) -> Iterator[tuple[str, list[Any]]]:
-        """Yield statements that read on from a place one after the other; each lacks its limit."""
+        """Yield the queries that continue from a position, in order, without the LIMIT parameter.
+
+        A row comparison such as ``(a, b) > (x, y)`` would need only one query, but not every
+        database uses an index for it.
+        """
         using = self.store.dialect.using(listing.index)
-        for same, beyond in _steps(list(listing.order), place):
+        for same, greater in _keyset_filters(list(listing.order), position):
             equal = {**fixed, **same}
             where = "".join(f" AND {column} = %s" for column in equal)
-            where += "".join(f" AND {column} > %s" for column in beyond)
+            where += "".join(f" AND {column} > %s" for column in greater)
             order = ", ".join(column for column in listing.order if column not in same)
             sql = (
                 f"SELECT {columns} FROM {JOB}{using} WHERE queue = %s AND state = %s"
                 f"{listing.condition}{where} ORDER BY {order} LIMIT %s"
             )
-            yield sql, [self.name, listing.state, *equal.values(), *beyond.values()]
+            yield sql, [self.name, listing.state, *equal.values(), *greater.values()]
 
-    def _find_scheduled(self, key: str, place: Sequence[Any] | None, limit: int) -> list[_Found]:
-        """Find one partition's scheduled jobs: by priority, for so an index has them."""
+    def _find_scheduled(self, key: str, position: Sequence[Any] | None, limit: int) -> list[_Entry]:
+        """Merge one partition's scheduled jobs from the index ranges of all its priorities."""
         columns = ", ".join(_BY_DUE)
         statements = [
             (sql, [*params, limit])
             for precedence in self._precedences(key)
             for sql, params in self._statements(
-                _SCHEDULED, columns, {"partition_key": key, "precedence": precedence}, place
+                _PARTITION_SCHEDULED,
+                columns,
+                {"partition_key": key, "precedence": precedence},
+                position,
             )
         ]
-        chosen = sorted(self._united(statements))[:limit]
+        chosen = sorted(self._union(statements))[:limit]
         if not chosen:
             return []
         rows = self.store.read(
-            f"SELECT {_ALL} FROM {JOB} WHERE seq IN {placeholders(chosen)} AND state = %s",
+            f"SELECT {_COLUMNS} FROM {JOB} WHERE seq IN {placeholders(chosen)} AND state = %s",
             [*(seq for _, seq in chosen), State.SCHEDULED],
         )
-        jobs = {job.seq: job for job in map(_Job._make, rows)}
-        return [(one, jobs.get(one[1])) for one in chosen]
+        jobs = {job.seq: job for job in map(_JobRow._make, rows)}
+        return [((due, seq), jobs.get(seq)) for due, seq in chosen]
 
     def _precedences(self, key: str) -> list[int]:
-        """Return the priorities, negated, of one partition's scheduled jobs: a probe for each.
+        """Return the precedences of a partition's scheduled jobs, with one index lookup for each.
 
-        Not DISTINCT, which walks through all of them, nor one recursive statement: MariaDB
-        answers each of its steps from the start.
+        DISTINCT would scan all the jobs, and so would each step of a recursive query on MariaDB.
         """
         probe = (
-            f"SELECT precedence FROM {JOB}{self.store.dialect.using(_SCHEDULED.index)} "
+            f"SELECT precedence FROM {JOB}{self.store.dialect.using(_PARTITION_SCHEDULED.index)} "
             "WHERE queue = %s AND state = %s AND partition_key = %s AND precedence = %s LIMIT 1"
         )
-        every = range(-MAX_PRIORITY, -MIN_PRIORITY + 1)
-        rows = self._united([(probe, [self.name, State.SCHEDULED, key, one]) for one in every])
+        values = range(-MAX_PRIORITY, -MIN_PRIORITY + 1)
+        rows = self._union([(probe, [self.name, State.SCHEDULED, key, value]) for value in values])
         return [precedence for (precedence,) in rows]
 
-    def _united(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> list[Row]:
-        """Return the rows of all of them, in one trip to the database, or a few."""
+    def _union(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> list[Row]:
+        """Run many queries in few round trips."""
         found: list[Row] = []
-        for some in parts(statements, _UNITED):
-            selects = (f"SELECT * FROM ({sql}) part_{n}" for n, (sql, _) in enumerate(some))
-            params = [value for _, values in some for value in values]
+        for batch in parts(statements, MAX_UNION):
+            selects = (f"SELECT * FROM ({sql}) part_{n}" for n, (sql, _) in enumerate(batch))
+            params = [value for _, values in batch for value in values]
             found += self.store.read(" UNION ALL ".join(selects), params)
         return found
 
-    # -- telling -------------------------------------------------------------------
-
-    def _info(self, job: _Job) -> JobInfo:
+    def _info(self, job: _JobRow) -> JobInfo:
         leased, expires = job.claimed_at, job.lease_expires_at
         return JobInfo(
             id=job.id,
@@ -238,23 +208,20 @@ class Browser:
         )
 
 
-def _steps(
-    order: Sequence[str], place: Sequence[Any] | None
+def _keyset_filters(
+    order: Sequence[str], position: Sequence[Any] | None
 ) -> Iterator[tuple[dict[str, Any], dict[str, Any]]]:
-    """Yield what is equal and what is greater, of the rows behind a place, the nearest first."""
-    if place is None:
+    """Yield the "equal" and "greater than" filters for the rows after a position, nearest first."""
+    if position is None:
         yield {}, {}
         return
-    values = dict(zip(order, place, strict=True))
+    values = dict(zip(order, position, strict=True))
     for depth in reversed(range(len(order))):
         same, column = order[:depth], order[depth]
         yield {name: values[name] for name in same}, {column: values[column]}
 
 
-def holders(store: Store, queues: Sequence[str], job_id: str) -> set[str]:
-    """Return those of the queues that have a live job of that id."""
-    found: set[str] = set()
-    for some in parts(queues, _QUEUES):
-        sql = f"SELECT queue FROM {JOB} WHERE queue IN {placeholders(some)} AND id = %s"
-        found |= {queue for (queue,) in store.read(sql, [*some, job_id])}
-    return found
+def queues_with_job(store: Store, queues: Sequence[str], job_id: str) -> set[str]:
+    """Return the queues that have a live job with this id."""
+    sql = f"SELECT queue FROM {JOB} WHERE id = %s AND queue IN"
+    return {queue for (queue,) in store.call(lambda cursor: cursor.rows_in(sql, [job_id], queues))}

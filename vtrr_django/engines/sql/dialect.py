@@ -1,4 +1,4 @@
-"""What differs between the databases, as data: four small values instead of branches."""
+"""The differences between the supported databases."""
 
 from __future__ import annotations
 
@@ -12,29 +12,21 @@ from vtrr_django.exceptions import ConfigurationError
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Dialect:
-    """How one kind of database spells what the engine needs.
+    """SQL fragments and feature flags for one kind of database.
 
     Attributes:
-        clock: expression for the statement's time, microseconds since the epoch.
-        clock_is_parameter: True when ``clock`` is a placeholder for :meth:`clock_params`:
-            SQLite's own clock has milliseconds only, and the machine's clock is its clock.
-        lock_skip: suffix that locks the rows read and passes over locked ones.
-        lock_wait: suffix that locks the rows read and waits for locked ones.
-        serial: one writing transaction at a time, so what it saw is true when it commits.
-        delete_returning: whether DELETE can return the rows it removed.
-        insert_new: how an INSERT begins that passes over rows that exist.
-        ignore_conflict: how it ends.
-        on_conflict: how an INSERT goes on that changes the row whose key (a format field) exists.
-        incoming: the value of a column (a format field) that did not come in there.
-        hints: whether statements that lock name the index they must use. MySQL and MariaDB
-            read a small table from end to end where half of it matches, and stop at the
-            first row of somebody's open transaction.
-        skips_equal_keys: whether GROUP BY jumps from one key of an index to the next.
-        named_locks: whether enqueues that may meet at one unique key queue up by GET_LOCK:
-            in InnoDB, two that wait for a third deadlock when the third rolls back.
-        relax_commit: statement that lets the transaction's commit return before it is on
-            disk; "": there is none.
-        token: expression for a token out of a prefix (parameter) and the row's ``seq``.
+        clock: The statement's time, in microseconds since the epoch.
+        clock_is_parameter: Whether Python supplies the time. SQLite's has only milliseconds.
+        serial: Whether only one transaction writes at a time, so its reads stay valid.
+        insert_new, ignore_conflict: The start and end of an INSERT that skips existing rows.
+        on_conflict, incoming: The clause of an upsert, and its reference to a new value.
+        hints: Whether locking statements must name their index. MySQL and MariaDB may scan a small
+            table instead, and block on a row from another open transaction.
+        skips_equal_keys: Whether GROUP BY can use a loose index scan.
+        named_locks: Whether enqueues of the same key are serialized with GET_LOCK. In InnoDB, two
+            transactions waiting for a third deadlock when it rolls back.
+        relax_commit: A statement that lets the commit return before it is on disk, if any.
+        token: Builds a lease token from a prefix parameter and the row's ``seq``.
     """
 
     clock: str
@@ -54,15 +46,15 @@ class Dialect:
     token: str = "CONCAT(%s, seq)"
 
     def using(self, index: str) -> str:
-        """Return the hint, to stand after the table, that has a statement use an index."""
+        """Return the index hint to put after the table name."""
         return f" FORCE INDEX ({index})" if self.hints else ""
 
     def delete_rows(self, table: str, column: str, count: int) -> str:
         """Return a DELETE of ``count`` rows by a unique column; conditions may follow."""
         if not self.hints:
             return f"DELETE FROM {table} WHERE {column} IN ({', '.join(['%s'] * count)})"
-        # An IN list is read as a range, and its end is found by looking at the row after it:
-        # one by one, by way of a join, each row is looked up and no other is touched.
+        # MySQL reads an IN list as a range, which also locks the next row. A join touches only the
+        # listed rows.
         listed = " UNION ALL ".join(["SELECT %s AS chosen", *["SELECT %s"] * (count - 1)])
         return (
             f"DELETE {table} FROM ({listed}) listed STRAIGHT_JOIN {table} "
@@ -70,7 +62,7 @@ class Dialect:
         )
 
     def clock_params(self) -> list[int]:
-        """Return the parameters that ``clock`` stands for."""
+        """Return the parameters for ``clock``."""
         return [time.time_ns() // 1000] if self.clock_is_parameter else []
 
 
@@ -83,8 +75,8 @@ SQLITE = Dialect(
     token="%s || seq",
 )
 
-# statement_timestamp(): now() stands still inside a transaction, and a lease taken late in
-# one would be born old. FOR NO KEY UPDATE does not stand in the way of foreign key checks.
+# now() is fixed for a whole transaction, which would shorten leases taken late in one. FOR NO KEY
+# UPDATE doesn't block foreign key checks.
 POSTGRESQL = Dialect(
     clock="(EXTRACT(EPOCH FROM statement_timestamp()) * 1000000)::bigint",
     lock_skip=" FOR NO KEY UPDATE SKIP LOCKED",
@@ -93,8 +85,8 @@ POSTGRESQL = Dialect(
     token="%s::text || seq",
 )
 
-# INSERT IGNORE turns other errors into warnings too; what is inserted was validated before.
-# ON DUPLICATE KEY UPDATE would lock the row that exists against the worker that runs it.
+# INSERT IGNORE also hides other errors, but the values are already validated. ON DUPLICATE KEY
+# UPDATE would lock the existing row and block the worker running it.
 MYSQL = Dialect(
     clock="TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6))",
     delete_returning=False,
@@ -110,11 +102,7 @@ MYSQL = Dialect(
 
 
 def dialect_of(connection: BaseDatabaseWrapper) -> Dialect:
-    """Return the dialect of an open or openable connection.
-
-    Raises:
-        ConfigurationError: the database is none of SQLite, PostgreSQL, MariaDB, MySQL.
-    """
+    """Return a connection's dialect, or raise ConfigurationError if it is not supported."""
     if connection.vendor == "sqlite":
         return SQLITE
     if connection.vendor == "postgresql":

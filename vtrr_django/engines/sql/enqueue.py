@@ -1,107 +1,143 @@
-"""Enqueueing: plain INSERTs in the caller's transaction, locking nothing of anybody's."""
+"""Enqueue jobs with plain INSERTs in the caller's transaction, and detect duplicates.
+
+Partitions are activated after the commit, so that no worker waits for the caller's transaction.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
 import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from django.db import DatabaseError, IntegrityError
 
-from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.job import NewJob, check_same_job
 from vtrr_django.engines.sql.fields import to_microseconds
-from vtrr_django.engines.sql.history import DeadLetter
-from vtrr_django.engines.sql.known import MAX_KEYS, Known, find_known
-from vtrr_django.engines.sql.packets import packets
-from vtrr_django.engines.sql.store import Conflict, Cursor, Store, placeholders
-from vtrr_django.engines.sql.tables import COMPLETED, FAILED, JOB, READY, SCHEDULED
+from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, READY, SCHEDULED
+from vtrr_django.engines.sql.partitions import Partitions
+from vtrr_django.engines.sql.store import Conflict, Cursor, Store, packets, placeholders
+from vtrr_django.engines.sql.transactions import after_commit
 
 _COLUMNS = (
     "id, queue, partition_key, task_name, payload, weight, precedence, msg_id, parent_id, "
     "delivery_count, state, scheduled_at, created_at, timeouts, charged"
 )
+_ROW = placeholders(_COLUMNS.split())
 
-_CLOCKS_APART = 60_000_000
-"""Microseconds that a database's clock may be ahead of ours."""
+_ALL_TABLES = (JOB, COMPLETED, FAILED)
+"""Jobs move from the first table to the others, so searching in this order misses none."""
 
-_MOST_LOCKS, _LOCK_SECONDS = 20, 10
+_MAX_CLOCK_SKEW = 60_000_000  # microseconds
+_MAX_LOCKS, _LOCK_SECONDS = 20, 10
+_CONFLICT = "Another transaction added a job with the same id or msg_id to queue {}."
 
 
-class Inserter:
-    """The incoming side of one queue."""
+@dataclass
+class Enqueuer:
+    """Stores one queue's new and requeued jobs."""
 
-    def __init__(self, name: str, store: Store, *, rerun: bool = False) -> None:
-        self.name = name
-        self.store = store
-        self._rerun = rerun
+    name: str
+    config: QueueConfig
+    store: Store
+    partitions: Partitions
 
-    def insert(self, jobs: Sequence[NewJob]) -> tuple[list[str], list[NewJob]]:
-        """Store ``jobs``; return one id per job, and those really stored."""
+    def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
+        ids, stored = [job.id for job in jobs], jobs
         if any(job.msg_id is not None or job.given_id for job in jobs):
-            return self.store.transact(lambda cursor: self._insert_keyed(cursor, jobs))
-        if len(jobs) == 1:
-            self.store.persist(lambda: self._insert_one(jobs[0]))
-        else:
+            ids, stored = self.store.transact(lambda cursor: self._insert_keyed(cursor, jobs))
+        elif len(jobs) != 1:
             self.store.transact(lambda cursor: self._insert_all(cursor, jobs))
-        return [job.id for job in jobs], list(jobs)
+        elif self.store.call(lambda cursor: self._insert_one(cursor, jobs[0], shares)):
+            return ids
+        precedences: dict[str, int | None] = {}
+        for job in stored:
+            key = job.partition_key
+            if _may_be_ready(job):
+                lowest = precedences.get(key)
+                precedences[key] = -job.priority if lowest is None else min(lowest, -job.priority)
+            elif key in shares:
+                # Save the share now, because promoting the job won't look it up.
+                precedences.setdefault(key, None)
+        if precedences:
+            # If this fails, Django logs the error and the next reclaim activates the partitions.
+            after_commit(
+                self.store.alias,
+                lambda: self.partitions.refresh(self._outdated(precedences, shares), shares),
+            )
+        return ids
 
-    # -- jobs nobody can have stored before ----------------------------------------
+    def _outdated(
+        self, precedences: Mapping[str, int | None], shares: Mapping[str, float]
+    ) -> list[str]:
+        """Return the partitions that need a refresh, without locking. Usually there are none.
 
-    def insert_and_look(self, job: NewJob, look: Callable[[Cursor], bool]) -> bool:
-        """Store one job, then look with the same cursor; False also when looking failed."""
+        ``precedences`` has each partition's lowest among the new ready jobs, or None without any.
+        """
+        sql = (
+            "SELECT partition_key, eligible, at_limit OR paused, head_precedence, "
+            f"declared_share FROM {PARTITION} WHERE queue = %s AND partition_key IN"
+        )
+        rows = self.store.call(lambda cursor: cursor.rows_in(sql, [self.name], list(precedences)))
+        by_key = {row[0]: row[1:] for row in rows}
+        outdated = []
+        for key, lowest in precedences.items():
+            eligible, blocked, precedence, share = by_key.get(key, (False, False, 0, 1.0))
+            same_head = lowest is None or blocked or (eligible and precedence <= lowest)
+            if not same_head or shares.get(key, share) != share:
+                outdated.append(key)
+        return outdated
 
-        def work(cursor: Cursor) -> bool:
-            values, params = self._rows_now(cursor, [job])
-            cursor.run(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {values}", params)
-            try:
-                return look(cursor)
-            except DatabaseError:
-                # The job is stored; to try again from the start would store it twice.
-                return False
-
-        return self.store.persist(lambda: self.store.in_cursor(work))
-
-    def _insert_one(self, job: NewJob) -> None:
-        with self.store.connection.cursor() as raw:
-            cursor = Cursor(raw, self.store)
-            values, params = self._rows_now(cursor, [job])
-            cursor.run(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {values}", params)
+    def _insert_one(self, cursor: Cursor, job: NewJob, shares: Mapping[str, float]) -> bool:
+        """Insert a single job. Return True if its partition is known to need no refresh."""
+        values, params = self._values_sql(cursor, [job])
+        cursor.run(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {values}", params)
+        if job.delay or job.due_at or self.store.in_transaction:
+            return False
+        try:
+            rows = cursor.rows(
+                "SELECT at_limit OR paused OR (eligible AND head_precedence <= %s), declared_share "
+                f"FROM {PARTITION} WHERE queue = %s AND partition_key = %s",
+                [-job.priority, self.name, job.partition_key],
+            )
+        except DatabaseError:
+            return False  # The job is committed, so a retry would store it twice.
+        return bool(rows and rows[0][0]) and shares.get(job.partition_key) in (None, rows[0][1])
 
     def _insert_all(self, cursor: Cursor, jobs: Sequence[NewJob], *, new_only: bool = False) -> int:
-        """Insert ``jobs``, or (``new_only``) those that no row stands in the way of."""
+        """Insert jobs and return how many were stored. ``new_only`` skips conflicting rows."""
         dialect = cursor.dialect
         begin = dialect.insert_new if new_only else "INSERT INTO"
         end = dialect.ignore_conflict if new_only else ""
         begin = f"{begin} {JOB} ({_COLUMNS}) VALUES "
         if dialect.clock_is_parameter:
-            # SQLite prepares the statement once and steps it for each row: by far the fastest.
-            row = placeholders([None] * 15)
-            return cursor.run_each(begin + row + end, self._rows_at(jobs, cursor.now()))
+            # On SQLite, executemany() with one prepared statement is by far the fastest.
+            return cursor.run_each(begin + _ROW + end, self._rows_at(jobs, cursor.now()))
         stored = 0
         for chunk in packets(jobs, lambda job: len(job.payload)):
-            values, params = self._rows_now(cursor, chunk)
+            values, params = self._values_sql(cursor, chunk)
             stored += cursor.run(begin + values + end, params)
         return stored
 
     def _rows_at(self, jobs: Sequence[NewJob], now: int) -> list[tuple[Any, ...]]:
         rows = []
         for job in jobs:
-            due = _due(job, now)
+            due = now + _delay(job) if job.due_at is None else to_microseconds(job.due_at)
             state = SCHEDULED if due > now else READY
             rows.append((*self._values(job), state, max(due, now), now, 0, 0.0))
         return rows
 
-    def _rows_now(self, cursor: Cursor, jobs: Sequence[NewJob]) -> tuple[str, list[Any]]:
+    def _values_sql(self, cursor: Cursor, jobs: Sequence[NewJob]) -> tuple[str, list[Any]]:
         clock, clock_params = cursor.dialect.clock, cursor.dialect.clock_params()
         values: list[str] = []
         params: list[Any] = []
         for job in jobs:
             state, due, due_params = f"{READY}", clock, list(clock_params)
             if job.due_at is not None:
-                # What is due already joins the line now, like any other.
+                # A job that is already due goes to the end of the backlog.
                 state = f"CASE WHEN %s > {clock} THEN {SCHEDULED} ELSE {READY} END"
                 due = f"CASE WHEN %s > {clock} THEN %s ELSE {clock} END"
                 at = to_microseconds(job.due_at)
@@ -122,150 +158,137 @@ class Inserter:
             *(-job.priority, job.msg_id, job.parent_id, job.delivery_count),
         )
 
-    def insert_again(self, cursor: Cursor, letters: Sequence[DeadLetter]) -> list[DeadLetter]:
-        """Store dead letters as ready jobs, as if freshly enqueued in the order given.
-
-        Return those that were not live. Letters that were taken over may have ids and msg_ids
-        that others have, too.
-        """
-        letters = self._out_of_the_way(cursor, letters)
-        try:
-            self._revive(cursor, letters)
-        except IntegrityError as error:
-            # Of a transaction that committed meanwhile: the next look sees it.
-            raise Conflict(
-                f"Another transaction added a job with the same id or msg_id to queue {self.name}."
-            ) from error
-        return letters
-
-    def _out_of_the_way(self, cursor: Cursor, letters: Sequence[DeadLetter]) -> list[DeadLetter]:
-        """Leave out what is live, and let go of msg_ids that another job has now."""
-        live = self._taken(cursor, "id", [one.id for one in letters])
-        taken = self._taken(
-            cursor, "msg_id", [one.msg_id for one in letters if one.msg_id is not None]
-        )
-        found = []
-        for letter in letters:
-            if letter.id in live:
-                continue
-            if letter.msg_id in taken:
-                found.append(replace(letter, msg_id=None))
-            else:
-                found.append(letter)
-                taken |= {letter.msg_id} - {None}
-        return found
-
-    def _taken(self, cursor: Cursor, column: str, values: Sequence[str]) -> set[str | None]:
-        """Return which ids, or msg_ids, are those of live jobs."""
-        return {
-            row[0]
-            for start in range(0, len(values), MAX_KEYS)
-            for row in cursor.rows(
-                f"SELECT {column} FROM {JOB} WHERE queue = %s "
-                f"AND {column} IN {placeholders(values[start : start + MAX_KEYS])}",
-                [self.name, *values[start : start + MAX_KEYS]],
-            )
-        }
-
-    def _revive(self, cursor: Cursor, letters: Sequence[DeadLetter]) -> None:
-        now = cursor.now()
-        cursor.run_each(
-            f"INSERT INTO {JOB} (id, queue, partition_key, task_name, payload, weight, "
-            "precedence, msg_id, parent_id, created_at, state, scheduled_at, delivery_count, "
-            "timeouts, charged) "
-            "VALUES (%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, 0, 0, 0.0)",
-            [
-                (
-                    *(one.id, self.name, one.partition_key, one.task_name, one.payload),
-                    *(one.weight, -one.priority, one.msg_id, one.parent_id),
-                    *(now, READY, now + place),
-                )
-                for place, one in enumerate(letters)
-            ],
-        )
-
-    # -- jobs with an id or msg_id of the caller's ---------------------------------
-
     def _insert_keyed(
         self, cursor: Cursor, jobs: Sequence[NewJob]
     ) -> tuple[list[str], list[NewJob]]:
-        """Store what is not known yet; ids of known jobs stand in for the rest.
+        """Insert the jobs that don't exist. Return an id for every job, and the inserted jobs.
 
-        Looks first, so that publishing a known job again locks nothing. What the look
-        cannot see, jobs of transactions that commit meanwhile, the unique constraints tell:
-        then everything starts again, and the look sees it. So it does when the first job
-        was stored *and* ended between the look and our INSERT.
+        The lookup comes first, so that a duplicate locks nothing. If another transaction stores
+        (or stores and finishes) one of the jobs after the lookup, this one is retried.
         """
-        known = self._known(cursor, jobs, (JOB, COMPLETED, FAILED))
-        fresh = _first_of_each([job for job in jobs if known.match(job) is None])
-        if fresh:
-            with self._queueing_up(cursor, fresh):
-                self._insert_fresh(cursor, fresh)
-            for job in fresh:
-                known.add([(job.id, job.msg_id, job.partition_key, job.task_name, job.payload)])
-        return [known.match(job) or job.id for job in jobs], fresh
-
-    def _insert_fresh(self, cursor: Cursor, fresh: Sequence[NewJob]) -> None:
-        seen = Known()
-        if cursor.dialect.named_locks:
-            # Waiting for the lock took time; who held it has probably stored the job.
-            seen = self._known(cursor, fresh, (JOB, COMPLETED, FAILED))
-        if not seen:
-            stored = self._insert_all(cursor, fresh, new_only=True)
-            seen = self._known(cursor, fresh, (COMPLETED, FAILED))
-            if stored == len(fresh) and not seen:
-                return
-        raise Conflict(
-            f"Another transaction added a job with the same id or msg_id to queue {self.name}."
-        )
+        rerun = self.config.rerun_finished_ids
+        existing = find_existing(cursor, self.name, jobs, rerun)
+        if new := _deduplicate([job for job in jobs if existing.match(job) is None]):
+            with self._named_locks(cursor, new):
+                if (
+                    # The previous holder of a lock has probably stored the job.
+                    (cursor.dialect.named_locks and find_existing(cursor, self.name, new, rerun))
+                    or self._insert_all(cursor, new, new_only=True) != len(new)
+                    or find_existing(cursor, self.name, new, rerun, (COMPLETED, FAILED))
+                ):
+                    raise Conflict(_CONFLICT.format(self.name))
+            existing.add([(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in new])
+        return [existing.match(job) or job.id for job in jobs], new
 
     @contextlib.contextmanager
-    def _queueing_up(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:
-        """Let one connection at a time wait in the database for the keys of ``jobs``.
-
-        Where that matters; and for a few keys: many at once are a bulk import, not a race.
-        """
+    def _named_locks(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:
+        """Serialize enqueues of the same keys on MySQL. Bulk imports rarely race and skip this."""
         names: list[str] = []
-        if cursor.dialect.named_locks and len(jobs) <= _MOST_LOCKS:
-            place = f"{self.store.connection.settings_dict['NAME']}/{self.name}"
+        if cursor.dialect.named_locks and len(jobs) <= _MAX_LOCKS:
+            prefix = f"{self.store.connection.settings_dict['NAME']}/{self.name}"
             keys = {f"id/{job.id}" for job in jobs if job.given_id}
             keys |= {f"msg_id/{job.msg_id}" for job in jobs if job.msg_id is not None}
             names = sorted(
-                "vtrr:" + hashlib.blake2s(f"{place}/{key}".encode()).hexdigest()[:40]
+                "vtrr:" + hashlib.blake2s(f"{prefix}/{key}".encode()).hexdigest()[:40]
                 for key in keys
             )
         try:
             for name in names:
-                # Should it not come, we go on without: then InnoDB settles the matter.
+                # After a timeout, continue without the lock and let InnoDB resolve conflicts.
                 cursor.rows("SELECT GET_LOCK(%s, %s)", [name, _LOCK_SECONDS])
             yield
         finally:
             for name in names:
                 cursor.rows("SELECT RELEASE_LOCK(%s)", [name])
 
-    def _known(self, cursor: Cursor, jobs: Sequence[NewJob], tables: Sequence[str]) -> Known:
-        """Look for jobs with the ids and msg_ids of ``jobs``; live ones first.
-
-        A job moves from the first table to the others: looking in that order misses none.
-        """
-        return find_known(cursor, self.name, jobs, tables, rerun=self._rerun)
-
     def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
-        """Return the id of the job that each of ``jobs`` is already, live or in history."""
         if not any(job.msg_id is not None or job.given_id for job in jobs):
             return [None] * len(jobs)
-        known = self.store.persist(
-            lambda: self.store.in_cursor(
-                lambda cursor: find_known(
-                    cursor, self.name, jobs, (JOB, COMPLETED, FAILED), rerun=rerun
-                )
-            )
-        )
-        return [known.match(job) for job in jobs]
+        existing = self.store.call(lambda cursor: find_existing(cursor, self.name, jobs, rerun))
+        return [existing.match(job) for job in jobs]
+
+    def requeue(self, cursor: Cursor, jobs: Sequence[NewJob]) -> list[NewJob]:
+        """Insert failed jobs as ready jobs, in order. Return those that were not already live."""
+        jobs = self._resolve_conflicts(cursor, jobs)
+        now = cursor.now()
+        rows = [(*self._values(job), READY, now + i, now, 0, 0.0) for i, job in enumerate(jobs)]
+        try:
+            cursor.run_each(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {_ROW}", rows)
+        except IntegrityError as error:
+            raise Conflict(_CONFLICT.format(self.name)) from error
+        return jobs
+
+    def _resolve_conflicts(self, cursor: Cursor, jobs: Sequence[NewJob]) -> list[NewJob]:
+        live = self.in_use(cursor, "id", [job.id for job in jobs])
+        msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
+        taken = self.in_use(cursor, "msg_id", msg_ids)
+        return with_unique_msg_ids([job for job in jobs if job.id not in live], taken)
+
+    def in_use(self, cursor: Cursor, column: str, values: Sequence[str]) -> set[str]:
+        """Return the ids or msg_ids that belong to live jobs."""
+        sql = f"SELECT {column} FROM {JOB} WHERE queue = %s AND {column} IN"
+        return {value for (value,) in cursor.rows_in(sql, [self.name], values)}
 
 
-def _first_of_each(jobs: Sequence[NewJob]) -> list[NewJob]:
-    """Drop jobs whose id or msg_id an earlier one of the same call has."""
+class ExistingJobs:
+    """Existing jobs, indexed by id and msg_id. If several share a key, the first one wins."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[str, tuple[str, str, str]] = {}
+        self._by_msg_id: dict[str, str] = {}
+
+    def add(self, rows: Sequence[tuple[Any, ...]], *, msg_ids_only: bool = False) -> None:
+        """Add existing jobs. With ``msg_ids_only``, their ids remain available."""
+        for job_id, msg_id, partition_key, task_name, payload in rows:
+            if not msg_ids_only:
+                self._by_id.setdefault(job_id, (partition_key, task_name, payload))
+            if msg_id is not None:
+                self._by_msg_id.setdefault(msg_id, job_id)
+
+    def __bool__(self) -> bool:
+        return bool(self._by_id or self._by_msg_id)
+
+    def match(self, job: NewJob) -> str | None:
+        """Return the matching job's id. Raise DuplicateJobError if a different job has the id."""
+        found = self._by_id.get(job.id)
+        if found is not None:
+            check_same_job(job, *found)
+            return job.id
+        return None if job.msg_id is None else self._by_msg_id.get(job.msg_id)
+
+
+def find_existing(
+    cursor: Cursor,
+    queue: str,
+    jobs: Sequence[NewJob],
+    rerun: bool,
+    tables: Sequence[str] = _ALL_TABLES,
+) -> ExistingJobs:
+    """Look up the given ids and the msg_ids. With ``rerun``, finished jobs match only by msg_id."""
+    existing = ExistingJobs()
+    ids = sorted({job.id for job in jobs if job.given_id})
+    msg_ids = sorted({job.msg_id for job in jobs if job.msg_id is not None})
+    for table in tables:
+        msg_ids_only = rerun and table != JOB
+        sql = f"SELECT id, msg_id, partition_key, task_name, payload FROM {table} WHERE queue = %s"
+        for column, values in (("id", [] if msg_ids_only else ids), ("msg_id", msg_ids)):
+            rows = cursor.rows_in(f"{sql} AND {column} IN", [queue], values)
+            existing.add(rows, msg_ids_only=msg_ids_only)
+    return existing
+
+
+def with_unique_msg_ids(jobs: Sequence[NewJob], taken: Iterable[str]) -> list[NewJob]:
+    """Clear the msg_ids that are taken or repeated. Imported failed jobs can share one."""
+    seen: set[str | None] = set(taken)
+    unique = []
+    for job in jobs:
+        unique.append(job._replace(msg_id=None) if job.msg_id in seen else job)
+        seen.add(job.msg_id)
+    return unique
+
+
+def _deduplicate(jobs: Sequence[NewJob]) -> list[NewJob]:
+    """Drop jobs that repeat an earlier job's id or msg_id."""
     ids: set[str] = set()
     msg_ids: set[str] = set()
     kept = []
@@ -279,16 +302,12 @@ def _first_of_each(jobs: Sequence[NewJob]) -> list[NewJob]:
     return kept
 
 
-def may_be_ready(job: NewJob) -> bool:
-    """Return whether a new job may be ready at once: the database's clock decides, not ours."""
+def _may_be_ready(job: NewJob) -> bool:
+    """Return whether a job may already be due according to the database's clock."""
     if job.due_at is None:
         return not _delay(job)
-    return to_microseconds(job.due_at) < time.time_ns() // 1000 + _CLOCKS_APART
+    return to_microseconds(job.due_at) < time.time_ns() // 1000 + _MAX_CLOCK_SKEW
 
 
 def _delay(job: NewJob) -> int:
     return round((job.delay or 0.0) * 1_000_000)
-
-
-def _due(job: NewJob, now: int) -> int:
-    return now + _delay(job) if job.due_at is None else to_microseconds(job.due_at)

@@ -1,8 +1,7 @@
-"""Columns that mean the same on every database.
+"""Model fields that behave the same on every database.
 
-Names compare byte by byte everywhere, and moments are whole microseconds since the
-epoch: independent of ``USE_TZ``, of session time zones and of the repeated hour when
-summer time ends, in which a lease kept as local time would last an hour too long.
+Keys are compared byte by byte. Timestamps are microseconds since the epoch, so they don't depend on
+``USE_TZ``, session time zones or daylight saving time.
 """
 
 from __future__ import annotations
@@ -29,9 +28,9 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
 
-def to_microseconds(moment: datetime) -> int:
+def to_microseconds(value: datetime) -> int:
     """Return an aware datetime as whole microseconds since the epoch."""
-    return (moment - _EPOCH) // _MICROSECOND
+    return (value - _EPOCH) // _MICROSECOND
 
 
 def from_microseconds(microseconds: int) -> datetime:
@@ -54,7 +53,7 @@ def binary_collation(connection: BaseDatabaseWrapper, *, key: bool) -> str | Non
 
 
 class KeyField(_CharField):
-    """A name: compared and sorted byte by byte on every database."""
+    """A string that is compared and sorted byte by byte."""
 
     def db_parameters(self, connection: BaseDatabaseWrapper) -> Any:
         return super().db_parameters(connection) | {
@@ -63,7 +62,7 @@ class KeyField(_CharField):
 
 
 class ExactTextField(_TextField):
-    """Text that comes back as it went in, emoji included, whatever the database's default."""
+    """Text that is stored unchanged, including emoji, regardless of the default character set."""
 
     def db_parameters(self, connection: BaseDatabaseWrapper) -> Any:
         return super().db_parameters(connection) | {
@@ -72,7 +71,7 @@ class ExactTextField(_TextField):
 
 
 class InstantField(_BigIntegerField):
-    """A moment: an aware UTC datetime in Python, microseconds since the epoch in the table."""
+    """An aware UTC datetime, stored as microseconds since the epoch."""
 
     def from_db_value(self, value: int | None, *args: Any) -> datetime | None:
         return None if value is None else from_microseconds(value)
@@ -81,7 +80,7 @@ class InstantField(_BigIntegerField):
         if isinstance(value, str):
             value = models.DateTimeField().to_python(value)
         if isinstance(value, datetime):
-            # As a DateTimeField does: a naive time is one of the project's time zone.
+            # Like DateTimeField, interpret naive values in the project's time zone.
             return timezone.make_aware(value) if timezone.is_naive(value) else value
         return super().to_python(value)
 

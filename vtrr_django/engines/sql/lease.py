@@ -1,238 +1,194 @@
-"""Leasing: lock the candidates whose turn is next, give out their heads, move their tags.
+"""Lease jobs in fair order.
 
-Up to ``n`` jobs are leased in one transaction, in exactly the order in which ``n``
-single leases would have taken them: the ``n`` candidates with the smallest tags are
-locked, and the rule is played out over their heads in memory. The n-th job can come
-from no other partition, for each of those ``n`` offers a job with a smaller tag.
+One transaction leases up to ``n`` jobs in the same order as ``n`` single leases would. It locks the
+``n`` eligible partitions with the smallest start tags and applies the fairness rule to their jobs
+in memory. No other partition can be among the first ``n``, because each locked one has a job with
+a smaller tag.
 """
 
 from __future__ import annotations
 
 import heapq
 import json
+import math
 import uuid
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Any
 
 from vtrr_django.domain.batches import parts
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.fairness import after_lease, initial_charge, start_tag
+from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.engines.sql.busy_period import BusyPeriod
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.in_flight import leased_counts
-from vtrr_django.engines.sql.partitions import SET_STANDING
-from vtrr_django.engines.sql.store import Conflict, Cursor, Row, placeholders
-from vtrr_django.engines.sql.tables import AVERAGE, JOB, LEASED, LINE, PARTITION, QUEUE, READY
+from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, PARTITION, QUEUE, READY
+from vtrr_django.engines.sql.partitions import (
+    PARTITION_COLUMNS,
+    UPDATE_PARTITION,
+    PartitionRow,
+    current_virtual_time,
+    leased_counts,
+)
+from vtrr_django.engines.sql.store import MAX_UNION, Conflict, Cursor, Row, placeholders
 
-_HEAD = (
+_COLUMNS = (
     "partition_key, seq, id, precedence, weight, task_name, payload, delivery_count, timeouts, "
     "created_at, msg_id, parent_id, scheduled_at"
 )
-_WAITS = 5
-"""Times one transaction waits for a partition that others hold."""
-
-_UNITED = 250
-"""Partitions whose heads one statement reads: SQLite unites 500 at most."""
-
 _KEY, _SEQ, _ID, _PRECEDENCE, _WEIGHT, _TASK = range(6)
 _SCHEDULED = 12
+_job_order = itemgetter(_PRECEDENCE, _SCHEDULED, _SEQ)
+
+_MAX_LOCK_WAITS = 5
 
 
 @dataclass(slots=True)
-class _Line:
-    """One locked candidate: what it may still give, and what it has given."""
+class _Candidate(PartitionRow):
+    """A locked partition with its next jobs."""
 
-    id: int
-    key: str
-    share: float
-    limit: int | None
-    virtual_time: float
-    leased_tag: float
-    overtaken: bool
-    heads: deque[Row] = field(default_factory=deque)
-    more: bool = True
-    room: int | None = None
-    given: int = 0
-
-    @property
-    def full(self) -> bool:
-        return self.room is not None and self.given >= self.room
-
-
-def _line_order(row: Row) -> tuple[int, int, int]:
-    return row[_PRECEDENCE], row[_SCHEDULED], row[_SEQ]
+    jobs: deque[Row] = field(default_factory=deque)
+    has_more: bool = True
+    capacity: float = math.inf
+    taken: int = 0
 
 
 @dataclass(slots=True)
-class Claim:
-    """What one leasing transaction took, which partitions it took out of the running or left in."""
+class LeaseResult:
+    """The jobs that one transaction leased, and the keys of the partitions it locked."""
 
     jobs: list[LeasedJob] = field(default_factory=list)
-    taken_out: list[str] = field(default_factory=list)
-    left_in: set[str] = field(default_factory=set)
+    deactivated: list[str] = field(default_factory=list)
+    still_active: set[str] = field(default_factory=set)
 
 
-class Claimer:
-    """The leasing side of one queue."""
+@dataclass
+class Leaser:
+    """Leases one queue's jobs inside the caller's transaction."""
 
-    def __init__(self, name: str, config: QueueConfig, busy_period: BusyPeriod) -> None:
-        self.name = name
-        self.config = config
-        self.busy_period = busy_period
+    name: str
+    config: QueueConfig
 
-    def claim(self, cursor: Cursor, n: int, *, worker_id: str, lease_seconds: float) -> Claim:
-        """Lease up to ``n`` jobs inside the caller's transaction."""
+    def lease(self, cursor: Cursor, n: int, worker_id: str, lease_seconds: float) -> LeaseResult:
         rows = self._lock_candidates(cursor, n)
         if not rows:
-            return Claim()
-        # The row that we waited for may know of an end of the busy period that we did not see.
-        period = max(rows[0][8], *(row[7] for row in rows))
-        lines = [self._line(row, period) for row in rows]
-        self._level(cursor, lines, period)
-        self._measure_room(cursor, lines)
-        now = self._fetch_heads(cursor, lines, n // len(lines) + 1)
-        picks = self._play(cursor, lines, n)
-        claim = Claim()
-        claim.jobs = self._mark_leased(
-            cursor, picks, now=now, worker_id=worker_id, lease_seconds=lease_seconds
-        )
-        claim.taken_out = self._store_lines(cursor, lines, period)
-        claim.left_in = {line.key for line in lines}.difference(claim.taken_out)
-        return claim
-
-    # -- which partitions ----------------------------------------------------------
+            return LeaseResult()
+        candidates = [_Candidate(*row[:-1]) for row in rows]
+        # A new period may have begun while this transaction waited for a lock.
+        period = max(rows[0][-1], *(candidate.period for candidate in candidates))
+        if stale := [candidate for candidate in candidates if candidate.period != period]:
+            current = current_virtual_time(cursor, self.name, period)
+            for candidate in stale:
+                candidate.virtual_time, candidate.leased_tag = current, 0.0
+        self._apply_limits(cursor, candidates)
+        now = self._fetch_jobs(cursor, candidates, n // len(candidates) + 1)
+        picks = self._pick(cursor, candidates, n)
+        result = LeaseResult(self._mark_leased(cursor, picks, now, worker_id, lease_seconds))
+        self._save_partitions(cursor, candidates, period, result)
+        return result
 
     def _lock_candidates(self, cursor: Cursor, n: int) -> list[Row]:
         rows = self._candidates(cursor, n, cursor.dialect.lock_skip)
-        for _ in range(_WAITS):
+        for _ in range(_MAX_LOCK_WAITS):
             if rows or cursor.dialect.serial or not self._candidates(cursor, 1, ""):
                 break
-            # All are in the hands of other workers, each for a moment: wait for the next
-            # one instead of coming back empty-handed and asking again. It may be empty
-            # when its turn with us has come; then there may be others.
+            # Other workers hold every eligible partition. Waiting for one is cheaper than polling.
+            # It may be empty by then, so check the others again too.
             rows = self._candidates(cursor, 1, cursor.dialect.lock_wait)
             rows = rows or self._candidates(cursor, n, cursor.dialect.lock_skip)
         return rows
 
-    def _line(self, row: Row, period: int) -> _Line:
-        return _Line(
-            id=row[0],
-            key=row[1],
-            share=row[3] if row[2] is None else row[2],
-            limit=self.config.effective_limit(row[4]),
-            virtual_time=row[5],
-            leased_tag=row[6] if row[7] == period else 0.0,
-            overtaken=row[7] != period,
-        )
-
-    def _level(self, cursor: Cursor, lines: Sequence[_Line], period: int) -> None:
-        """Let those that became candidates while a busy period ended join the one that is now."""
-        overtaken = [line for line in lines if line.overtaken]
-        if overtaken:
-            current = self.busy_period.virtual_time(cursor, period)
-            for line in overtaken:
-                line.virtual_time = start_tag(0.0, current)
-
     def _candidates(self, cursor: Cursor, n: int, lock: str) -> list[Row]:
-        # Whoever made a partition a candidate has made the queue's row.
+        # The queue's row exists, because activating a partition creates it.
         return cursor.rows(
-            "SELECT id, partition_key, share, declared_share, in_flight_limit, virtual_time, "
-            f"leased_tag, period, (SELECT period FROM {QUEUE} WHERE queue = %s) "
+            f"SELECT {PARTITION_COLUMNS}, (SELECT period FROM {QUEUE} WHERE queue = %s) "
             f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
             "WHERE queue = %s AND eligible = %s "
             f"ORDER BY virtual_time, head_id LIMIT %s{lock}",
             [self.name, self.name, True, n],
         )
 
-    def _measure_room(self, cursor: Cursor, lines: Sequence[_Line]) -> None:
-        """Count what limited partitions have in flight; exact, for we hold their locks."""
-        limited = [line for line in lines if line.limit is not None]
-        counts = leased_counts(cursor.rows, self.name, [line.key for line in limited])
-        for line in limited:
-            line.room = max(0, (line.limit or 0) - counts.get(line.key, 0))
+    def _apply_limits(self, cursor: Cursor, candidates: Sequence[_Candidate]) -> None:
+        """Set each partition's capacity. Its lock keeps other workers from leasing meanwhile."""
+        limited = {}
+        for candidate in candidates:
+            if (limit := self.config.effective_limit(candidate.in_flight_limit)) is not None:
+                candidate.capacity = limit
+                limited[candidate.partition_key] = candidate
+        for key, count in leased_counts(cursor.rows, self.name, list(limited)).items():
+            limited[key].capacity -= count
 
-    # -- which jobs ----------------------------------------------------------------
-
-    def _fetch_heads(self, cursor: Cursor, lines: Sequence[_Line], count: int) -> int:
-        """Read the first ``count`` jobs of each line; return the database's time."""
-        clock = cursor.dialect.clock
-        one = (
-            f"SELECT * FROM (SELECT {_HEAD}, {clock} FROM {JOB} "
+    def _fetch_jobs(self, cursor: Cursor, candidates: Sequence[_Candidate], count: int) -> int:
+        """Read the first ``count`` jobs of each partition. Return the database's time."""
+        select = (
+            f"SELECT * FROM (SELECT {_COLUMNS}, {cursor.dialect.clock} FROM {JOB} "
             "WHERE queue = %s AND state = %s AND partition_key = %s "
-            f"ORDER BY {LINE} LIMIT %s) head"
+            f"ORDER BY {JOB_ORDER} LIMIT %s) head"
         )
+        by_key = {candidate.partition_key: candidate for candidate in candidates}
         rows: list[Row] = []
-        for some in parts(lines, _UNITED):
+        for keys in parts(list(by_key), MAX_UNION):
             params: list[Any] = []
-            for line in some:
-                params += [*cursor.dialect.clock_params(), self.name, READY, line.key, count]
-            rows += cursor.rows(" UNION ALL ".join([one] * len(some)), params)
-        by_key = {line.key: line for line in lines}
-        for row in rows:
-            by_key[row[_KEY]].heads.append(row)
-        for line in lines:
-            line.more = len(line.heads) >= count
-            # UNION ALL promises no order.
-            line.heads = deque(sorted(line.heads, key=_line_order))
+            for key in keys:
+                params += [*cursor.dialect.clock_params(), self.name, READY, key, count]
+            rows += cursor.rows(" UNION ALL ".join([select] * len(keys)), params)
+        for row in sorted(rows, key=_job_order):  # UNION ALL doesn't guarantee an order.
+            by_key[row[_KEY]].jobs.append(row)
+        for candidate in candidates:
+            candidate.has_more = len(candidate.jobs) >= count
         return int(rows[0][-1]) if rows else cursor.now()
 
-    def _refill(self, cursor: Cursor, line: _Line, skip: int, count: int) -> None:
+    def _fetch_more(self, cursor: Cursor, candidate: _Candidate, count: int) -> None:
         rows = cursor.rows(
-            f"SELECT {_HEAD} FROM {JOB} WHERE queue = %s AND state = %s AND partition_key = %s "
-            f"ORDER BY {LINE} LIMIT %s OFFSET %s",
-            [self.name, READY, line.key, count, skip],
+            f"SELECT {_COLUMNS} FROM {JOB} WHERE queue = %s AND state = %s AND partition_key = %s "
+            f"ORDER BY {JOB_ORDER} LIMIT %s OFFSET %s",
+            [self.name, READY, candidate.partition_key, count, candidate.taken],
         )
-        line.heads.extend(rows)
-        line.more = len(rows) >= count
+        candidate.jobs.extend(rows)
+        candidate.has_more = len(rows) >= count
 
-    def _play(self, cursor: Cursor, lines: Sequence[_Line], n: int) -> list[tuple[Row, float]]:
-        """Play the fairness rule over the locked lines; return (job row, seconds charged)."""
-        averages = self._averages(cursor, lines)
-        turns = [
-            (line.virtual_time, line.heads[0][_ID], index)
-            for index, line in enumerate(lines)
-            if line.heads and not line.full
+    def _pick(
+        self, cursor: Cursor, candidates: Sequence[_Candidate], n: int
+    ) -> list[tuple[Row, float]]:
+        """Apply the fairness rule. Return each chosen job with the seconds charged for it."""
+        averages = self._averages(cursor, candidates) if self.config.cost == "runtime" else None
+        heap = [
+            (candidate.virtual_time, candidate.jobs[0][_ID], index)
+            for index, candidate in enumerate(candidates)
+            if candidate.jobs and candidate.capacity > 0
         ]
-        heapq.heapify(turns)
+        heapq.heapify(heap)
         picks: list[tuple[Row, float]] = []
-        while turns and len(picks) < n:
-            tag, _, index = heapq.heappop(turns)
-            line = lines[index]
-            row = line.heads.popleft()
-            line.given += 1
+        while heap and len(picks) < n:
+            tag, _, index = heapq.heappop(heap)
+            candidate = candidates[index]
+            row = candidate.jobs.popleft()
+            candidate.taken += 1
             charged, cost = 0.0, float(row[_WEIGHT])
-            if self.config.cost == "runtime":
-                charged = cost = initial_charge(averages.get((line.key, row[_TASK])))
+            if averages is not None:
+                charged = cost = initial_charge(averages.get((row[_KEY], row[_TASK])))
             picks.append((row, charged))
-            line.leased_tag = max(line.leased_tag, tag)
-            line.virtual_time = after_lease(tag, cost, line.share)
-            if not line.heads and line.more:
-                self._refill(cursor, line, line.given, n - len(picks) + 1)
-            if line.heads and not line.full:
-                heapq.heappush(turns, (line.virtual_time, line.heads[0][_ID], index))
+            candidate.leased_tag = max(candidate.leased_tag, tag)
+            candidate.virtual_time = after_lease(tag, cost, candidate.effective_share)
+            if not candidate.jobs and candidate.has_more:
+                self._fetch_more(cursor, candidate, n - len(picks) + 1)
+            if candidate.jobs and candidate.taken < candidate.capacity:
+                heapq.heappush(heap, (candidate.virtual_time, candidate.jobs[0][_ID], index))
         return picks
 
-    def _averages(self, cursor: Cursor, lines: Sequence[_Line]) -> dict[tuple[str, str], float]:
-        if self.config.cost != "runtime":
-            return {}
-        keys = [line.key for line in lines]
+    def _averages(self, cursor: Cursor, candidates: Sequence[_Candidate]) -> dict[Row, float]:
         rows = cursor.rows(
             f"SELECT partition_key, task_name, seconds FROM {AVERAGE} "
-            f"WHERE queue = %s AND partition_key IN {placeholders(keys)}",
-            [self.name, *keys],
+            f"WHERE queue = %s AND partition_key IN {placeholders(candidates)}",
+            [self.name, *(candidate.partition_key for candidate in candidates)],
         )
         return {(key, task): seconds for key, task, seconds in rows}
-
-    # -- writing it down -----------------------------------------------------------
 
     def _mark_leased(
         self,
         cursor: Cursor,
         picks: Sequence[tuple[Row, float]],
-        *,
         now: int,
         worker_id: str,
         lease_seconds: float,
@@ -249,7 +205,6 @@ class Claimer:
             [LEASED, prefix, worker_id, now, expires, *seqs, READY],
         )
         if changed != len(seqs):
-            # A job was cancelled between our reading and our writing.
             raise Conflict("A job was cancelled while it was being leased.")
         if self.config.cost == "runtime":
             cursor.run_each(
@@ -279,19 +234,18 @@ class Claimer:
             ready_at=from_microseconds(row[_SCHEDULED]),
         )
 
-    def _store_lines(self, cursor: Cursor, lines: Sequence[_Line], period: int) -> list[str]:
-        updates: list[Sequence[Any]] = []
-        taken_out: list[str] = []
-        for line in lines:
-            eligible = bool(line.heads) and not line.full
-            at_limit = bool(line.heads) and line.full
-            head_id = line.heads[0][_ID] if line.heads else ""
-            precedence = line.heads[0][_PRECEDENCE] if line.heads else 0
-            if not eligible:
-                taken_out.append(line.key)
-            elif not line.given and not line.overtaken:
-                continue
-            standing = (eligible, at_limit, head_id, precedence)
-            updates.append((*standing, line.virtual_time, line.leased_tag, period, line.id))
-        cursor.run_each(SET_STANDING, updates)
-        return taken_out
+    def _save_partitions(
+        self, cursor: Cursor, candidates: Sequence[_Candidate], period: int, result: LeaseResult
+    ) -> None:
+        updates = []
+        for candidate in candidates:
+            jobs, full = candidate.jobs, candidate.taken >= candidate.capacity
+            if jobs and not full:
+                result.still_active.add(candidate.partition_key)
+                if not candidate.taken and candidate.period == period:
+                    continue
+            else:
+                result.deactivated.append(candidate.partition_key)
+            head = (jobs[0][_ID], jobs[0][_PRECEDENCE]) if jobs else None
+            updates.append(candidate.update_params(head, full, period))
+        cursor.run_each(UPDATE_PARTITION, updates)

@@ -1,4 +1,4 @@
-"""The tables. Live rows belong to the engine: steer them through a queue, never by hand."""
+"""The database tables. Change live jobs and partitions only through a queue's methods."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from vtrr_django.engines.sql.fields import ExactTextField, InstantField, KeyFiel
 
 
 class QueueState(models.Model):
-    """What a queue itself remembers: its pause, and which busy period it is in."""
+    """A queue's pause flag and current busy period."""
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH, primary_key=True)
     paused = models.BooleanField(default=False)
@@ -38,7 +38,7 @@ class QueueState(models.Model):
 
 
 class Partition(models.Model):
-    """One tenant of one queue: its virtual time, its settings, its place among candidates."""
+    """One tenant's settings, virtual time and eligibility in one queue."""
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     partition_key = KeyField(max_length=limits.MAX_PARTITION_KEY_LENGTH, blank=True)
@@ -89,7 +89,7 @@ class RuntimeAverage(models.Model):
 
 
 class JobFields(models.Model):
-    """What a job carries through its whole life."""
+    """The fields shared by live and finished jobs."""
 
     seq = models.BigAutoField(primary_key=True)
     id = KeyField(max_length=limits.MAX_ID_LENGTH)
@@ -113,9 +113,8 @@ class JobFields(models.Model):
 class Job(JobFields):
     """A live job: scheduled, ready or leased.
 
-    ``scheduled_at`` is when a scheduled job is due; for a ready one, when it took its
-    place at the end of its partition's line. ``precedence`` is minus the priority, so
-    that one ascending index serves databases without descending ones (MariaDB < 10.8).
+    ``scheduled_at`` is when a scheduled job is due, or when a ready job joined the backlog.
+    ``precedence`` is the negated priority, because MariaDB before 10.8 has no descending indexes.
     """
 
     state = models.SmallIntegerField(
@@ -146,7 +145,7 @@ class Job(JobFields):
 
 
 class EndedJobFields(JobFields):
-    """What is kept of a job when it has ended."""
+    """The fields shared by completed and failed jobs."""
 
     priority = models.SmallIntegerField(default=0)
     worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH, blank=True)
@@ -160,7 +159,7 @@ class EndedJobFields(JobFields):
 
 
 class CompletedJob(EndedJobFields):
-    """A job that ran to its end. Both engines keep their history here."""
+    """A job that finished successfully, on either engine."""
 
     completed_at = models.DateTimeField(gettext_lazy("completion date"))
 
@@ -179,7 +178,7 @@ class CompletedJob(EndedJobFields):
 
 
 class FailedJob(EndedJobFields):
-    """A dead letter: it will not run again unless somebody requeues it."""
+    """A job that failed permanently. It runs again only if it is requeued."""
 
     failed_at = models.DateTimeField(gettext_lazy("failure date"))
     reason = ExactTextField(blank=True)
@@ -201,9 +200,9 @@ class FailedJob(EndedJobFields):
 
 
 class QueueTotals(models.Model):
-    """What has happened on a queue since it exists: counters that only grow, and last times.
+    """A queue's cumulative counters and the times of its latest events.
 
-    Processes add to it every few seconds, so one that is killed takes its last ones along.
+    Processes update the row every few seconds, so a killed process loses its most recent counts.
     """
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH, primary_key=True)
@@ -232,7 +231,7 @@ class QueueTotals(models.Model):
 
 
 class QueueSample(models.Model):
-    """One minute of one queue: what happened in it, and how the queue stood."""
+    """A queue's activity and depth during one minute."""
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     at = InstantField(help_text="When the minute began.")
@@ -256,7 +255,7 @@ class QueueSample(models.Model):
 
 
 class PartitionSample(models.Model):
-    """Five minutes of one tenant of one queue."""
+    """A tenant's activity during five minutes."""
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     at = InstantField(help_text="When the five minutes began.")
@@ -279,7 +278,7 @@ class PartitionSample(models.Model):
 
 
 class WorkerSighting(models.Model):
-    """When a worker was last seen, and when it last got something to do."""
+    """When a worker was last seen and when it last leased a job."""
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH)
@@ -299,7 +298,7 @@ class WorkerSighting(models.Model):
 
 
 class FailedAttempt(models.Model):
-    """An attempt that went wrong of a job that was to run again: what an operator asks about."""
+    """The error from an attempt that was followed by a retry."""
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
     job_id = KeyField(max_length=limits.MAX_ID_LENGTH)
@@ -319,7 +318,7 @@ class FailedAttempt(models.Model):
 
 
 class Nonce(models.Model):
-    """What a signed request to the HTTP API used up, so that it works once."""
+    """The nonce of a signed HTTP request, stored to prevent replays."""
 
     nonce = KeyField(max_length=NONCE_LENGTH, primary_key=True)
     seen_at = InstantField()
@@ -332,10 +331,9 @@ class Nonce(models.Model):
 
 
 class ImportedJob(models.Model):
-    """A job that was taken over from a liteworks file: once, whatever became of it since.
+    """Records that a liteworks job was imported, so that it is never imported twice.
 
-    Attributes:
-        mark: tells it from a job of another file that has its id; "": that is not known.
+    ``mark`` distinguishes jobs with the same id from different files. It is empty if unknown.
     """
 
     queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
@@ -350,3 +348,21 @@ class ImportedJob(models.Model):
 
     def __str__(self) -> str:
         return f"{self.queue}: {self.job_id}"
+
+
+# Names and fragments for raw SQL.
+JOB = Job._meta.db_table
+PARTITION = Partition._meta.db_table
+QUEUE = QueueState._meta.db_table
+COMPLETED = CompletedJob._meta.db_table
+FAILED = FailedJob._meta.db_table
+AVERAGE = RuntimeAverage._meta.db_table
+
+SCHEDULED, READY, LEASED = State.SCHEDULED.value, State.READY.value, State.LEASED.value
+
+JOB_ORDER = "precedence, scheduled_at, seq"
+"""The order within a partition: by priority, then first in, first out."""
+
+CLEAR_LEASE = (
+    "token = NULL, claimed_by = NULL, claimed_at = NULL, lease_expires_at = NULL, charged = 0.0"
+)

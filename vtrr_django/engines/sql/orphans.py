@@ -1,4 +1,4 @@
-"""Live jobs of queues that nobody declares any more."""
+"""Find live jobs in queues that are no longer configured."""
 
 from __future__ import annotations
 
@@ -6,40 +6,34 @@ from collections.abc import Collection
 from typing import Final
 
 from vtrr_django.domain.job import OrphanedJobs
+from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
 from vtrr_django.engines.sql.store import Store, placeholders
-from vtrr_django.engines.sql.tables import JOB, LEASED, READY, SCHEDULED
 
-_MOST: Final = 1000
-"""Names of queues that are looked at."""
+_MAX_QUEUES: Final = 1000
 
-# From name to name, one probe of an index each: there may be a million rows of one.
-_WALK: Final = f"""
+# Use one index lookup per queue name, because a queue may have millions of rows.
+_RECURSIVE_NAMES: Final = f"""
     WITH RECURSIVE names (queue, n) AS (
         SELECT (SELECT queue FROM {JOB} ORDER BY queue LIMIT 1), 1
         UNION ALL
         SELECT (
             SELECT j.queue FROM {JOB} j WHERE j.queue > names.queue ORDER BY j.queue LIMIT 1
         ), names.n + 1
-        FROM names WHERE names.queue IS NOT NULL AND names.n < {_MOST}
+        FROM names WHERE names.queue IS NOT NULL AND names.n < {_MAX_QUEUES}
     )
 """
 
-# MariaDB reads every row for each step of that.
-_GROUPS: Final = f"""
+# MariaDB would scan every row at each step of the recursive query.
+_GROUPED_NAMES: Final = f"""
     WITH names AS (
         SELECT queue FROM {JOB} FORCE INDEX FOR GROUP BY (vtrr_job_line)
-        GROUP BY queue ORDER BY queue LIMIT {_MOST}
+        GROUP BY queue ORDER BY queue LIMIT {_MAX_QUEUES}
     )
 """
 
 
 def strays(store: Store, declared: Collection[str]) -> list[OrphanedJobs]:
-    """Return the live jobs of a database that are of no queue declared to be in it: one query.
-
-    Raises:
-        StoreUnavailable: it did not answer, or was not migrated.
-        ConfigurationError: ``DATABASES`` has no such alias.
-    """
+    """Count the live jobs of all queues except ``declared``, in one query."""
     counts = ", ".join(
         f"(SELECT COUNT(*) FROM {JOB} j WHERE j.queue = names.queue AND j.state = {state})"
         for state in (READY, SCHEDULED, LEASED)
@@ -47,7 +41,7 @@ def strays(store: Store, declared: Collection[str]) -> list[OrphanedJobs]:
     names = sorted(declared)
     others = f" AND names.queue NOT IN {placeholders(names)}" if names else ""
     rows = store.read(
-        f"{_GROUPS if store.dialect.skips_equal_keys else _WALK} "
+        f"{_GROUPED_NAMES if store.dialect.skips_equal_keys else _RECURSIVE_NAMES} "
         f"SELECT names.queue, {counts} FROM names "
         f"WHERE names.queue IS NOT NULL{others} ORDER BY names.queue",
         names,

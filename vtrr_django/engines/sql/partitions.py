@@ -1,132 +1,171 @@
-"""Partition rows, their settings, and which are candidates: decided under the row's lock.
+"""Partition rows: their settings, their eligibility for leasing, and the queue's busy period.
 
-An enqueue only inserts its job; the partition becomes a candidate afterwards, in a
-transaction of its own. Between the two a worker may find the partition empty and take it
-out of the running. Nothing is stranded, because whoever takes a partition out looks
-again after its commit, in a new snapshot, and whoever adds or frees a job looks after
-*its* commit: one of the two sees the other. What a crash leaves between the two steps
-is found by :meth:`Partitions.sweep`.
+A partition is eligible if it has a ready job, is not paused and is below its limit. The flag only
+changes under the row's lock. Rows selected by key are locked in id order to avoid deadlocks.
+
+An enqueue only inserts its job, and activates the partition in a later transaction. In between, a
+worker may find the partition empty and deactivate it. No job is stranded, because both sides check
+again after their own commit, so at least one sees the other. The sweep in ``reclaim`` repairs what
+a crash between those steps leaves behind.
+
+A busy period ends when no job is ready or leased. Virtual times from an earlier period are
+ignored, so incrementing the number in the queue's row resets all partitions.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from functools import partial
 
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.fairness import start_tag
-from vtrr_django.engines.sql.busy_period import BusyPeriod
-from vtrr_django.engines.sql.candidates import Candidates
-from vtrr_django.engines.sql.in_flight import leased_counts
+from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.engines.sql.models import (
+    AVERAGE,
+    JOB,
+    JOB_ORDER,
+    LEASED,
+    PARTITION,
+    QUEUE,
+    READY,
+    SCHEDULED,
+)
 from vtrr_django.engines.sql.store import Cursor, Read, Row, Store, placeholders
-from vtrr_django.engines.sql.tables import JOB, LINE, PARTITION, READY
 from vtrr_django.exceptions import so_far
 
-_CHUNK = 100
-"""Partitions refreshed in one transaction: bounds how long their locks are held."""
+_REFRESH_BATCH = 100
+"""The number of partitions refreshed in one transaction. It limits how long locks are held."""
 
-SET_STANDING = (
+
+@dataclass(slots=True)
+class PartitionRow:
+    """A row of the partition table. The defaults are those of a new partition."""
+
+    id: int = 0
+    partition_key: str = ""
+    share: float | None = None
+    declared_share: float = 1.0
+    in_flight_limit: int | None = None
+    paused: bool = False
+    period: int = 0
+    virtual_time: float = 0.0
+    leased_tag: float = 0.0
+    eligible: bool = False
+
+    @property
+    def effective_share(self) -> float:
+        return self.declared_share if self.share is None else self.share
+
+    def update_params(self, head: tuple[str, int] | None, full: bool, period: int) -> Row:
+        """Return the parameters of ``UPDATE_PARTITION``, given the next job's id and precedence."""
+        flags = (not full, full, *head) if head else (False, False, "", 0)
+        return (*flags, self.virtual_time, self.leased_tag, period, self.id)
+
+
+PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow))
+
+UPDATE_PARTITION = (
     f"UPDATE {PARTITION} SET eligible = %s, at_limit = %s, head_id = %s, head_precedence = %s, "
     "virtual_time = %s, leased_tag = %s, period = %s WHERE id = %s"
 )
-"""Writes down whether a partition is a candidate, for which job, and its times."""
 
 
 @dataclass(slots=True)
-class _Standing:
-    """A partition row, locked, as :meth:`Partitions._refresh_locked` decides about it.
-
-    ``overtaken``: it became a candidate in a busy period that was just ending.
-    """
-
-    id: int
-    key: str
-    limit: int | None
-    paused: bool
-    virtual_time: float
-    leased_tag: float
-    eligible: bool
-    overtaken: bool
-
-
-@dataclass(slots=True)
-class _Decided:
-    """What one transaction decided about some partitions: the keys of those it concerns.
-
-    ``made`` are those that had no row yet, ``taken_out`` those taken out of the running, and
-    ``joined`` those that became candidates, all in the busy period ``period``.
-    """
+class _Changes:
+    """The keys of the partitions that one transaction changed, and the busy period it saw."""
 
     period: int
-    made: list[str] = field(default_factory=list)
-    taken_out: list[str] = field(default_factory=list)
-    joined: list[str] = field(default_factory=list)
+    created: list[str] = field(default_factory=list)
+    activated: list[str] = field(default_factory=list)
+    deactivated: list[str] = field(default_factory=list)
 
 
+def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
+    """Return the number of the busy period, creating the queue's row if it is missing."""
+    sql = f"SELECT period FROM {QUEUE} WHERE queue = %s{lock}"
+    rows = cursor.rows(sql, [queue])
+    if not rows:
+        cursor.run(
+            f"{cursor.dialect.insert_new} {QUEUE} (queue, paused, period) VALUES (%s, %s, 1)"
+            + cursor.dialect.ignore_conflict,
+            [queue, False],
+        )
+        rows = cursor.rows(sql, [queue])
+    return int(rows[0][0])
+
+
+def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
+    """Return the largest start tag leased in a busy period. This takes one index lookup."""
+    [(tag,)] = cursor.rows(
+        f"SELECT MAX(leased_tag) FROM {PARTITION} WHERE queue = %s AND period = %s", [queue, period]
+    )
+    return max(FIRST_TAG, tag or 0.0)
+
+
+def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[PartitionRow]:
+    """Lock and return the partitions that exist."""
+    rows = cursor.rows(
+        f"SELECT {PARTITION_COLUMNS} FROM {PARTITION}{cursor.dialect.using('vtrr_partition_key')} "
+        f"WHERE queue = %s AND partition_key IN {placeholders(keys)} "
+        f"ORDER BY id{cursor.dialect.lock_wait}",
+        [queue, *keys],
+    )
+    return [PartitionRow(*row) for row in rows]
+
+
+def leased_counts(read: Read, queue: str, keys: Sequence[str]) -> dict[str, int]:
+    """Count each partition's leased jobs. Partitions without any are omitted."""
+    if not keys:
+        return {}
+    rows = read(
+        f"SELECT partition_key, COUNT(*) FROM {JOB} WHERE queue = %s AND state = %s "
+        f"AND partition_key IN {placeholders(keys)} GROUP BY partition_key",
+        [queue, LEASED, *keys],
+    )
+    return dict(rows)
+
+
+@dataclass
 class Partitions:
-    """The partition rows of one queue."""
+    """Keeps one queue's partition rows consistent with its jobs."""
 
-    def __init__(
-        self,
-        name: str,
-        config: QueueConfig,
-        store: Store,
-        busy_period: BusyPeriod,
-        candidates: Candidates,
-        *,
-        shares_of: Callable[[Collection[str]], Mapping[str, float]],
-    ) -> None:
-        self.name = name
-        self.config = config
-        self.store = store
-        self.busy_period = busy_period
-        self.candidates = candidates
-        self._shares_of = shares_of
+    name: str
+    config: QueueConfig
+    store: Store
+    shares_of: Callable[[Collection[str]], Mapping[str, float]]
 
-    # -- when to decide ------------------------------------------------------------
+    def get(self, key: str) -> PartitionRow:
+        """Read a partition without locking it. A missing row is returned with id 0."""
+        rows = self.store.read(
+            f"SELECT {PARTITION_COLUMNS} FROM {PARTITION} WHERE queue = %s AND partition_key = %s",
+            [self.name, key],
+        )
+        return PartitionRow(*rows[0]) if rows else PartitionRow()
 
     def refresh(self, keys: Iterable[str], shares: Mapping[str, float] | None = None) -> None:
-        """Make each partition a candidate, or not, as its jobs and settings say now."""
-        told = dict(shares or {})
+        """Recompute the eligibility of partitions from their jobs and settings."""
+        shares = dict(shares or {})
         pending = sorted(set(keys))
         while pending:
-            chunk, pending = pending[:_CHUNK], pending[_CHUNK:]
-            # Not durable: after a crash of the database the sweep decides again.
-            decided = self.store.transact(
-                partial(self._refresh_locked, keys=chunk, shares=told), durable=False
+            batch, pending = pending[:_REFRESH_BATCH], pending[_REFRESH_BATCH:]
+            # If the database crashes and loses this commit, the sweep repeats it.
+            changes = self.store.transact(
+                partial(self._refresh_locked, keys=batch, shares=shares), durable=False
             )
-            pending += self._look_after(decided)
-            pending += self._undeclared(decided.made, told)
-
-    def _look_after(self, decided: _Decided) -> list[str]:
-        """After the commit: return what has to be decided again.
-
-        Whoever ended the busy period could not see yet who became a candidate in it. Whom it
-        could see, it looks after itself.
-        """
-        joined = decided.joined
-        overtaken = joined if joined and self.busy_period.is_over(decided.period) else []
-        return [*self.candidates.stranded(decided.taken_out), *overtaken]
-
-    def _undeclared(self, made: Sequence[str], told: dict[str, float]) -> list[str]:
-        """Ask what nobody told of partitions that are new; return those whose share is not 1.
-
-        Their jobs came in long ago, and who enqueued them died before it made the rows, or they
-        were forgotten just then. After the commit, for what is asked may be the project's code.
-        """
-        unknown = [key for key in made if key not in told]
-        if unknown:
-            told.update(self._shares_of(unknown))
-        return [key for key in unknown if told.get(key, 1.0) != 1.0]
+            pending += self._recheck(changes)
+            # The enqueuing process died before creating these rows, or they were just pruned.
+            # SHARES may be project code, so it is called after the commit.
+            if unknown := [key for key in changes.created if key not in shares]:
+                shares.update(self.shares_of(unknown))
+                pending += [key for key in unknown if shares.get(key, 1.0) != 1.0]
 
     def configure(
         self, key: str, values: Mapping[str, object], shares: Mapping[str, float]
     ) -> None:
-        """Change a partition's settings, and whether it is a candidate, in one transaction."""
+        """Update a partition's settings and eligibility in one transaction."""
 
-        def work(cursor: Cursor) -> _Decided:
-            self._lock(cursor, [key], shares)
+        def work(cursor: Cursor) -> _Changes:
+            self._lock_or_create(cursor, [key], shares)
             if values:
                 assignments = ", ".join(f"{column} = %s" for column in values)
                 cursor.run(
@@ -135,142 +174,190 @@ class Partitions:
                 )
             return self._refresh_locked(cursor, [key], {})
 
-        decided = self.store.transact(work)
+        changes = self.store.transact(work)
         with so_far(lambda: 1):
-            self.refresh(self._look_after(decided))
+            self.refresh(self._recheck(changes))
 
-    def make_room(self, cursor: Cursor, freed: Iterable[str], returned: Iterable[str]) -> None:
-        """Let partitions whose jobs just ended in this transaction take part in its lease.
-
-        Only those at their limit, or that got jobs back, can have become candidates.
-        """
-        full = [key for key, at_limit in self._idle(cursor.rows, freed) if at_limit]
-        changed = sorted({*full, *returned})
-        if changed:
+    def before_lease(self, cursor: Cursor, freed: set[str], returned: set[str]) -> None:
+        """Activate partitions that this transaction brought below their limit or gave jobs."""
+        full = {key for key, at_limit in self._inactive(cursor.rows, freed) if at_limit}
+        if changed := sorted(full | returned):
             self._refresh_locked(cursor, changed, {})
 
-    def settle(self, freed: Iterable[str]) -> None:
-        """After the commit: use the places that ended jobs freed, or end the busy period."""
-        idle = self._idle(self.store.read, freed)
-        self.refresh(key for key, at_limit in idle if at_limit)
-        if idle:
+    def after_finish(self, freed: set[str]) -> None:
+        """After the commit, activate partitions now below their limit, or end the busy period."""
+        if inactive := self._inactive(self.store.read, freed):
+            self.refresh(key for key, at_limit in inactive if at_limit)
             self.end_busy_period()
 
-    def _idle(self, read: Read, keys: Iterable[str]) -> list[Row]:
-        """Return (key, at_limit) of those partitions that are not candidates."""
-        wanted = sorted(set(keys))
-        if not wanted:
+    def _inactive(self, read: Read, keys: set[str]) -> list[Row]:
+        if not keys:
             return []
         return read(
             f"SELECT partition_key, at_limit FROM {PARTITION} WHERE queue = %s "
-            f"AND partition_key IN {placeholders(wanted)} AND eligible = %s",
-            [self.name, *wanted, False],
+            f"AND partition_key IN {placeholders(keys)} AND eligible = %s",
+            [self.name, *sorted(keys), False],
         )
-
-    def sweep(self) -> list[str]:
-        """Decide about what nobody else did, part of the queue's partitions at a time."""
-        found = self.candidates.missed()
-        self.refresh(found)
-        return found
-
-    def end_busy_period(self) -> None:
-        """Make all partitions even again if nothing waits and nothing is leased."""
-        self.refresh(self.busy_period.end())
-
-    # -- deciding, under the lock --------------------------------------------------
 
     def _refresh_locked(
         self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
-    ) -> _Decided:
-        """Decide about ``keys``."""
-        standings, decided = self._lock(cursor, keys, shares)
-        period = decided.period
-        heads = self._heads(cursor, [s.key for s in standings if not s.paused])
-        leased = leased_counts(
-            cursor.rows,
-            self.name,
-            [s.key for s in standings if s.limit is not None and s.key in heads],
-        )
-        current: float | None = None
-        updates: list[Sequence[object]] = []
-        for standing in standings:
-            head = heads.get(standing.key)
-            full = standing.limit is not None and leased.get(standing.key, 0) >= standing.limit
-            eligible = head is not None and not full
-            if eligible and (not standing.eligible or standing.overtaken):
-                decided.joined.append(standing.key)
-                if current is None:
-                    current = self.busy_period.virtual_time(cursor, period)
-                standing.virtual_time = start_tag(standing.virtual_time, current)
-            elif not eligible and (standing.eligible or full):
-                # Full by a count that a job ending meanwhile may have made wrong: whoever
-                # ended it saw no partition at its limit yet.
-                decided.taken_out.append(standing.key)
-            head_id, precedence = head if head is not None else ("", 0)
-            at_limit = head is not None and full
-            tags = (standing.virtual_time, standing.leased_tag)
-            updates.append((eligible, at_limit, head_id, precedence, *tags, period, standing.id))
-        cursor.run_each(SET_STANDING, updates)
-        return decided
-
-    def _lock(
-        self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
-    ) -> tuple[list[_Standing], _Decided]:
-        decided = _Decided(period=self.busy_period.number(cursor))
-        rows = self._select_locked(cursor, keys)
-        if len(rows) < len(keys):
-            decided.made = sorted(set(keys) - {row[1] for row in rows})
-            self._create(cursor, decided.made)
-            rows = self._select_locked(cursor, keys)
-        changed = [(shares[row[1]], row[0]) for row in rows if shares.get(row[1], row[7]) != row[7]]
-        cursor.run_each(f"UPDATE {PARTITION} SET declared_share = %s WHERE id = %s", changed)
-        # It may have ended since we looked, and others have written that down here.
-        decided.period = period = max([decided.period, *(row[5] for row in rows)])
-        standings = [
-            _Standing(
-                id=row[0],
-                key=row[1],
-                limit=self.config.effective_limit(row[2]),
-                paused=bool(row[3]),
-                # What an earlier busy period left behind counts no more.
-                virtual_time=row[4] if row[5] == period else 0.0,
-                leased_tag=row[8] if row[5] == period else 0.0,
-                eligible=bool(row[6]),
-                overtaken=bool(row[6]) and row[5] != period,
-            )
+    ) -> _Changes:
+        rows, changes = self._lock_or_create(cursor, keys, shares)
+        heads = self._heads(cursor.rows, [row.partition_key for row in rows if not row.paused])
+        limits = {
+            row.partition_key: limit
             for row in rows
+            if (limit := self.config.effective_limit(row.in_flight_limit)) is not None
+        }
+        leased = leased_counts(cursor.rows, self.name, [key for key in limits if key in heads])
+        current: float | None = None
+        updates = []
+        for row in rows:
+            key, stale = row.partition_key, row.period != changes.period
+            if stale:
+                row.virtual_time = row.leased_tag = 0.0
+            full = key in limits and leased.get(key, 0) >= limits[key]
+            eligible = key in heads and not full
+            if eligible and (stale or not row.eligible):
+                changes.activated.append(key)
+                current = current or current_virtual_time(cursor, self.name, changes.period)
+                row.virtual_time = max(row.virtual_time, current)  # The next job's start tag.
+            elif not eligible and (row.eligible or full):
+                # A job may have finished since the count, without seeing at_limit set.
+                changes.deactivated.append(key)
+            updates.append(row.update_params(heads.get(key), full, changes.period))
+        cursor.run_each(UPDATE_PARTITION, updates)
+        return changes
+
+    def _lock_or_create(
+        self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
+    ) -> tuple[list[PartitionRow], _Changes]:
+        changes = _Changes(period=current_period(cursor, self.name))
+        rows = lock_partitions(cursor, self.name, keys)
+        if len(rows) < len(keys):
+            changes.created = sorted(set(keys) - {row.partition_key for row in rows})
+            cursor.run_each(
+                f"{cursor.dialect.insert_new} {PARTITION} "
+                "(queue, partition_key, share, declared_share, in_flight_limit, paused, period, "
+                "virtual_time, leased_tag, eligible, at_limit, head_id, head_precedence) "
+                "VALUES (%s, %s, NULL, 1.0, NULL, %s, 0, 0.0, 0.0, %s, %s, '', 0)"
+                + cursor.dialect.ignore_conflict,
+                [(self.name, key, False, False, False) for key in changes.created],
+            )
+            rows = lock_partitions(cursor, self.name, keys)
+        new_shares = [
+            (shares[row.partition_key], row.id)
+            for row in rows
+            if shares.get(row.partition_key, row.declared_share) != row.declared_share
         ]
-        return standings, decided
+        cursor.run_each(f"UPDATE {PARTITION} SET declared_share = %s WHERE id = %s", new_shares)
+        # A new period may have begun while this transaction waited for the locks.
+        changes.period = max([changes.period, *(row.period for row in rows)])
+        return rows, changes
 
-    def _select_locked(self, cursor: Cursor, keys: Sequence[str]) -> list[Row]:
-        # In the order of id, as everybody who locks several does: no deadlock among us.
-        return cursor.rows(
-            "SELECT id, partition_key, in_flight_limit, paused, virtual_time, period, eligible, "
-            f"declared_share, leased_tag FROM {PARTITION}"
-            f"{cursor.dialect.using('vtrr_partition_key')} "
-            f"WHERE queue = %s AND partition_key IN {placeholders(keys)} "
-            f"ORDER BY id{cursor.dialect.lock_wait}",
-            [self.name, *keys],
-        )
-
-    def _create(self, cursor: Cursor, keys: Sequence[str]) -> None:
-        cursor.run_each(
-            f"{cursor.dialect.insert_new} {PARTITION} "
-            "(queue, partition_key, share, declared_share, in_flight_limit, paused, period, "
-            "virtual_time, leased_tag, eligible, at_limit, head_id, head_precedence) "
-            "VALUES (%s, %s, NULL, 1.0, NULL, %s, 0, 0.0, 0.0, %s, %s, '', 0)"
-            + cursor.dialect.ignore_conflict,
-            [(self.name, key, False, False, False) for key in keys],
-        )
-
-    def _heads(self, cursor: Cursor, keys: Sequence[str]) -> dict[str, tuple[str, int]]:
+    def _heads(self, read: Read, keys: Sequence[str]) -> dict[str, tuple[str, int]]:
+        """Return the id and precedence of each partition's next job."""
         if not keys:
             return {}
-        one = (
+        select = (
             f"SELECT * FROM (SELECT partition_key, id, precedence FROM {JOB} "
             "WHERE queue = %s AND state = %s AND partition_key = %s "
-            f"ORDER BY {LINE} LIMIT 1) head"
+            f"ORDER BY {JOB_ORDER} LIMIT 1) head"
         )
         params = [value for key in keys for value in (self.name, READY, key)]
-        rows = cursor.rows(" UNION ALL ".join([one] * len(keys)), params)
+        rows = read(" UNION ALL ".join([select] * len(keys)), params)
         return {key: (job_id, precedence) for key, job_id, precedence in rows}
+
+    def _recheck(self, changes: _Changes) -> list[str]:
+        """After the commit, return the partitions that concurrent transactions made outdated."""
+        stale = []
+        if changes.activated and not self.store.dialect.serial:
+            rows = self.store.read(f"SELECT period FROM {QUEUE} WHERE queue = %s", [self.name])
+            if rows and rows[0][0] > changes.period:
+                stale = changes.activated
+        return self.stranded(changes.deactivated) + stale
+
+    def stranded(self, deactivated: Sequence[str]) -> list[str]:
+        """After the commit, return the deactivated partitions that can run a job after all."""
+        if not deactivated or self.store.dialect.serial:
+            return []
+        select = (
+            f"SELECT * FROM (SELECT partition_key FROM {JOB} "
+            "WHERE queue = %s AND state = %s AND partition_key = %s LIMIT 1) head"
+        )
+        params = [value for key in deactivated for value in (self.name, READY, key)]
+        rows = self.store.read(" UNION ALL ".join([select] * len(deactivated)), params)
+        return [key for (key,) in rows if self.needs_activation(key)]
+
+    def needs_activation(self, key: str) -> bool:
+        """Check, without locking, whether a partition with ready jobs is wrongly inactive."""
+        row = self.get(key)
+        if row.paused or row.eligible:
+            return False
+        limit = self.config.effective_limit(row.in_flight_limit)
+        if limit is None or not row.id:
+            return True
+        return leased_counts(self.store.read, self.name, [key]).get(key, 0) < limit
+
+    def end_busy_period(self) -> None:
+        """Reset all virtual times if no job is ready or leased.
+
+        A partition activated concurrently would keep its old tag. Either this method finds it after
+        the commit, or the activating process notices the new period in :meth:`_recheck`.
+        """
+        if not self._idle_period(self.store.read):
+            return
+        # If this commit is lost, the queue is simply found idle again.
+        if ended := self.store.transact(self._end_period, durable=False):
+            rows = self.store.read(
+                f"SELECT partition_key FROM {PARTITION} "
+                "WHERE queue = %s AND eligible = %s AND period <= %s",
+                [self.name, True, ended],
+            )
+            self.refresh(key for (key,) in rows)
+
+    def _end_period(self, cursor: Cursor) -> int | None:
+        # The idle check is a separate query. Inside the UPDATE, InnoDB would lock the rows it reads
+        # at some isolation levels, and wait for transactions that are enqueuing.
+        period = self._idle_period(cursor.rows)
+        sql = f"UPDATE {QUEUE} SET period = period + 1 WHERE queue = %s AND period = %s"
+        return period if period and cursor.run(sql, [self.name, period]) else None
+
+    def _idle_period(self, read: Read) -> int | None:
+        """Return the number of the busy period, or None if jobs are ready or leased."""
+        # With outdated statistics, EXISTS can scan the table, including all deleted rows.
+        rows = read(
+            f"SELECT period FROM {QUEUE} WHERE queue = %s "
+            f"AND (SELECT MIN(virtual_time) FROM {PARTITION} "
+            "WHERE queue = %s AND eligible = %s) IS NULL "
+            f"AND (SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = %s) IS NULL "
+            f"AND (SELECT MIN(lease_expires_at) FROM {JOB} WHERE queue = %s) IS NULL",
+            [self.name, self.name, True, self.name, READY, self.name],
+        )
+        return rows[0][0] if rows else None
+
+    def prune(self, cursor: Cursor, batch: int) -> int:
+        """Delete partitions that are equivalent to new ones, with their averages. Return how many.
+
+        Partitions with scheduled jobs are kept, because promoting a job doesn't look up its share.
+        """
+        period = current_period(cursor, self.name)
+        current = current_virtual_time(cursor, self.name, period)
+        rows = cursor.rows(
+            f"SELECT id, partition_key FROM {PARTITION} p "
+            "WHERE queue = %s AND eligible = %s AND paused = %s "
+            "AND share IS NULL AND in_flight_limit IS NULL "
+            # Strictly behind, because the row with the largest tag holds the queue's virtual time.
+            "AND (period < %s OR (virtual_time < %s AND leased_tag < %s)) "
+            f"AND NOT EXISTS (SELECT 1 FROM {JOB} j WHERE j.queue = %s "
+            "AND j.state IN (%s, %s, %s) AND j.partition_key = p.partition_key) "
+            f"ORDER BY id LIMIT %s{cursor.dialect.lock_skip}",
+            [
+                *(self.name, False, False, period, current, current),
+                *(self.name, SCHEDULED, READY, LEASED, batch),
+            ],
+        )
+        sql = f"SELECT id FROM {AVERAGE} WHERE queue = %s AND partition_key IN"
+        averages = cursor.rows_in(sql, [self.name], [key for _, key in rows])
+        cursor.delete(AVERAGE, "id", [pk for (pk,) in averages])
+        return cursor.delete(PARTITION, "id", [pk for pk, _ in rows])

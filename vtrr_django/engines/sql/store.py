@@ -1,12 +1,14 @@
-"""One database as the engine uses it: short transactions of its own, retried as a whole."""
+"""Run queries and short transactions, with retries and lock timeouts."""
 
 from __future__ import annotations
 
 import contextlib
 import math
 import random
+import sqlite3
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
+from contextvars import ContextVar
 from datetime import datetime
 from typing import Any, TypeVar
 
@@ -18,39 +20,50 @@ from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
+from vtrr_django.domain.batches import packed, parts
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.lock_timeout import busy_until, found_locked, found_open, patience_with
-from vtrr_django.engines.sql.transactions import in_transaction
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
 T = TypeVar("T")
 Row = tuple[Any, ...]
 
 Read = Callable[[str, Sequence[object]], list[Row]]
-"""Reads rows: a cursor's ``rows`` inside a transaction, a store's ``read`` outside."""
+"""``Cursor.rows`` inside a transaction, or ``Store.read`` outside one."""
+
+MAX_KEYS = 400
+"""The maximum number of values in one ``IN`` list."""
+
+MAX_UNION = 250
+"""The maximum number of SELECTs in one UNION. SQLite allows 500."""
+
+SHORT_TIMEOUT = 0.25
+"""The lock timeout for work that can be postponed, and for a database known to be locked."""
 
 MAX_ATTEMPTS = 8
-"""How often one transaction is tried before its caller hears of the contention."""
-
-_MAX_ATTEMPTS_INSIDE = 3
-
-_FIRST_PAUSE, _LONGEST_PAUSE = 0.002, 0.25
+_MAX_ATTEMPTS_IN_TRANSACTION = 3
+_MIN_BACKOFF, _MAX_BACKOFF = 0.002, 0.25
 
 _POSTGRESQL_CONTENTION = ("40001", "40P01", "55P03")
 _MYSQL_CONTENTION = (1020, 1205, 1213)
 _POSTGRESQL_NO_TABLE, _MYSQL_NO_TABLE = "42P01", 1146
 _SQLITE_BUSY, _SQLITE_LOCKED = 5, 6
+_READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+
+_lock_timeout: ContextVar[float | None] = ContextVar("vtrr_lock_timeout", default=None)
+
+_locked: set[str] = set()
+"""The aliases of databases that timed out and have not been written to since."""
 
 
 class Conflict(Exception):
-    """Rows changed between reading and writing them; the transaction starts again."""
+    """Rows changed between reading and writing them, so the transaction must be retried."""
 
 
 class Cursor:
-    """A database cursor that hands out whole results."""
+    """A database cursor with its dialect."""
 
     def __init__(self, raw: Any, store: Store) -> None:
         self._raw = raw
@@ -63,11 +76,19 @@ class Cursor:
         found: list[Row] = self._raw.fetchall()
         return found
 
+    def rows_in(self, sql: str, params: Sequence[Any], values: Sequence[Any]) -> list[Row]:
+        """Run a query that ends with ``IN`` for any number of values, in batches."""
+        return [
+            row
+            for batch in parts(values, MAX_KEYS)
+            for row in self.rows(f"{sql} {placeholders(batch)}", [*params, *batch])
+        ]
+
     def run(self, sql: str, params: Sequence[Any] = ()) -> int:
         """Run a statement and return how many rows it touched."""
         self._raw.execute(sql, params)
-        touched: int = self._raw.rowcount
-        return touched
+        count: int = self._raw.rowcount
+        return count
 
     def run_each(self, sql: str, params: Sequence[Sequence[Any]]) -> int:
         """Run a statement once for each set of parameters; return how many rows it touched."""
@@ -76,8 +97,8 @@ class Cursor:
         if len(params) == 1:
             return self.run(sql, params[0])
         self._raw.executemany(sql, params)
-        touched: int = self._raw.rowcount
-        return touched
+        count: int = self._raw.rowcount
+        return count
 
     def delete(self, table: str, column: str, values: Sequence[Any], condition: str = "") -> int:
         """Delete rows by a unique column, if they meet a condition; return how many."""
@@ -94,7 +115,7 @@ class Cursor:
 
 
 def field_time(microseconds: int) -> datetime:
-    """Return microseconds since the epoch as a ``DateTimeField`` has them: naive without USE_TZ."""
+    """Convert microseconds since the epoch to a ``DateTimeField`` value, naive without USE_TZ."""
     value = from_microseconds(microseconds)
     if settings.USE_TZ:
         return value
@@ -102,18 +123,17 @@ def field_time(microseconds: int) -> datetime:
 
 
 class Store:
-    """Transactions on one ``DATABASES`` alias; connections are Django's, one per thread."""
+    """Access to one ``DATABASES`` alias through the calling thread's Django connection.
+
+    The methods raise StoreUnavailable if the database is unreachable, not migrated, or still busy
+    after all retries. They raise ConfigurationError if the alias doesn't exist.
+    """
 
     def __init__(self, alias: str) -> None:
         self.alias = alias
 
     @property
     def connection(self) -> BaseDatabaseWrapper:
-        """The calling thread's connection.
-
-        Raises:
-            ConfigurationError: ``DATABASES`` has no such alias.
-        """
         try:
             return connections[self.alias]
         except ConnectionDoesNotExist as error:
@@ -124,12 +144,10 @@ class Store:
 
     @cached_property
     def dialect(self) -> Dialect:
-        """How this database spells things."""
         return dialect_of(self.connection)
 
     @property
     def in_transaction(self) -> bool:
-        """Whether the caller has a transaction open."""
         return in_transaction(self.connection)
 
     def lock_for_writing(self) -> None:
@@ -141,7 +159,7 @@ class Store:
         connection = self.connection
         if connection.vendor != "sqlite" or not in_transaction(connection):
             return
-        from vtrr_django.engines.sql.tables import QUEUE  # noqa: PLC0415 - it imports models
+        from vtrr_django.engines.sql.models import QUEUE  # noqa: PLC0415 - it imports models
 
         try:
             # The driver's connection keeps this out of assertNumQueries().
@@ -151,26 +169,25 @@ class Store:
             if not is_missing_table(error):  # The admin log's database may not have the table.
                 raise
 
+    def call(self, work: Callable[[Cursor], T]) -> T:
+        """Call ``work`` with a cursor, retrying on contention. This starts no transaction."""
+        return self.persist(lambda: self.in_cursor(work))
+
     def read(self, sql: str, params: Sequence[Any] = ()) -> list[Row]:
-        """Run one reading statement outside any transaction of ours."""
-        return self.persist(lambda: self.in_cursor(lambda cursor: cursor.rows(sql, params)))
+        """Run one query without starting a transaction."""
+        return self.call(lambda cursor: cursor.rows(sql, params))
 
     def write(self, sql: str, params: Sequence[Any] = ()) -> int:
-        """Run one writing statement that needs no transaction around it."""
-        touched = self.persist(lambda: self.in_cursor(lambda cursor: cursor.run(sql, params)))
-        found_open(self.alias)
-        return touched
+        """Run one write without starting a transaction, and return the row count."""
+        count = self.call(lambda cursor: cursor.run(sql, params))
+        _locked.discard(self.alias)
+        return count
 
     def transact(self, work: Callable[[Cursor], T], *, durable: bool = True) -> T:
-        """Run ``work`` in one transaction, again from the start while the store is contended.
+        """Call ``work`` in a transaction, and retry the whole transaction on contention.
 
-        Args:
-            work: free of side effects outside the database.
-            durable: False: what it writes can be found out again, so that its commit need
-                not wait for the disk where the database knows the difference.
-
-        Raises:
-            StoreUnavailable: the store cannot be reached, or the attempts are used up.
+        ``work`` must be safe to repeat. Pass ``durable=False`` if its writes can be recomputed, so
+        that the commit doesn't have to wait for the disk.
         """
         relaxed = not durable and not self.in_transaction and self.dialect.relax_commit
 
@@ -181,17 +198,15 @@ class Store:
                 return self.in_cursor(work)
 
         result = self.persist(attempt)
-        found_open(self.alias)
+        _locked.discard(self.alias)
         return result
 
     def now(self) -> int:
         """Return the database's time in microseconds since the epoch."""
-        return self.persist(lambda: self.in_cursor(lambda cursor: cursor.now()))
+        return self.call(lambda cursor: cursor.now())
 
-    def moment(self, microseconds: int | None) -> Any:
+    def adapt_time(self, microseconds: int) -> Any:
         """Return a time as a ``DateTimeField`` parameter of this database."""
-        if microseconds is None:
-            return None
         return self.connection.ops.adapt_datetimefield_value(field_time(microseconds))
 
     def in_cursor(self, work: Callable[[Cursor], T]) -> T:
@@ -221,20 +236,17 @@ class Store:
             yield
 
     def persist(self, attempt: Callable[[], T]) -> T:
-        """Call ``attempt`` until it gets through, a bounded number of times.
-
-        And for a bounded time, where the caller has said so with :func:`patience`.
-        """
-        pause, reconnected = _FIRST_PAUSE, False
+        """Retry ``attempt`` on contention, up to ``MAX_ATTEMPTS`` and the :func:`lock_timeout`."""
+        pause, reconnected = _MIN_BACKOFF, False
         if self.in_transaction:
-            return self._persist_inside(attempt)
-        seconds = patience_with(self.alias)
+            return self._retry_in_transaction(attempt)
+        seconds = current_lock_timeout(self.alias)
         deadline = math.inf if seconds is None else time.monotonic() + seconds
         for tries_left in reversed(range(MAX_ATTEMPTS)):
             try:
                 if seconds is None:
                     return attempt()
-                with busy_until(self.connection, deadline):
+                with _busy_timeout(self.connection, deadline):
                     return attempt()
             except Conflict as error:
                 problem: Exception = error
@@ -250,16 +262,16 @@ class Store:
                 break
             if tries_left:
                 time.sleep(pause * random.uniform(0.5, 1.5))  # noqa: S311 - spreads retries only
-                pause = min(pause * 2, _LONGEST_PAUSE)
-        if seconds is not None and self.dialect.serial:
-            found_locked(self.alias, seconds)
+                pause = min(pause * 2, _MAX_BACKOFF)
+        if seconds is not None and self.dialect.serial and seconds > SHORT_TIMEOUT:
+            _locked.add(self.alias)
         raise StoreUnavailable(
             f"Database {self.alias!r} is still busy after "
             f"{pluralize(MAX_ATTEMPTS - tries_left, 'attempt')}: {problem}"
         ) from problem
 
     def _raise_unless_contended(self, error: Exception) -> None:
-        """Raise what it is if trying the same again is no use."""
+        """Raise an exception unless a retry could succeed."""
         if is_missing_table(error):
             raise StoreUnavailable(
                 f'Database {self.alias!r} is missing vtrr_django tables. Run "manage.py migrate '
@@ -271,12 +283,13 @@ class Store:
         if isinstance(error, InternalError | ProgrammingError):
             raise error
         if not is_contention(error):
-            self._drop_broken_connection()
+            if self.connection.connection is not None and not self.connection.is_usable():
+                discard(self.connection)
             raise StoreUnavailable(f"Database {self.alias!r} is unavailable: {error}") from error
 
-    def _persist_inside(self, attempt: Callable[[], T]) -> T:
+    def _retry_in_transaction(self, attempt: Callable[[], T]) -> T:
         """Call ``attempt`` inside the caller's transaction, which only the caller can restart."""
-        for _ in range(_MAX_ATTEMPTS_INSIDE):
+        for _ in range(_MAX_ATTEMPTS_IN_TRANSACTION):
             try:
                 return attempt()
             except Conflict as error:
@@ -290,13 +303,57 @@ class Store:
             "level. Use a separate transaction or READ COMMITTED."
         ) from problem
 
-    def _drop_broken_connection(self) -> None:
-        connection = self.connection
-        if connection.connection is not None and not connection.is_usable():
-            discard(connection)
+
+def is_manual(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the caller has disabled autocommit. This never opens a connection."""
+    if connection.in_atomic_block:
+        return not connection.commit_on_exit
+    return connection.connection is not None and not connection.autocommit
 
 
-_READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+def in_transaction(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the caller decides when this connection's writes are committed."""
+    return connection.in_atomic_block or is_manual(connection)
+
+
+@contextlib.contextmanager
+def lock_timeout(seconds: float) -> Iterator[None]:
+    """Make each statement or transaction in this context give up after ``seconds`` of contention.
+
+    Workers can wait through all of a store's retries, but web requests cannot.
+    """
+    token = _lock_timeout.set(seconds)
+    try:
+        yield
+    finally:
+        _lock_timeout.reset(token)
+
+
+def current_lock_timeout(alias: str) -> float | None:
+    """Return the timeout set by :func:`lock_timeout`, if any.
+
+    After one caller times out, later ones wait only briefly, so that they don't use up all threads.
+    """
+    seconds = _lock_timeout.get()
+    return min(seconds, SHORT_TIMEOUT) if seconds is not None and alias in _locked else seconds
+
+
+@contextlib.contextmanager
+def _busy_timeout(connection: BaseDatabaseWrapper, deadline: float) -> Iterator[None]:
+    """Limit SQLite's wait for its lock to a ``time.monotonic()`` deadline."""
+    if connection.vendor != "sqlite":
+        yield
+        return
+    connection.ensure_connection()
+    raw = connection.connection
+    before = raw.execute("PRAGMA busy_timeout").fetchone()[0]
+    left = max(1, round((deadline - time.monotonic()) * 1000))
+    raw.execute(f"PRAGMA busy_timeout = {min(left, before)}")
+    try:
+        yield
+    finally:
+        with contextlib.suppress(sqlite3.ProgrammingError):  # The connection was closed.
+            raw.execute(f"PRAGMA busy_timeout = {before}")
 
 
 def _is_read_committed(connection: BaseDatabaseWrapper) -> bool:
@@ -307,11 +364,10 @@ def _is_read_committed(connection: BaseDatabaseWrapper) -> bool:
 
 @contextlib.contextmanager
 def _immediate(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Let the next SQLite transaction take its write lock at BEGIN.
+    """Make the next SQLite transaction take its write lock at BEGIN, whatever the settings.
 
-    A transaction that reads first and writes later cannot wait for the lock: SQLite
-    answers "database is locked" at once. Projects are advised to set
-    ``OPTIONS["transaction_mode"]``; the engine does not depend on it.
+    Otherwise a transaction that reads before it writes fails with "database is locked" instead of
+    waiting for the lock.
     """
     before = getattr(connection, "transaction_mode", None)
     connection.transaction_mode = "IMMEDIATE"  # type: ignore[attr-defined]
@@ -335,6 +391,19 @@ def is_contention(error: Exception) -> bool:
     return error_code(error) in (*_POSTGRESQL_CONTENTION, *_MYSQL_CONTENTION)
 
 
-def placeholders(values: Sequence[Any]) -> str:
+def placeholders(values: Sized) -> str:
     """Return ``(%s, %s, ...)`` with one placeholder per value."""
     return "(" + ", ".join(["%s"] * len(values)) + ")"
+
+
+def packets(items: Iterable[T], length: Callable[[T], int]) -> Iterator[list[T]]:
+    """Split rows into INSERTs that fit MariaDB's default ``max_allowed_packet`` of 16 MiB.
+
+    ``length`` returns the number of characters in a row. Escaping can double it.
+    """
+    return packed(items, length, largest=2 * 1024 * 1024, most=500)
+
+
+def text_length(row: Iterable[Any]) -> int:
+    """Return the total length of the strings in a row."""
+    return sum(len(value) for value in row if isinstance(value, str))

@@ -1,4 +1,4 @@
-"""The caller's transaction, whether it was started by ``atomic()`` or by disabling autocommit."""
+"""Run callbacks after the caller's transaction, whether it is atomic or manual."""
 
 from __future__ import annotations
 
@@ -6,19 +6,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
 from django.db import connections, transaction
-from django.db.backends.base.base import BaseDatabaseWrapper
 
-
-def is_manual(connection: BaseDatabaseWrapper) -> bool:
-    """Return whether the caller has disabled autocommit. This never opens a connection."""
-    if connection.in_atomic_block:
-        return not connection.commit_on_exit
-    return connection.connection is not None and not connection.autocommit
-
-
-def in_transaction(connection: BaseDatabaseWrapper) -> bool:
-    """Return whether the caller decides when this connection's writes are committed."""
-    return connection.in_atomic_block or is_manual(connection)
+from vtrr_django.engines.sql.store import in_transaction, is_manual
 
 
 def allow_on_commit(alias: str | None) -> AbstractContextManager[None]:
@@ -39,3 +28,6 @@ def after_commit(alias: str | None, callback: Callable[[], object]) -> None:
         return
     with allow_on_commit(alias):
         transaction.on_commit(callback, using=alias, robust=True)
+
+
+__all__ = ["after_commit", "allow_on_commit", "in_transaction", "is_manual"]

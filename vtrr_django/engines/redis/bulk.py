@@ -1,0 +1,167 @@
+"""Enqueues that need several scripts: stage the batches, commit, then store each batch.
+
+After the commit, any process can store the batches. If the enqueuing process dies, the next reclaim
+does it in :meth:`BulkEnqueuer.recover`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from vtrr_django.domain.job import NewJob
+from vtrr_django.engines.redis import codec
+from vtrr_django.engines.redis.commands import Commands
+from vtrr_django.engines.redis.outbox import Outbox
+from vtrr_django.exceptions import StoreUnavailable
+
+MAX_ATTEMPTS: Final = 8
+"""How often an enqueue is attempted while jobs with the same ids or msg_ids keep changing."""
+
+_ABANDONED_SECONDS: Final = 3600.0
+"""Staged batches are deleted if they are not committed within this time."""
+
+
+class BulkEnqueuer:
+    """Stores one queue's bulk enqueues."""
+
+    def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool = False) -> None:
+        self._commands = commands
+        self._outbox = outbox
+        self._rerun = rerun
+
+    def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
+        """Atomically store one batch of packable jobs, and return their ids.
+
+        The script consumes a reservation, so it has no effect if the client repeats it.
+        """
+        name = jobs[0].id
+        tick = int(self._commands.run("reserve", len(jobs), name))
+        encoded = codec.encode_packed(jobs, tick, shares.get(jobs[0].partition_key))
+        try:
+            self._commands.run("append", name, encoded.packed, *encoded.tasks, *encoded.metas)
+        except StoreUnavailable:
+            # A delayed command must not store the jobs after the caller has seen an error.
+            with contextlib.suppress(StoreUnavailable):
+                self._commands.run("withdraw", name)
+            raise
+        return encoded.ids
+
+    def store(
+        self, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float], packable: bool
+    ) -> list[list[codec.Match] | None]:
+        """Store all batches or none.
+
+        Return the conflicts of each batch, whose jobs were skipped, or None for a batch that
+        another process stored.
+        """
+        name = uuid.uuid4().hex
+        stage = self._stage_packed if packable else self._stage_jobs
+        try:
+            staged = all(stage(name, batches, shares))
+            committed = staged and self._commands.run("commit", name, len(batches))
+        except StoreUnavailable:
+            # The commit may have succeeded even though its reply was lost.
+            if not self._abort(name):
+                raise
+            committed = True
+        if not committed:
+            self._abort(name)
+            raise StoreUnavailable(
+                f"Enqueuing {sum(map(len, batches)):,} jobs on queue {self._commands.queue!r} "
+                "was interrupted by a failover or timed out after an hour. Nothing was stored. Try "
+                "again."
+            )
+        return [self._store_batch(name, number) for number in range(len(batches))]
+
+    def _stage_jobs(
+        self, name: str, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
+    ) -> Iterator[Any]:
+        encoded = codec.encode_shares(shares)
+        for number, batch in enumerate(batches):
+            jobs = f"J{encoded}\x1d{codec.encode_jobs(batch)}"
+            yield self._commands.run("stage", name, number, jobs)
+
+    def _stage_packed(
+        self, name: str, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
+    ) -> Iterator[Any]:
+        keys = self._commands.keys
+        tick = int(self._commands.run("reserve", sum(map(len, batches)), ""))
+        for number, batch in enumerate(batches):
+            encoded = codec.encode_packed(batch, tick, shares.get(batch[0].partition_key))
+            hashes = [
+                ("HSET", keys["task"], *encoded.tasks),
+                ("HSET", keys["meta"], *encoded.metas),
+            ]
+            staged = self._commands.run_together(
+                hashes, "stage", name, number, b"R" + encoded.packed
+            )
+            yield staged
+            if not staged:
+                for key in ("task", "meta"):
+                    self._commands.call("HDEL", keys[key], *encoded.ids)
+            tick += len(batch)
+
+    def _abort(self, name: str) -> bool:
+        """Delete the staged batches unless they are committed. Return whether they are.
+
+        If Redis is unavailable, :meth:`recover` deletes them later.
+        """
+        with contextlib.suppress(StoreUnavailable):
+            if int(self._commands.run("withdraw", name)):
+                return True
+            number = 0
+            while int(self._commands.run("drop", name, number)):
+                number += 1
+        return False
+
+    def _store_batch(
+        self, name: str, number: int, *, ours: bool = True
+    ) -> list[codec.Match] | None:
+        kept: set[str] = set()
+        pruned: set[str] = set()
+        for _ in range(MAX_ATTEMPTS):
+            known = codec.encode_ids(kept), codec.encode_ids(pruned)
+            state, found = self._commands.run(
+                "admit", name, number, *known, "0" if ours else "1", int(self._rerun)
+            )
+            matches = codec.decode_matches(found)
+            if codec.text(state) != "undecided":
+                return None if codec.text(state) == "gone" else matches
+            ended = {m.job_id: m.value for m in matches if not m.live and m.job_id not in kept}
+            kept |= self._outbox.kept(ended)
+            pruned |= ended.keys() - kept
+        raise StoreUnavailable(
+            f"Could not finish a bulk enqueue on queue {self._commands.queue!r} after "
+            f"{MAX_ATTEMPTS} attempts because jobs with the same id or msg_id kept changing. The "
+            "remaining jobs will be enqueued automatically."
+        )
+
+    def recover(self) -> None:
+        """Store committed batches and delete abandoned ones."""
+        staged = self._commands.keys["staged"]
+        if not int(self._commands.call("HLEN", staged)):
+            return
+        now = int(codec.text(self._commands.call("TIME")[0]))
+        fields = sorted(map(codec.text, self._commands.call("HKEYS", staged)))
+        names = {field for field in fields if " " not in field}
+        for field in fields:
+            name, _, number = field.partition(" ")
+            if name not in names:
+                self._commands.run("drop", name, number)
+            elif not number:
+                self._recover_enqueue(
+                    name, codec.text(self._commands.call("HGET", staged, name) or ""), now
+                )
+
+    def _recover_enqueue(self, name: str, state: str, now: int) -> None:
+        status, _, number = state.partition(" ")
+        if status == "committed":
+            # This may need the database, and an outage there must not block reclaiming.
+            with contextlib.suppress(StoreUnavailable):
+                for batch in range(int(number)):
+                    self._store_batch(name, batch, ours=False)
+        elif status == "staged" and now - int(number) / 1e6 > _ABANDONED_SECONDS:
+            self._abort(name)

@@ -1,0 +1,44 @@
+"""Delete ready and scheduled jobs for ``cancel()`` and ``purge()``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
+from vtrr_django.engines.sql.store import Cursor, Store, placeholders
+
+
+def delete_waiting(
+    cursor: Cursor, queue: str, ids: Sequence[str] | None, partition_key: str | None, limit: int
+) -> dict[str, str]:
+    """Delete one batch of jobs, and return their partition keys by id.
+
+    With ``ids``, this waits for locks so that it can't miss a job that is being promoted.
+    Otherwise it skips locked rows, which may belong to a long transaction.
+    """
+    dialect = cursor.dialect
+    index, lock = "vtrr_job_line", dialect.lock_skip
+    where, params = _partition_filter(partition_key)
+    if ids is not None:
+        index, lock = "vtrr_job_id", dialect.lock_wait
+        where, params = f" AND id IN {placeholders(ids)}", list(ids)
+    rows = cursor.rows(
+        f"SELECT seq, id, partition_key FROM {JOB}{dialect.using(index)} "
+        f"WHERE queue = %s AND state IN (%s, %s){where} LIMIT %s{lock}",
+        [queue, SCHEDULED, READY, *params, limit],
+    )
+    cursor.delete(JOB, "seq", [row[0] for row in rows], f" AND state <> {LEASED}")
+    return {job_id: key for _, job_id, key in rows}
+
+
+def has_waiting(store: Store, queue: str, partition_key: str | None) -> bool:
+    """Return whether a committed job is ready or scheduled."""
+    where, params = _partition_filter(partition_key)
+    sql = f"SELECT MIN(seq) FROM {JOB} WHERE queue = %s AND state = %s{where}"
+    return any(
+        store.read(sql, [queue, state, *params])[0][0] is not None for state in (SCHEDULED, READY)
+    )
+
+
+def _partition_filter(key: str | None) -> tuple[str, list[str]]:
+    return ("", []) if key is None else (" AND partition_key = %s", [key])
