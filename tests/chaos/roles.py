@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from tests.chaos.telling import Errand, Telling
+from tests.chaos.journaled_queue import ChaosMessage, JournaledQueue
 from tests.races.child import Part
 from vtrr_django import Discard, RetryPolicy, Snooze
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
@@ -25,12 +25,12 @@ KINDS = {
 }
 
 
-class Wanderer:
+class RandomClient:
     """Uses every verb there is, and forgets some of the jobs it has leased."""
 
     def __init__(self, part: Part, rng: random.Random, open_keys: list[str], steered: list[str]):
         self.name = f"wanderer-{part.number}"
-        self.telling = Telling(part.queue, part.say, self.name)
+        self.journaled = JournaledQueue(part.queue, part.say, self.name)
         self.queue = part.queue
         self.rng = rng
         self.keys = open_keys + steered
@@ -45,7 +45,7 @@ class Wanderer:
             self.trip: 5,
             self.renew: 3,
             self.cancel: 1,
-            lambda: self.telling.requeue(rng.randint(1, 5)): 0.5,
+            lambda: self.journaled.requeue(rng.randint(1, 5)): 0.5,
             self.queue.reclaim: 0.7,
             self.queue.prune: 0.5,
             self.steer: 1,
@@ -62,7 +62,7 @@ class Wanderer:
         """Give back what is held, or just go."""
         if self.rng.random() < 0.5:
             for job in self.held:
-                self.telling.end(OutcomeKind.RELEASE, job)
+                self.journaled.end(OutcomeKind.RELEASE, job)
 
     def publish(self) -> None:
         rng = self.rng
@@ -71,7 +71,7 @@ class Wanderer:
                 "partition_key": rng.choice(self.keys),
                 "msg_id": f"m{rng.randrange(MSG_IDS)}",
             }
-            self.telling.publish({next(self._markers): options}, undo=rng.random() < 0.1)
+            self.journaled.publish({next(self._markers): options}, undo=rng.random() < 0.1)
             return
         items = {
             next(self._markers): {
@@ -82,11 +82,11 @@ class Wanderer:
             }
             for _ in range(rng.choice([1, 1, 2, 5]))
         }
-        self.own += self.telling.publish(items, undo=rng.random() < 0.2)
+        self.own += self.journaled.publish(items, undo=rng.random() < 0.2)
 
     def lease(self) -> None:
         if len(self.held) < MOST_HELD:
-            self.held += self.telling.lease(self.rng.randint(1, 4))
+            self.held += self.journaled.lease(self.rng.randint(1, 4))
 
     def _kind(self) -> OutcomeKind:
         return self.rng.choices([*KINDS], [*KINDS.values()])[0]
@@ -102,7 +102,7 @@ class Wanderer:
                 more = [rng.choice([0, 0.01, 0.2])]
             elif kind is OutcomeKind.FAIL:
                 more = ["by chance"]
-            self.telling.end(kind, job, *more)
+            self.journaled.end(kind, job, *more)
 
     def trip(self) -> None:
         """End all and lease more in one transaction, as workers do."""
@@ -111,10 +111,10 @@ class Wanderer:
             for job in self.held
         ]
         n = self.rng.randint(0, 4)
-        _, self.held = self.telling.exchange(outcomes, n, worker_id=self.name)
+        _, self.held = self.journaled.exchange(outcomes, n, worker_id=self.name)
 
     def renew(self) -> None:
-        self.telling.renew_many(
+        self.journaled.renew_many(
             [
                 Renewal(job_id=job.id, token=job.token)
                 for job in self.held
@@ -124,7 +124,7 @@ class Wanderer:
 
     def cancel(self) -> None:
         if self.own:
-            self.telling.cancel(self.rng.sample(self.own, min(3, len(self.own))))
+            self.journaled.cancel(self.rng.sample(self.own, min(3, len(self.own))))
 
     def steer(self) -> None:
         queue, rng, key = self.queue, self.rng, self.rng.choice(self.steered)
@@ -139,24 +139,24 @@ class Wanderer:
         rng.choice(moves)()
 
 
-def wander(part: Part, *, seed: str, open_keys: list[str], steered: list[str]) -> None:
+def run_random_client(part: Part, *, seed: str, open_keys: list[str], steered: list[str]) -> None:
     """Do anything at random."""
-    wanderer = Wanderer(part, random.Random(seed), open_keys, steered)
+    client = RandomClient(part, random.Random(seed), open_keys, steered)
     while not part.sees("enough"):
-        wanderer.act()
-    wanderer.leave()
+        client.act()
+    client.leave()
 
 
 def work(part: Part, *, seed: str) -> None:
     """Run a worker whose jobs end in all the ways a job can."""
-    telling = Telling(part.queue, part.say, f"worker-{part.number}")
+    journaled = JournaledQueue(part.queue, part.say, f"worker-{part.number}")
     queue: Any = part.queue
-    queue.finish_and_lease, queue.renew_many = telling.exchange, telling.renew_many
+    queue.finish_and_lease, queue.renew_many = journaled.exchange, journaled.renew_many
     rng = random.Random(seed)
     policy = RetryPolicy(max_retries=2, base_delay=0.05, max_delay=0.2)
 
     @queue.handler(policy=policy)
-    def errand(message: Errand) -> None:
+    def message(message: ChaosMessage) -> None:
         time.sleep(rng.choice([0, 0, 0, 0.01, 0.05]))
         chance = rng.random()
         if chance < 0.1:
@@ -169,7 +169,7 @@ def work(part: Part, *, seed: str) -> None:
             time.sleep(1.5)
 
     worker = part.queue.worker(
-        concurrency=2, poll_interval=0.02, backoff_interval=0.02, worker_id=telling.worker_id
+        concurrency=2, poll_interval=0.02, backoff_interval=0.02, worker_id=journaled.worker_id
     )
     worker.install_signal_handlers()
     part.say("begun")

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.chaos.audit import Audit
-from tests.chaos.telling import Telling
+from tests.chaos.journaled_queue import JournaledQueue
 from tests.contract.stores import Store
 from tests.races.processes import Crew
 from tests.races.threads import Background
@@ -48,7 +48,7 @@ class Conductor:
     def hire(self, role: str) -> None:
         seed = f"{self.seed}-{next(self._numbers)}"
         options: dict[str, Any] = {"seed": seed}
-        if role == "wander":
+        if role == "run_random_client":
             options |= {"open_keys": OPEN, "steered": STEERED}
         self._staff[self.crew.start(f"tests.chaos.roles:{role}", **options)] = role
 
@@ -134,16 +134,16 @@ def _is_stranded(partition: PartitionStats) -> bool:
     return bool(partition.ready) and not (partition.paused or full or partition.candidate)
 
 
-def _drain(store: Store, queue: Queue, telling: Telling) -> None:
+def _drain(store: Store, queue: Queue, journaled: JournaledQueue) -> None:
     """Have everything run that is left, with no other help than calls of ``lease``."""
     queue.resume()
     for key in STEERED:
         queue.resume(key)
     for _ in range(10):
         store.advance(queue.name, LEASE + 1)
-        while jobs := telling.lease(7):
+        while jobs := journaled.lease(7):
             for job in jobs:
-                telling.end(OutcomeKind.ACK, job)
+                journaled.end(OutcomeKind.ACK, job)
 
 
 @pytest.mark.slow
@@ -156,7 +156,7 @@ def test_everything_adds_up(store, make_queue, make_crew, seed, seconds):
     crew = make_crew(queue)
     conductor = Conductor(crew, seed, kills=kills)
     with _limits_watched(queue) as over_limit:
-        for role in ("wander", "wander", "wander", "work"):
+        for role in ("run_random_client", "run_random_client", "run_random_client", "work"):
             conductor.hire(role)
         until(
             lambda: any(rows for _, rows in crew.journal.said("leased")), "something to be leased"
@@ -168,7 +168,7 @@ def test_everything_adds_up(store, make_queue, make_crew, seed, seconds):
     if kills:
         queue.reclaim()  # makes good what they have left half done
     assert [p for p in queue.partitions() if _is_stranded(p)] == []
-    _drain(store, queue, Telling(queue, crew.journal.say, "drain"))
+    _drain(store, queue, JournaledQueue(queue, crew.journal.say, "drain"))
     audit = Audit(crew.journal.entries())
     left = store.history(queue.name), store.live(queue.name), queue.stats()
     assert audit.problems(*left, _fixed_limits(queue)) == []

@@ -15,7 +15,7 @@ from django.db import connections
 from django.test import override_settings
 
 from tests import services
-from tests.chaos.telling import Telling
+from tests.chaos.journaled_queue import JournaledQueue
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.models import CompletedJob, FailedJob
 
@@ -121,17 +121,17 @@ def produce(part, *, seed, rate):
 def work(part, *, worker_id, concurrency, overrun=False):
     """Run the real worker, and record its leases, runs and acks."""
     queue = part.queue
-    telling = Telling(queue, part.say, worker_id)
+    journaled = JournaledQueue(queue, part.say, worker_id)
 
     def finish_and_lease(outcomes, count, *, worker_id):
-        result = telling.exchange(outcomes, count, worker_id=worker_id)
+        result = journaled.exchange(outcomes, count, worker_id=worker_id)
         if overrun:
             for outcome in outcomes:
                 part.flag(f"acked-{outcome.job_id}")
         return result
 
     register_task(part, overrun=overrun)
-    queue.finish_and_lease, queue.renew_many = finish_and_lease, telling.renew_many
+    queue.finish_and_lease, queue.renew_many = finish_and_lease, journaled.renew_many
     worker = queue.worker(
         concurrency=concurrency, poll_interval=0.05, backoff_interval=0.05, worker_id=worker_id
     )

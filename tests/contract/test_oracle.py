@@ -20,10 +20,10 @@ from hypothesis.stateful import (
 )
 
 from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome
-from tests.contract.oracle import FairQueue
+from tests.contract.oracle import TRANSITIONS, FairQueue
 from tests.contract.stores import Store
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
-from vtrr_django.domain.states import TRANSITIONS, State
+from vtrr_django.domain.states import State
 
 PARTITIONS = st.sampled_from(["", "a", "b", "A", "b "])
 WEIGHTS = st.sampled_from([1, 1, 1, 2, 7, 1000])

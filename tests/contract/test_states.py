@@ -7,19 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from tests.contract.jobs import end, put, take
+from tests.contract.oracle import TRANSITIONS
 from tests.contract.stores import Store
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import Engine
-
-TRANSITIONS: dict[State, frozenset[State]] = {
-    State.SCHEDULED: frozenset({State.READY, State.CANCELLED}),
-    State.READY: frozenset({State.LEASED, State.CANCELLED}),
-    State.LEASED: frozenset({State.COMPLETED, State.FAILED, State.SCHEDULED, State.READY}),
-    State.FAILED: frozenset({State.READY}),
-    State.COMPLETED: frozenset(),
-    State.CANCELLED: frozenset(),
-}
 
 Verb = Callable[[Store, Engine, LeasedJob], bool]
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tests.domain.test_payload import Count, Real, Safe, Size, refusal
 from tests.errors import invalid
-from vtrr_django.domain import values as values_of
+from vtrr_django.domain import values as checks
 from vtrr_django.domain.values import describe
 
 LONG = "é" * 255
@@ -25,7 +25,7 @@ NAMES = [
 
 
 def check(name, value, **options):
-    return getattr(values_of, name)(value, "tasks[3].field", **options)
+    return getattr(checks, name)(value, "tasks[3].field", **options)
 
 
 def assert_rejected(name, value, **options):

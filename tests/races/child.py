@@ -72,7 +72,7 @@ class Part:
         until(lambda: self.sees(flag), f"flag {flag!r}")
 
 
-class _Tell(logging.Handler):
+class _JournalHandler(logging.Handler):
     """Errors that nobody raises, as those of a robust on-commit hook, fail the test."""
 
     def __init__(self, part: Part) -> None:
@@ -90,7 +90,7 @@ def perform(plan: Plan) -> None:
     """Play a role from beginning to end."""
     signal.alarm(LIFETIME)
     part = Part(plan)
-    logging.getLogger().addHandler(_Tell(part))
+    logging.getLogger().addHandler(_JournalHandler(part))
     module, _, function = plan.role.rpartition(":")
     try:
         with override_settings(VTRR=plan.vtrr):

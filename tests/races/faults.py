@@ -18,7 +18,7 @@ from django.db.utils import DatabaseError
 from tests.own_redis import OwnRedis
 
 
-def be_impatient() -> None:
+def shorten_timeouts() -> None:
     """Have this process hear at once that a store is away, where it would wait for long."""
     for settings in connections.settings.values():
         if settings["ENGINE"].endswith("sqlite3"):

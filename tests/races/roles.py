@@ -15,7 +15,7 @@ from django.db import transaction
 
 from tests.races.breakpoints import wrap_step
 from tests.races.child import Part
-from tests.races.faults import be_impatient
+from tests.races.faults import shorten_timeouts
 from vtrr_django import RetryPolicy, StoreUnavailable
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.worker.worker import WorkerSummary
@@ -33,7 +33,7 @@ def enqueue_notes(queue, partition_key, count=1):
     return queue.put_all([{"task": "Note", "args": [{}], "partition_key": partition_key}] * count)
 
 
-class Undo(Exception):
+class Rollback(Exception):
     """Makes ``atomic()`` roll back."""
 
 
@@ -99,12 +99,12 @@ def produce(part: Part, *, seed: int, transactions: int, partitions: list[str]) 
                     try:
                         with transaction.atomic(using=alias):
                             undone += [publish(), publish()]
-                            raise Undo
-                    except Undo:
+                            raise Rollback
+                    except Rollback:
                         pass
                 if undo_all:
-                    raise Undo
-        except Undo:
+                    raise Rollback
+        except Rollback:
             kept, undone = [], kept + undone
         part.say("enqueued", kept, undone)
 
@@ -173,7 +173,7 @@ def work_and_die(part: Part, *, killer: int) -> None:
     _work(part)
 
 
-class _SayOutage(logging.Handler):
+class _OutageHandler(logging.Handler):
     """Has the worker's complaints about its store in the journal."""
 
     def __init__(self, part: Part) -> None:
@@ -187,7 +187,7 @@ class _SayOutage(logging.Handler):
 
 def use_through_an_outage(part: Part) -> None:
     """Use the queue by hand, with no worker around it, before, during and after."""
-    be_impatient()
+    shorten_timeouts()
     part.queue.publish(Note())
     part.say("in")
     part.wait_for("away")
@@ -207,10 +207,10 @@ def use_through_an_outage(part: Part) -> None:
 
 def work_through_outages(part: Part, *, concurrency: int) -> None:
     """Run a worker with short jobs that says when its store is away, and hears of it soon."""
-    be_impatient()
+    shorten_timeouts()
     logger = logging.getLogger("vtrr_django.worker")
     logger.setLevel(logging.INFO)
-    logger.addHandler(_SayOutage(part))
+    logger.addHandler(_OutageHandler(part))
     rng = random.Random(part.number)
 
     @part.queue.handler(policy=RetryPolicy(max_retries=0))

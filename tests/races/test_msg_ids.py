@@ -11,7 +11,7 @@ import pytest
 from django.db import transaction
 
 from tests.races.breakpoints import wrap_step
-from tests.races.roles import Note, Undo
+from tests.races.roles import Note, Rollback
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt, together
 from vtrr_django import Queue
@@ -70,8 +70,8 @@ def test_who_rolls_back_leaves_the_job_to_the_others(store, make_queue, size):
         try:
             with transaction.atomic(using=queue.engine.transaction_alias or "default"):
                 _at_once(queue, options)
-                raise Undo
-        except Undo:
+                raise Rollback
+        except Rollback:
             return None
 
     for number in range(size(3, 50)):

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from django.db import connections, transaction
 
-from tests.races.roles import Note, Undo, enqueue_notes
+from tests.races.roles import Note, Rollback, enqueue_notes
 from tests.races.stores import many_writers, one_writer, other_levels, unhindered
 from tests.races.threads import Background, Halt
 from vtrr_django import Queue
@@ -40,11 +40,11 @@ def _open(queue: Queue, work: Callable[[], Any]) -> Iterator[None]:
 
 def test_a_rollback_leaves_no_job(store, make_queue):
     queue = make_queue()
-    with pytest.raises(Undo), _atomic(queue):
+    with pytest.raises(Rollback), _atomic(queue):
         queue.publish(Note(), partition_key="a")
         queue.publish(Note(), partition_key="a", msg_id="m")
         queue.publish(Note(), partition_key="a", delay=3600)
-        raise Undo
+        raise Rollback
     assert store.live(queue.name) == {}
     assert queue.lease() == []
     again = queue.publish(Note(), partition_key="a", msg_id="m")
@@ -55,9 +55,9 @@ def test_a_rollback_to_a_savepoint_leaves_what_came_before(store, make_queue):
     queue = make_queue()
     with _atomic(queue):
         first = queue.publish(Note(), partition_key="a")
-        with pytest.raises(Undo), _atomic(queue):
+        with pytest.raises(Rollback), _atomic(queue):
             queue.publish(Note(), partition_key="a")
-            raise Undo
+            raise Rollback
         last = queue.publish(Note(), partition_key="a")
     assert [job.id for job in queue.lease(10)] == [first, last]
 

@@ -20,8 +20,8 @@ warnings.simplefilter("ignore", DeprecationWarning)
 def tell(who: str, recorder: Recorder) -> None:
     holding = recorder.holding()
     counted = recorder.take()
-    told = {"who": who, "leases": counted.leases, "completed": counted.completed}
-    os.write(1, json.dumps(told | {"holding": holding}).encode() + b"\n")
+    report = {"who": who, "leases": counted.leases, "completed": counted.completed}
+    os.write(1, json.dumps(report | {"holding": holding}).encode() + b"\n")
 
 
 def main() -> None:

@@ -20,12 +20,12 @@ def did(*partition_keys: str, worker_id: str = "w") -> Counts:
     return recorder.take()
 
 
-def add(keeper: Writer, told: Told) -> int | None:
+def add(stats_writer: Writer, report: Told) -> int | None:
     """Add what is told, however long the others are at it without a pause."""
 
     def attempt() -> list[int | None]:
         try:
-            return [keeper.add(told)]
+            return [stats_writer.add(report)]
         except StoreUnavailable:
             return []
 
@@ -34,24 +34,26 @@ def add(keeper: Writer, told: Told) -> int | None:
 
 def measure(part: Part, *, rounds: int, partition_keys: list[str]) -> None:
     """Write down jobs of some tenants, again and again."""
-    keeper = Writer(part.queue.name, Store(part.queue.config.database))
+    stats_writer = Writer(part.queue.name, Store(part.queue.config.database))
     worker_id = f"w{part.number}"
     part.say("ready")
     part.wait_for("go")
     for _ in range(rounds):
         counted = did(*partition_keys, worker_id=worker_id)
-        minute = add(keeper, Told(counted=counted, holding={}, worker_id=worker_id, beat=True))
+        minute = add(
+            stats_writer, Told(counted=counted, holding={}, worker_id=worker_id, beat=True)
+        )
         if minute is not None:
             part.say("minute", minute)
 
 
 def stand_still_while_writing(part: Part) -> None:
     """Lock what writers of figures lock, and stay there."""
-    keeper = Writer(part.queue.name, Store(part.queue.config.database))
+    stats_writer = Writer(part.queue.name, Store(part.queue.config.database))
 
     def work(cursor: Cursor) -> None:
-        assert keeper._add(cursor, Told(counted=did("stopped"), holding={}))
+        assert stats_writer._add(cursor, Told(counted=did("stopped"), holding={}))
         part.say("locked")
         part.wait_for("go on")
 
-    keeper.store.transact(work)
+    stats_writer.store.transact(work)

@@ -17,7 +17,7 @@ from vtrr_django import Queue, RetryPolicy
 from vtrr_django.models import FailedAttempt, QueueTotals
 from vtrr_django.stats import pruning
 from vtrr_django.stats.reader import MAX_ATTEMPTS as SHOWN
-from vtrr_django.stats.recorder import MAX_ATTEMPTS as TOLD
+from vtrr_django.stats.recorder import MAX_ATTEMPTS as RECORDED
 
 pytestmark = pytest.mark.stores("sqlite")
 every_database = pytest.mark.stores("sqlite", "postgres", "mariadb")
@@ -30,7 +30,7 @@ def queue(make_queue):
     return make_queue(LEASE_SECONDS=30)
 
 
-def told(queue: Queue, job_id: str) -> list[tuple[str, str, str]]:
+def report(queue: Queue, job_id: str) -> list[tuple[str, str, str]]:
     found = queue.figures.attempts(job_id)
     assert sorted(found, key=lambda one: one.at, reverse=True) == found
     return [(one.worker_id, one.error_class, one.reason) for one in found]
@@ -51,7 +51,8 @@ def test_of_a_worker(queue):
     for number, job_id in ((1, first), (2, second)):
         # The third time it became a dead letter, which says so itself.
         assert (
-            told(queue, job_id) == [("one", "builtins.ValueError", f"ValueError: no {number}")] * 2
+            report(queue, job_id)
+            == [("one", "builtins.ValueError", f"ValueError: no {number}")] * 2
         )
     ended = timezone.now()
     for one in queue.figures.attempts(first):
@@ -70,7 +71,7 @@ def test_of_who_ends_leases_by_hand(queue, store):
     [job] = queue.lease(worker_id="me")
     assert queue.fail(job, "dead")
     queue.measure()
-    assert told(queue, job_id) == [
+    assert report(queue, job_id) == [
         ("me", "", ""),
         ("me", "builtins.RuntimeError", "RuntimeError: second"),
         ("me", "", "first"),
@@ -85,7 +86,7 @@ def test_of_a_lease_that_ran_out(queue, store):
     store.advance(queue.name, 3600)
     assert queue.reclaim() == 1
     queue.measure()
-    [(worker_id, error_class, reason)] = told(queue, job_id)
+    [(worker_id, error_class, reason)] = report(queue, job_id)
     assert (worker_id, error_class) == ("", "vtrr_django.LeaseTimeout")
     assert reason
 
@@ -98,21 +99,21 @@ def test_each_job_has_its_own_and_the_newest_are_told(queue):
             assert queue.retry(job, reason=f"{job.id} {number}")
     queue.measure()
     for job_id in ids:
-        reasons = [reason for _, _, reason in told(queue, job_id)]
+        reasons = [reason for _, _, reason in report(queue, job_id)]
         assert reasons == [f"{job_id} {number}" for number in range(SHOWN + 2, 2, -1)]
     assert queue.figures.attempts("another") == []
 
 
 def test_a_process_tells_about_a_bounded_number(queue, store):
     queue.publish(Note(), partition_key="a")
-    for number in range(TOLD + 5):
+    for number in range(RECORDED + 5):
         [job] = queue.lease()
         assert queue.retry(job, reason=str(number))
     queue.measure()
     assert set(rows(queue, store).values_list("reason", flat=True)) == {
-        str(number) for number in range(5, TOLD + 5)
+        str(number) for number in range(5, RECORDED + 5)
     }
-    assert queue.figures.totals().counts["retried"] == TOLD + 5
+    assert queue.figures.totals().counts["retried"] == RECORDED + 5
 
 
 def test_what_the_database_did_not_take_is_told_the_next_time(queue):
@@ -129,7 +130,7 @@ def test_what_the_database_did_not_take_is_told_the_next_time(queue):
     [job] = queue.lease(worker_id="me")
     queue.retry(job, reason="second")
     queue.measure()
-    assert [reason for _, _, reason in told(queue, job_id)] == ["second", "first"]
+    assert [reason for _, _, reason in report(queue, job_id)] == ["second", "first"]
 
 
 @every_database
@@ -148,11 +149,11 @@ def test_the_table_is_bounded_in_time_and_in_number(queue, store, monkeypatch):
     monkeypatch.setattr(pruning, "MAX_ATTEMPTS", 3)
     go_wrong("a", "b")
     measure_first(queue)
-    assert [reason for _, _, reason in told(queue, job_id)] == ["b", "a"]
+    assert [reason for _, _, reason in report(queue, job_id)] == ["b", "a"]
     go_wrong("c", "d", "e", "f", "g")
     monkeypatch.setattr(pruning, "_MAX_ROWS", 1)
     measure_first(queue)
-    reasons = [reason for _, _, reason in told(queue, job_id)]
+    reasons = [reason for _, _, reason in report(queue, job_id)]
     assert reasons[:3] == ["g", "f", "e"]
     assert len(reasons) == 4, "all before the one that is one too many are gone"
 
@@ -171,4 +172,4 @@ def test_hostile_texts_are_kept_as_they_are(queue):
     reason = "</pre><script>alert(1)</script> \u202e \U0001f600 é"
     queue.retry(job, reason=f"{reason}\0\ud800")
     queue.measure()
-    assert told(queue, job_id) == [("w", "", f"{reason}\ufffd\ufffd")]
+    assert report(queue, job_id) == [("w", "", f"{reason}\ufffd\ufffd")]

@@ -157,7 +157,7 @@ def test_cancelling_what_was_packed_from_both_sides_of_reserved_places(store, ro
         late.extend(singles(store.engine_named(engine.name), 300 - before))
         return run()
 
-    once(engine, "append" if rows < 1000 else "stage", meanwhile)
+    once(engine, "bulk_append" if rows < 1000 else "bulk_stage", meanwhile)
     ids = bulk(engine, rows)
     assert in_blocks(engine) > 0
     rng = random.Random(rows)

@@ -115,7 +115,7 @@ def test_a_large_enqueue_that_another_has_to_finish(watch, size):
         def dies(run: Callable[[], Any]) -> Any:
             raise Dies
 
-        once(engine, "admit", dies)
+        once(engine, "bulk_store", dies)
         with pytest.raises(Dies):
             engine.enqueue(jobs_of(size(10_000, 100_000), 100), {})
 

@@ -10,7 +10,7 @@ import pytest
 from tests.contract.jobs import all_pages, drain, job, put, take
 from tests.engines.redis.engines import once
 from tests.engines.redis.test_backlog import in_blocks, singles
-from tests.engines.redis.test_spoilt import SPOILT
+from tests.engines.redis.test_corrupt_data import SPOILT
 from tests.engines.redis.test_vtrr_queue import Old
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.states import State
@@ -41,7 +41,7 @@ def test_blocks_that_lie_within_another(store, rows):
         singles(store.engine_named(engine.name), 300)
         return run()
 
-    once(engine, "append" if rows < 1000 else "stage", meanwhile)
+    once(engine, "bulk_append" if rows < 1000 else "bulk_stage", meanwhile)
     ids = put(engine, *["a"] * rows)
     assert in_blocks(engine) >= rows + 100
     pages = [ids_of(all_pages(engine, READY, limit=limit)) for limit in LIMITS]

@@ -125,7 +125,7 @@ def test_a_large_enqueue_is_completed_by_others(store, client):
     def dies(run: Any) -> None:
         raise KeyboardInterrupt
 
-    once(engine, "admit", dies)
+    once(engine, "bulk_store", dies)
     with pytest.raises(KeyboardInterrupt):
         engine.enqueue(jobs, {})
     assert take(engine) == []

@@ -110,15 +110,15 @@ def test_commands_wait_for_a_moving_slot(cluster):
 def test_no_script_starts_during_a_move(cluster, monkeypatch):
     engine = from_url("q", cluster.url())
     # Redis itself only rejects a script if one of its keys is missing, so create them all.
-    engine.commands.run("stage", "upload", 0, "batch")
-    for key in load("stage").keys:
+    engine.commands.run("bulk_stage", "upload", 0, "batch")
+    for key in load("bulk_stage").keys:
         engine.commands.call("SETNX", engine.commands.keys[key], 1)
 
     def stage():
         with monkeypatch.context() as patch:
             patch.setattr(routing, "RETRY_SECONDS", 0)
             with pytest.raises(StoreUnavailable, match="slot is moving"):
-                engine.commands.run("stage", "upload", 1, "batch")
+                engine.commands.run("bulk_stage", "upload", 1, "batch")
 
     cluster.move_slot("q", stage)
 

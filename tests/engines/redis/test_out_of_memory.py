@@ -78,7 +78,7 @@ def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(server, stage, in
     before = content(server.client())
 
     def filling(name: str, args: tuple[Any, ...], run: Callable[[], Any]) -> Any:
-        if name == "stage" and args[1] == stage:
+        if name == "bulk_stage" and args[1] == stage:
             fill(server)
         return run()
 
@@ -97,7 +97,7 @@ def test_memory_that_runs_out_behind_the_decision(server, incoming):
         fill(server)
         return run()
 
-    once(engine, "admit", filling)
+    once(engine, "bulk_store", filling)
     jobs = INCOMING[incoming]()
     assert engine.enqueue(jobs, {}) == [one.id for one in jobs]
     assert engine.stats().ready == len(jobs)

@@ -115,7 +115,7 @@ def end_some(engine: RedisEngine, count: int = 20) -> tuple[list[str], list[str]
 def test_what_was_written_and_not_taken_off_is_not_written_twice(box):
     engine = box.engine()
     completed, failed = end_some(engine)
-    dies_before(engine, "moved")
+    dies_before(engine, "trim_outbox")
     with pytest.raises(Dies):
         engine.archive()
     assert (box.completed(), box.failed()) == (completed, failed)
@@ -307,7 +307,7 @@ def test_names_that_come_up_when_they_have_ended_and_are_on_their_way(box):
         ended.extend(end_named(other, 30))
         return run()
 
-    for script, more in (("enqueue", 0), ("admit", 300)):
+    for script, more in (("enqueue", 0), ("bulk_store", 300)):
         ended.clear()
         once(engine, script, meanwhile)
         new = [job("b", msg_id=f"m{number}") for number in range(10)]
@@ -335,7 +335,7 @@ def test_a_requeue_reads_a_long_outbox_some_at_a_time(box, monkeypatch, inside):
     assert engine.requeue(ids[:20]) == ids[:20]
     for one in take(engine, 20):
         assert end(engine, one, FAIL, reason="second")
-    dies_before(engine, "moved")
+    dies_before(engine, "trim_outbox")
     with pytest.raises(Dies):
         engine.archive()
     read = entries_read(engine)
@@ -442,7 +442,7 @@ def test_a_death_that_was_written_and_is_still_on_the_outbox_comes_back_once(box
     ids = put(engine, *"aaa")
     for one in take(engine, 3):
         assert end(engine, one, FAIL)
-    dies_before(engine, "moved")
+    dies_before(engine, "trim_outbox")
     with pytest.raises(Dies):
         engine.archive()
     assert engine.requeue(ids[:1]) == ids[:1]

@@ -13,7 +13,7 @@ from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.engines.redis.scripts import load, read_header
 
 FOLDER = Path(str(resources.files("vtrr_django.engines.redis")))
-FILES = {path.stem: path.read_text() for path in (FOLDER / "lua").glob("*.lua")}
+FILES = {path.stem: path.read_text() for path in (FOLDER / "lua").rglob("*.lua")}
 PYTHON = "\n".join(path.read_text() for path in FOLDER.glob("*.py"))
 COMMANDS = sorted(
     set(re.findall(r'\.run(?:_together)?\([^"()]*(?:\(.*?\)[^"()]*)?"(\w+)"', PYTHON))
@@ -142,7 +142,7 @@ def test_strings_are_not_compared_in_the_order_of_the_servers_locale(name):
         for found in re.finditer(r" [<>]=? ", line):
             left, right = line[: found.start()].split()[-1].lstrip("("), line[found.end() :]
             assert NUMBERS.match(left) or NUMBERS.match(right), line
-    if name == "returns":
+    if name == "expiry":
         assert re.search(r"one, other = string\.byte", code(name))
 
 
@@ -159,7 +159,7 @@ def test_sets_of_arguments_fit_on_luas_stack():
         "gone",
         "taken",
         "ends",
-        "proofs",
+        "tokens",
         "infos",
         "asked",
         "due",

@@ -38,14 +38,14 @@ class BulkEnqueuer:
         The script consumes a reservation, so it has no effect if the client repeats it.
         """
         name = jobs[0].id
-        tick = int(self._commands.run("reserve", len(jobs), name))
+        tick = int(self._commands.run("bulk_reserve", len(jobs), name))
         encoded = codec.encode_packed(jobs, tick, shares.get(jobs[0].partition_key))
         try:
-            self._commands.run("append", name, encoded.packed, *encoded.tasks, *encoded.metas)
+            self._commands.run("bulk_append", name, encoded.packed, *encoded.tasks, *encoded.metas)
         except StoreUnavailable:
             # A delayed command must not store the jobs after the caller has seen an error.
             with contextlib.suppress(StoreUnavailable):
-                self._commands.run("withdraw", name)
+                self._commands.run("bulk_abort", name)
             raise
         return encoded.ids
 
@@ -61,7 +61,7 @@ class BulkEnqueuer:
         stage = self._stage_packed if packable else self._stage_jobs
         try:
             staged = all(stage(name, batches, shares))
-            committed = staged and self._commands.run("commit", name, len(batches))
+            committed = staged and self._commands.run("bulk_commit", name, len(batches))
         except StoreUnavailable:
             # The commit may have succeeded even though its reply was lost.
             if not self._abort(name):
@@ -82,13 +82,13 @@ class BulkEnqueuer:
         encoded = codec.encode_shares(shares)
         for number, batch in enumerate(batches):
             jobs = f"J{encoded}\x1d{codec.encode_jobs(batch)}"
-            yield self._commands.run("stage", name, number, jobs)
+            yield self._commands.run("bulk_stage", name, number, jobs)
 
     def _stage_packed(
         self, name: str, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
     ) -> Iterator[Any]:
         keys = self._commands.keys
-        tick = int(self._commands.run("reserve", sum(map(len, batches)), ""))
+        tick = int(self._commands.run("bulk_reserve", sum(map(len, batches)), ""))
         for number, batch in enumerate(batches):
             encoded = codec.encode_packed(batch, tick, shares.get(batch[0].partition_key))
             hashes = [
@@ -96,7 +96,7 @@ class BulkEnqueuer:
                 ("HSET", keys["meta"], *encoded.metas),
             ]
             staged = self._commands.run_together(
-                hashes, "stage", name, number, b"R" + encoded.packed
+                hashes, "bulk_stage", name, number, b"R" + encoded.packed
             )
             yield staged
             if not staged:
@@ -110,10 +110,10 @@ class BulkEnqueuer:
         If Redis is unavailable, :meth:`recover` deletes them later.
         """
         with contextlib.suppress(StoreUnavailable):
-            if int(self._commands.run("withdraw", name)):
+            if int(self._commands.run("bulk_abort", name)):
                 return True
             number = 0
-            while int(self._commands.run("drop", name, number)):
+            while int(self._commands.run("bulk_drop", name, number)):
                 number += 1
         return False
 
@@ -125,7 +125,7 @@ class BulkEnqueuer:
         for _ in range(MAX_ATTEMPTS):
             known = codec.encode_ids(kept), codec.encode_ids(pruned)
             state, found = self._commands.run(
-                "admit", name, number, *known, "0" if ours else "1", int(self._rerun)
+                "bulk_store", name, number, *known, "0" if ours else "1", int(self._rerun)
             )
             matches = codec.decode_matches(found)
             if codec.text(state) != "undecided":
@@ -150,7 +150,7 @@ class BulkEnqueuer:
         for field in fields:
             name, _, number = field.partition(" ")
             if name not in names:
-                self._commands.run("drop", name, number)
+                self._commands.run("bulk_drop", name, number)
             elif not number:
                 self._recover_enqueue(
                     name, codec.text(self._commands.call("HGET", staged, name) or ""), now

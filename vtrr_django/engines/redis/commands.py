@@ -22,7 +22,15 @@ history needs the most recent ones to recognize repeated enqueues."""
 
 WAIT_MILLISECONDS: Final = 2000
 
-_ENQUEUE_SCRIPTS: Final = {"put", "enqueue", "known", "reserve", "append", "commit", "withdraw"}
+_ENQUEUE_SCRIPTS: Final = {
+    "enqueue_one",
+    "enqueue",
+    "find_jobs",
+    "bulk_reserve",
+    "bulk_append",
+    "bulk_commit",
+    "bulk_abort",
+}
 """Scripts whose replies decide that a job is stored. ``MIN_REPLICAS`` applies to them."""
 
 _TOO_FEW_REPLICAS: Final = "The Redis master has fewer replicas than min-replicas-to-write."

@@ -165,7 +165,7 @@ class RedisEngine(Engine):
 
     def prune(self, batch: int = 1000) -> dict[str, int]:
         for keys in parts(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
-            self.commands.run("forget", *keys)
+            self.commands.run("prune_partitions", *keys)
         self._outbox.archive(_ARCHIVE_LIMIT)
         self._outbox.expire_ids()
         return self._history.prune(batch)
@@ -178,7 +178,7 @@ class RedisEngine(Engine):
             self.commands.run("pause", flag)
         else:
             declared = _setting(shares.get(partition_key, UNSET))
-            self.commands.run("partition", partition_key, "", "", flag, declared)
+            self.commands.run("set_partition", partition_key, "", "", flag, declared)
 
     def set_partition(
         self,
@@ -190,7 +190,7 @@ class RedisEngine(Engine):
     ) -> None:
         declared = _setting(shares.get(partition_key, UNSET))
         self.commands.run(
-            "partition", partition_key, _setting(share), _setting(limit), "", declared
+            "set_partition", partition_key, _setting(share), _setting(limit), "", declared
         )
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
@@ -219,7 +219,9 @@ class RedisEngine(Engine):
     def _purge_scheduled(self, scope: tuple[str, str]) -> Iterator[int]:
         offset = 0
         while True:
-            scanned, removed = map(int, self.commands.run("scheduled", *scope, offset, _CHUNK))
+            scanned, removed = map(
+                int, self.commands.run("purge_scheduled", *scope, offset, _CHUNK)
+            )
             if not scanned:
                 return
             yield removed

@@ -27,7 +27,7 @@ class Enqueuer:
         if len(jobs) == 1 and codec.is_plain(jobs[0]):
             [job] = jobs
             share = shares.get(job.partition_key)
-            self._commands.run("put", *codec.encode_plain(job, share))
+            self._commands.run("enqueue_one", *codec.encode_plain(job, share))
             return [job.id]
         keyed = {i: job for i, job in enumerate(jobs) if job.given_id or job.msg_id is not None}
         if not keyed:
@@ -53,7 +53,7 @@ class Enqueuer:
                 lookups.append((i, f"m{job.msg_id}"))
         ended = {}
         for batch in parts(lookups, codec.BATCH_JOBS):
-            reply = self._commands.run("known", *(key for _, key in batch))
+            reply = self._commands.run("find_jobs", *(key for _, key in batch))
             for match in codec.decode_matches(reply):
                 i, key = batch[match.position]
                 if match.live:

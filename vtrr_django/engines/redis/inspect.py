@@ -74,7 +74,7 @@ def partitions(
     keys = heapq.nsmallest(limit, keys, key=lambda key: _rank(key, records[key]))
     stats = []
     for batch in parts(keys, _PARTITIONS_PER_SCRIPT):
-        *values, current = map(text, commands.run("partitions", *batch))
+        *values, current = map(text, commands.run("partition_stats", *batch))
         for key, row in zip(batch, parts(values, _VALUES_PER_PARTITION), strict=True):
             stats.append(_partition_stats(config, key, row, float(current)))
     return stats

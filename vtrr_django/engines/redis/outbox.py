@@ -58,7 +58,7 @@ class Outbox:
         while more and moved < limit:
             copied = self._store.transact(self._copy)
             for kind, entry_ids in copied.items():
-                self._commands.run("moved", kind, ID_RETENTION_SECONDS, *entry_ids)
+                self._commands.run("trim_outbox", kind, ID_RETENTION_SECONDS, *entry_ids)
                 moved += len(entry_ids)
             # Stop after a partial batch, or a busy queue would cost a transaction for each job.
             more = any(len(entry_ids) == ARCHIVE_BATCH for entry_ids in copied.values())
@@ -86,7 +86,10 @@ class Outbox:
 
     def expire_ids(self) -> None:
         """Expire old ids and msg_ids, including those of jobs trimmed from a full outbox."""
-        while int(self._commands.run("moved", "completed", ID_RETENTION_SECONDS)) == _EXPIRE_BATCH:
+        while (
+            int(self._commands.run("trim_outbox", "completed", ID_RETENTION_SECONDS))
+            == _EXPIRE_BATCH
+        ):
             pass
 
     def known(
@@ -194,7 +197,7 @@ class Outbox:
         return {
             codec.text(row[2])
             for chunk in parts(ids, codec.BATCH_JOBS)
-            for row in self._commands.run("known", *(f"i{job_id}" for job_id in chunk))
+            for row in self._commands.run("find_jobs", *(f"i{job_id}" for job_id in chunk))
             if codec.text(row[1]) == "live"
         }
 
@@ -211,5 +214,5 @@ class Outbox:
             else:
                 archived.append(entry_id)
         for entry_ids in parts(archived, ARCHIVE_BATCH):
-            self._commands.run("moved", "failed", ID_RETENTION_SECONDS, *entry_ids)
+            self._commands.run("trim_outbox", "failed", ID_RETENTION_SECONDS, *entry_ids)
         return [failed[seq] for seq in seqs.values()]

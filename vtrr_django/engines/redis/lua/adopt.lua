@@ -1,14 +1,14 @@
--- Take jobs that vtrr-queue put into `queue` by itself into the lines of their partitions.
+-- Import one batch of the jobs that vtrr-queue wrote to `queue`.
 --
--- NEEDS    jobs
--- USES     adopting
+-- NEEDS    meta
+-- USES     legacy
 -- KEYS     queue task scheduled line state staged
--- ARGV     2 how many at the front of `queue` to pass over, 3 most to look at
--- RETURNS  how many were looked at, how many of them stand for a partition
+-- ARGV     2 offset in `queue`, 3 batch size
+-- RETURNS  the number of members scanned, and how many of them needed no import
 
 local lined_up = call('ZCARD', key.line) + tonumber(call('HGET', key.state, 'backlog') or '0')
 local foreign = call('HLEN', key.task) - call('ZCARD', key.scheduled) - lined_up
--- Large enqueues may have stored tasks ahead of their lines.
+-- Staged bulk enqueues also have tasks that are not ready yet.
 if foreign <= 0 or call('EXISTS', key.staged) == 1 then return { 0, 0 } end
 
 local skip, stay = tonumber(ARGV[2]), 0
@@ -18,7 +18,7 @@ for _, id in ipairs(ids) do
   if job and partition_of(job.name).head == id then
     stay = stay + 1
   else
-    adopting().adopt(id)
+    legacy().adopt(id)
   end
 end
 save()

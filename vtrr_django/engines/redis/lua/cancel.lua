@@ -1,6 +1,6 @@
 -- Remove ready and scheduled jobs by their ids.
 --
--- NEEDS    jobs
+-- NEEDS    meta
 -- USES     records
 -- KEYS     queue task scheduled
 -- ARGV     2... ids
@@ -11,7 +11,7 @@ local removed, parts = {}, {}
 local function remove(id)
   local job = read_meta(id)
   if not job then
-    -- vtrr-queue 0.1 put it into `queue` by itself.
+    -- vtrr-queue 0.1 writes no `meta`.
     if call('ZREM', key.queue, id) == 0 then return false end
     call('HDEL', key.task, id)
     return true

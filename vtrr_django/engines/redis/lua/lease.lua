@@ -1,27 +1,25 @@
--- End leases, let jobs come back that are due to, then lease.
+-- Finish leases, promote due jobs, reclaim expired leases, and then lease jobs.
 --
--- Redis refuses a script that begins with a write that needs memory when it is out of it, and
--- lets the rest pass once one was made. So every script that ends or begins a lease begins with
--- a write that frees memory: those go on when an enqueue is refused.
+-- When Redis is out of memory, it only rejects a script whose first write needs memory. Scripts
+-- that must keep working therefore start with a write that deletes.
 --
--- NEEDS    leasing
--- USES     returns
+-- NEEDS    scheduler
+-- USES     expiry
 -- KEYS     scheduled inflight
--- ARGV     2 number of outcomes, 3 jobs wanted, 4 lease in seconds, 5 token: a fresh prefix,
---          6 worker id, 7 jobs that may come back by themselves, of each kind,
---          8... outcomes, see finish() in ends.lua
--- RETURNS  1 "1" or "0" for each outcome, 2 now (microseconds), 3 the leased jobs, see lease() in
---          leasing.lua, 4 the reclaimed ones, see returns.lua
+-- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
+--          6 worker id, 7 maximum to promote and to reclaim, 8... outcomes (see finish.lua)
+-- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
+--          scheduler.lua), 4 the reclaimed jobs (see expiry.lua)
 
 local done = finish_all(8, tonumber(ARGV[2]))
 local reclaimed, leased = {}, {}
 if ARGV[3] ~= '0' then
-  local moment = text(now / 1e6)
-  if #call('ZRANGEBYSCORE', key.scheduled, '-inf', moment, 'LIMIT', 0, 1) > 0 then
-    returns().promote(tonumber(ARGV[7]))
+  local timestamp = text(now / 1e6)
+  if #call('ZRANGEBYSCORE', key.scheduled, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
+    expiry().promote(tonumber(ARGV[7]))
   end
-  if #call('ZRANGEBYSCORE', key.inflight, '-inf', moment, 'LIMIT', 0, 1) > 0 then
-    reclaimed = returns().reclaim(tonumber(ARGV[7]))
+  if #call('ZRANGEBYSCORE', key.inflight, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
+    reclaimed = expiry().reclaim(tonumber(ARGV[7]))
   end
   leased = lease(tonumber(ARGV[3]), ARGV[6], tonumber(ARGV[4]), ARGV[5])
 end

@@ -1,11 +1,11 @@
--- Bring back due jobs and leases that ran out.
+-- Promote due jobs and reclaim expired leases.
 --
--- NEEDS    ends
--- USES     returns
--- ARGV     2 most of each kind
--- RETURNS  1 how many jobs were due, 2 the reclaimed jobs, see returns.lua
+-- NEEDS    finish
+-- USES     expiry
+-- ARGV     2 maximum number of each
+-- RETURNS  1 the number promoted, 2 the reclaimed jobs (see expiry.lua)
 
-local due = returns().promote(tonumber(ARGV[2]))
-local reclaimed = returns().reclaim(tonumber(ARGV[2]))
+local due = expiry().promote(tonumber(ARGV[2]))
+local reclaimed = expiry().reclaim(tonumber(ARGV[2]))
 save()
 return { due, reclaimed }

@@ -1,13 +1,13 @@
--- Let leases run for longer.
+-- Extend leases.
 --
--- NEEDS    jobs
--- USES     measuring records
+-- NEEDS    meta
+-- USES     cost records
 -- KEYS     lease lease_info inflight state
--- ARGV     2 lease in seconds, from now; then for each lease: id, token, seconds it has run or "",
---          attempts used or "" where none was under this lease, token from now on or "": it stays
--- RETURNS  "1" or "0" for each: whether the token, or the one from now on, was the current one
+-- ARGV     2 lease seconds, then for each lease: id, token, runtime, delivery count, new token. The
+--          last three may be "".
+-- RETURNS  "1" or "0" for each: whether the old or the new token was current
 
-call('HDEL', key.state, '') -- frees nothing: see lease.lua
+call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
 
 local function set_attempts(job, count)
   local created, details = created_at(job), records().read_details(job.id)
@@ -15,7 +15,7 @@ local function set_attempts(job, count)
   records().write_details(job.id, details)
   if job.more then return end
   job.more = true
-  job.place = job.place or '64000000000000' -- leased by vtrr-queue 0.2
+  job.position = job.position or '64000000000000' -- leased by vtrr-queue 0.2
   records().write_meta(job, created)
 end
 
@@ -35,7 +35,7 @@ for index = 3, #ARGV, 5 do
       string.match(call('HGET', key.lease_info, id) or '', '^(%d+) (%S+) (.*)$')
     ran = ran or (claimed and (now - tonumber(claimed)) / 1e6)
     if claimed and ran > tonumber(charged) then
-      measuring().charge(partition_of(read_meta(id).name), ran - tonumber(charged))
+      cost().charge(partition_of(read_meta(id).name), ran - tonumber(charged))
       call('HSET', key.lease_info, id, claimed .. ' ' .. text(ran) .. ' ' .. worker)
     end
   end

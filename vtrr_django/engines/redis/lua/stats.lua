@@ -1,12 +1,12 @@
--- Count.
+-- Count a queue's jobs.
 --
 -- NEEDS    clock
 -- KEYS     state line waiting inflight scheduled outbox_completed outbox_failed
--- RETURNS  paused (0|1), ready, scheduled, leased, partitions waiting, moment the longest-waiting
---          head has been ready since (microseconds, ""), now, completed and failed on their way,
---          the entry of each of these that is on it longest ("")
+-- RETURNS  paused (0|1), ready, scheduled, leased, partitions with ready jobs, earliest ready time
+--          of their next jobs (or ""), the time in microseconds, the lengths of the completed and
+--          failed outboxes, and the oldest entry id of each (or "")
 
--- An entry's name begins with the milliseconds since the epoch.
+-- An entry's id starts with its time in milliseconds.
 local function first(outbox)
   local found = call('XRANGE', outbox, '-', '+', 'COUNT', 1)[1]
   return found and found[1] or ''

@@ -1,0 +1,25 @@
+-- Store one packed batch. This consumes its reservation, so repeating the command has no effect
+-- even if some of the jobs have already finished.
+--
+-- NEEDS    partitions
+-- USES     packed_batch
+-- KEYS     task meta staged
+-- ARGV     2 enqueue name from bulk_reserve.lua, 3 the batch (see packed_batch.lua), then the
+--          (id, task) pairs and the (id, meta) pairs
+-- ERRORS   OOM before the first write, when Redis is out of memory
+
+local FIRST, PAIRS = 4, 2000 -- The index of the first pair, and the values per command.
+
+local function write(where, from, to)
+  for at = from, to, PAIRS do
+    call('HSET', where, unpack(ARGV, at, math.min(to, at + PAIRS - 1)))
+  end
+end
+
+if call('HEXISTS', key.staged, ARGV[2]) == 0 then return end
+local middle = FIRST + (#ARGV - FIRST + 1) / 2
+write(key.task, FIRST, middle - 1)
+write(key.meta, middle, #ARGV)
+call('HDEL', key.staged, ARGV[2])
+packed_batch().add(ARGV[3])
+save()

@@ -1,0 +1,35 @@
+-- Shared: the queue's settings, the current time and number formatting.
+--
+-- KEYS     current_virtual_time
+-- ARGV     1 "partition_limit partition_cap measured max_timeouts outbox_size", "-" if unset
+--
+-- state    hash: "sequence" (the last tick, see positions.lua), "paused" (set while paused),
+--          "backlog" (the number of packed jobs)
+
+local call = redis.call
+
+local rule_limit, rule_cap, rule_measured, rule_max_timeouts, rule_outbox_size =
+  string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+)$')
+rule_limit, rule_cap = tonumber(rule_limit), tonumber(rule_cap)
+rule_max_timeouts, rule_outbox_size = tonumber(rule_max_timeouts), tonumber(rule_outbox_size)
+local measured = rule_measured == '1'
+
+local EPOCH = 1577836800000000 -- 2020-01-01, in microseconds
+local clock = call('TIME')
+local now = tonumber(clock[1]) * 1000000 + tonumber(clock[2]) -- microseconds
+
+local sequence -- The last tick allocated by this call.
+
+-- tostring() would keep only 14 digits.
+local function text(number)
+  return string.format(number % 1 == 0 and number < 1e15 and '%d' or '%.17g', number)
+end
+
+local virtual_time
+local function current_virtual_time()
+  if not virtual_time then
+    -- 1 is the first tag of a busy period; vtrr-queue 0.1 begins with 0.
+    virtual_time = math.max(1, tonumber(call('GET', key.current_virtual_time) or '') or 1)
+  end
+  return virtual_time
+end

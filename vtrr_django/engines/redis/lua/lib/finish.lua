@@ -1,0 +1,156 @@
+-- Shared: finish leases by completing, failing, retrying, snoozing or releasing their jobs.
+--
+-- NEEDS    meta
+-- USES     records cost
+-- KEYS     lease lease_info inflight inflight_task meta details timeouts task scheduled
+--          outbox_completed outbox_failed
+--
+-- inflight       sorted set: id, scored by lease expiry in seconds
+-- inflight_task  hash: id -> the JSON moved from `task`
+-- lease          hash: id -> token
+-- lease_info     hash: id -> "claimed charged worker_id" (microseconds, seconds)
+-- outbox_*       streams of ended jobs. The "job" field has these values, separated by \31:
+--                id, task, meta, lease_info, runtime in seconds, end time, details, timeouts
+
+-- Delete leases and return their jobs. The first write frees memory, as lease.lua requires.
+local function end_leases(ids)
+  call('HDEL', key.lease, unpack(ids))
+  local metas, infos = call('HMGET', key.meta, unpack(ids)), call('HMGET', key.lease_info, unpack(ids))
+  local tasks = call('HMGET', key.inflight_task, unpack(ids))
+  call('HDEL', key.lease_info, unpack(ids))
+  call('HDEL', key.inflight_task, unpack(ids))
+  call('ZREM', key.inflight, unpack(ids))
+  local jobs = {}
+  for index, id in ipairs(ids) do
+    local job = read(id, metas[index] or '1:')
+    job.info, job.task = infos[index] or '', tasks[index] or ''
+    if not tonumber(string.match(job.info, '^%d+ (%S+) ')) then job.info = text(now) .. ' 0 ' end
+    local part = partition_of(job.name)
+    part.leased = math.max(0, part.leased - 1)
+    jobs[index] = job
+  end
+  return jobs
+end
+
+-- Return when a lease began (microseconds), and the seconds charged for it so far.
+local function lease_of(job)
+  local claimed, charged = string.match(job.info, '^(%d+) (%S+) ')
+  return tonumber(claimed), tonumber(charged)
+end
+
+-- Add a job to the outbox and return the entry's time in seconds. `failure` is nil or {kind,
+-- reason, error_class, traceback}.
+local function send_to_history(job, details, timeouts, runtime, failure)
+  local record = table.concat({ job.id, job.task, job.meta, job.info, text(runtime), text(now),
+    details or '', timeouts or '' }, '\31')
+  local entry
+  if failure then
+    entry = call('XADD', key.outbox_failed, '*', 'job', record, 'kind', failure[1],
+      'reason', failure[2], 'error_class', failure[3], 'traceback', failure[4])
+  elseif rule_outbox_size then
+    -- Completed jobs far beyond the retention would be pruned anyway.
+    entry = call('XADD', key.outbox_completed, 'MAXLEN', '~', rule_outbox_size, '*', 'job', record)
+  else
+    entry = call('XADD', key.outbox_completed, '*', 'job', record)
+  end
+  return tonumber(string.match(entry, '^%d+')) / 1000
+end
+
+-- Complete or fail a job. The caller deletes its `meta`.
+local function end_job(job, runtime, failure)
+  local kept = failure ~= nil or rule_outbox_size ~= 0
+  local details, timeouts
+  if job.more then
+    details, timeouts = call('HGET', key.details, job.id), call('HGET', key.timeouts, job.id)
+  end
+  local ended = kept and send_to_history(job, details, timeouts, runtime, failure)
+  if job.more then
+    records().release_ids(job.id, records().read_details(job.id), ended)
+    call('HDEL', key.details, job.id)
+    call('HDEL', key.timeouts, job.id)
+  end
+end
+
+-- Schedule a job for `due`, in microseconds.
+local function schedule(job, due)
+  local created = created_at(job)
+  job.position = job.position or '64000000000000' -- leased by vtrr-queue 0.2
+  records().write_meta(job, created)
+  call('HSET', key.task, job.id, job.task)
+  call('ZADD', key.scheduled, text(due / 1e6), job.id)
+  local part = partition_of(job.name)
+  part.scheduled = part.scheduled + 1
+end
+
+local function count_attempt(job)
+  local details = records().read_details(job.id)
+  details.deliveries = details.deliveries + 1
+  records().write_details(job.id, details)
+  job.more = true
+end
+
+-- Make a job ready, at its old position or behind its partition's other jobs.
+local function put_back(job, keep_position)
+  call('HSET', key.task, job.id, job.task)
+  if keep_position and job.position then
+    records().restore_position(job)
+  else
+    records().join(job)
+  end
+end
+
+-- Apply one outcome, and return whether the job left the queue. An outcome has these values: kind
+-- (ack|fail|retry|snooze|release), id, token, delay in microseconds, runtime in seconds ("" to
+-- measure it), reason, error_class, traceback.
+local function finish(job, kind, delay, runtime, reason, error_class, traceback)
+  local part, at_once = partition_of(job.name), kind == 'release'
+  local ran = tonumber(runtime)
+  if not ran then ran = kind == 'release' and 0 or math.max(0, (now - lease_of(job)) / 1e6) end
+  if measured then
+    local _, charged = lease_of(job)
+    cost().charge(part, ran - charged)
+    if kind ~= 'release' then cost().update_average(job, ran) end
+  end
+  if kind == 'ack' then
+    end_job(job, ran, nil)
+  elseif kind == 'fail' then
+    end_job(job, ran, { 'error', reason, error_class, traceback })
+  elseif kind == 'release' then
+    put_back(job, true)
+  else
+    if kind == 'retry' then count_attempt(job) end
+    at_once = tonumber(delay) == 0
+    if at_once then put_back(job, false) else schedule(job, now + tonumber(delay)) end
+  end
+  -- An ineligible partition with ready jobs may just have dropped below its limit.
+  if at_once or (part.head == '' and part.ready > 0) then refresh(part) end
+  return kind == 'ack' or kind == 'fail'
+end
+
+local OUTCOME = 8
+
+-- Apply the outcomes starting at ARGV[from]. Return a string with "1" or "0" for each.
+local function finish_all(from, count)
+  if count == 0 then return '' end
+  local asked, done, ids, at, gone = {}, {}, {}, {}, {}
+  for index = 1, count do asked[index] = ARGV[from + (index - 1) * OUTCOME + 1] end
+  local tokens = call('HMGET', key.lease, unpack(asked))
+  for index, id in ipairs(asked) do
+    local ours = tokens[index] == ARGV[from + (index - 1) * OUTCOME + 2] and not at[id]
+    done[index] = ours and '1' or '0'
+    if ours then
+      ids[#ids + 1] = id
+      at[id] = from + (index - 1) * OUTCOME
+    end
+  end
+  if #ids == 0 then return table.concat(done) end
+  for _, job in ipairs(end_leases(ids)) do
+    local first = at[job.id]
+    if finish(job, ARGV[first], unpack(ARGV, first + 3, first + OUTCOME - 1)) then
+      gone[#gone + 1] = job.id
+    end
+  end
+  if #gone > 0 then call('HDEL', key.meta, unpack(gone)) end
+  end_busy_period()
+  return table.concat(done)
+end

@@ -1,0 +1,39 @@
+-- Shared: read a job's `meta` record.
+--
+-- NEEDS    partitions
+-- KEYS     meta
+--
+-- meta     hash: id -> "weight,position[,created[,+]]:partition key". `created` is in microseconds
+--          and defaults to the position's time. "+" means the job has `details` or `timeouts`.
+--          vtrr-queue 0.2 wrote "weight:partition key".
+
+-- Parse a `meta` record, using defaults if it is corrupt.
+local function read(id, meta)
+  local weight, position, rest, name = string.match(meta, '^(%d+),?(%x*)([^:]*):(.*)$')
+  if not name or (position ~= '' and #position ~= 14) then
+    meta, weight, position, rest, name = '1:', '1', '', '', ''
+  end
+  return { id = id, meta = meta, name = name, weight = tonumber(weight), more = rest ~= '' and
+           string.sub(rest, -1) == '+', position = position ~= '' and position or nil }
+end
+
+-- Return when a job was enqueued, in microseconds.
+local function created_at(job)
+  local own = job.meta and string.match(job.meta, '^%d+,%x+,(%d+)')
+  if own then return tonumber(own) end
+  return job.meta and job.position and EPOCH + 10 * tonumber(string.sub(job.position, 3), 16) or now
+end
+
+local function read_meta(id)
+  local meta = call('HGET', key.meta, id)
+  return meta and read(id, meta)
+end
+
+local function priority_of(job)
+  return job.position and 100 - tonumber(string.sub(job.position, 1, 2), 16) or 0
+end
+
+-- Return when a job last became ready, in microseconds.
+local function ready_since(job)
+  return job.position and EPOCH + 10 * tonumber(string.sub(job.position, 3), 16) or now
+end

@@ -1,0 +1,90 @@
+-- Shared: choose and lease jobs in fair order.
+--
+-- NEEDS    finish
+-- USES     legacy cost
+-- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
+--          timeouts state
+
+local ADOPTIONS = 500
+
+-- Remove a partition's next job from the ready jobs, and advance the virtual times.
+local function take(job, part, tag)
+  call('ZREM', key.queue, job.id)
+  local first = first_ready(part, 2)
+  if first[1] then call('ZREM', key.line, first[1]) end -- It may have been deleted manually.
+  part.head, part.leased, part.ready = '', part.leased + 1, part.ready - 1
+  virtual_time = math.max(virtual_time, tag)
+  job.cost = job.weight
+  if measured then
+    job.task = call('HGET', key.task, job.id)
+    job.cost = cost().first_charge(job)
+  end
+  part.at, part.moved = tag + job.cost / share_of(part), true
+  refresh(part, first[2])
+end
+
+-- Store the leases and return the jobs' tasks.
+local function save_leases(jobs, expires, worker, token)
+  local ids, taken, ends, tokens, infos = {}, {}, {}, {}, {}
+  for index, job in ipairs(jobs) do
+    local pair = 2 * index - 1
+    ids[index] = job.id
+    ends[pair], ends[pair + 1] = expires, job.id
+    tokens[pair], tokens[pair + 1] = job.id, token .. index
+    infos[pair], infos[pair + 1] =
+      job.id, string.format('%d %.17g %s', now, measured and job.cost or 0, worker)
+  end
+  local tasks = call('HMGET', key.task, unpack(ids))
+  for index, id in ipairs(ids) do
+    tasks[index] = tasks[index] or '' -- A missing task must not fail the other leases.
+    taken[2 * index - 1], taken[2 * index] = id, tasks[index]
+  end
+  call('HDEL', key.task, unpack(ids))
+  call('HSET', key.inflight_task, unpack(taken))
+  call('ZADD', key.inflight, unpack(ends))
+  call('HSET', key.lease, unpack(tokens))
+  call('HSET', key.lease_info, unpack(infos))
+  return tasks
+end
+
+-- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details ("" where there are
+-- none), token.
+local function lease(n, worker, seconds, token)
+  if call('HEXISTS', key.state, 'paused') == 1 then return {} end
+  local jobs, adoptions, adopted = {}, 0, nil
+  local before = current_virtual_time()
+  while #jobs < n and adoptions < ADOPTIONS do
+    local front = call('ZRANGE', key.queue, 0, 0, 'WITHSCORES')
+    if #front == 0 then break end
+    local job = read_meta(front[1])
+    local part = job and partition_of(job.name)
+    if part and part.head == job.id then
+      take(job, part, tonumber(front[2]))
+      jobs[#jobs + 1] = job
+    else
+      part = legacy().adopt(front[1])
+      if part and part.head ~= '' then adopted = adopted or part end
+      adoptions = adoptions + 1
+    end
+  end
+  -- An empty reply would make the worker treat the queue as idle.
+  if #jobs == 0 and adopted and adoptions == ADOPTIONS then
+    jobs[1] = read_meta(adopted.head)
+    take(jobs[1], adopted, virtual_time_of(adopted))
+  end
+  if #jobs == 0 then return {} end
+  if virtual_time ~= before then call('SET', key.current_virtual_time, text(virtual_time)) end
+  local tasks = save_leases(jobs, text((now + seconds * 1e6) / 1e6), worker, token)
+  local reply = {}
+  for index, job in ipairs(jobs) do
+    local timeouts, details = '', ''
+    if job.more then
+      timeouts = call('HGET', key.timeouts, job.id) or ''
+      details = call('HGET', key.details, job.id) or ''
+    end
+    local at = 6 * index
+    reply[at - 5], reply[at - 4], reply[at - 3] = job.id, tasks[index], job.meta
+    reply[at - 2], reply[at - 1], reply[at] = timeouts, details, token .. index
+  end
+  return reply
+end

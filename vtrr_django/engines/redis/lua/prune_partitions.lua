@@ -1,0 +1,30 @@
+-- Delete partitions that have no jobs or settings and are not ahead in virtual time. Also repair
+-- partitions whose next job is missing from `queue`.
+--
+-- NEEDS    partitions
+-- KEYS     queue partition partition_virtual_time settings average
+-- ARGV     2... partition keys
+-- RETURNS  the number deleted
+
+local count = 0
+for index = 2, #ARGV do
+  local name = ARGV[index]
+  local part = partition_of(name)
+  local idle = part.leased + part.ready + part.scheduled == 0
+  local plain = part.share == '-' and part.limit == '-' and part.paused == '0'
+  if idle and plain and virtual_time_of(part) <= current_virtual_time() then
+    call('HDEL', key.partition, name)
+    call('HDEL', key.settings, name)
+    call('HDEL', key.partition_virtual_time, name)
+    call('HDEL', key.average, name)
+    count = count + 1
+    touched[name] = nil
+  elseif part.head ~= '' and not call('ZSCORE', key.queue, part.head) then
+    part.head = ''
+    refresh(part)
+  else
+    touched[name] = nil
+  end
+end
+save()
+return count

@@ -1,0 +1,32 @@
+-- Delete archived outbox entries, and expire the ids and msg_ids of jobs that ended long ago.
+--
+-- NEEDS    clock
+-- KEYS     outbox_completed outbox_failed finished msg_id task inflight_task
+-- ARGV     2 completed|failed, 3 seconds to keep ids, 4... entry ids
+-- RETURNS  the number of ids expired, up to 1000
+
+local EXPIRE_BATCH = 1000
+
+local outbox = ARGV[2] == 'failed' and key.outbox_failed or key.outbox_completed
+local entries = {}
+for index = 4, #ARGV do entries[#entries + 1] = ARGV[index] end
+if #entries > 0 then call('XDEL', outbox, unpack(entries)) end
+
+-- Keep the ids of jobs that are still in the outbox.
+local before = now / 1e6 - tonumber(ARGV[3])
+for _, stream in ipairs({ key.outbox_completed, key.outbox_failed }) do
+  local first = call('XRANGE', stream, '-', '+', 'COUNT', 1)[1]
+  if first then before = math.min(before, tonumber(string.match(first[1], '^%d+')) / 1000 - 1) end
+end
+local old = call('ZRANGEBYSCORE', key.finished, '-inf', text(before), 'LIMIT', 0, EXPIRE_BATCH)
+for _, name in ipairs(old) do
+  call('ZREM', key.finished, name)
+  if string.sub(name, 1, 1) == 'm' then
+    local msg_id = string.sub(name, 2)
+    local id = call('HGET', key.msg_id, msg_id)
+    if id and call('HEXISTS', key.task, id) + call('HEXISTS', key.inflight_task, id) == 0 then
+      call('HDEL', key.msg_id, msg_id)
+    end
+  end
+end
+return #old
