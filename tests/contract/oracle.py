@@ -13,6 +13,17 @@ from vtrr_django.domain.fairness import (
     initial_charge,
     new_average,
 )
+from vtrr_django.domain.states import State
+
+TRANSITIONS: dict[State, frozenset[State]] = {
+    State.SCHEDULED: frozenset({State.READY, State.CANCELLED}),
+    State.READY: frozenset({State.LEASED, State.CANCELLED}),
+    State.LEASED: frozenset({State.COMPLETED, State.FAILED, State.SCHEDULED, State.READY}),
+    State.FAILED: frozenset({State.READY}),
+    State.COMPLETED: frozenset(),
+    State.CANCELLED: frozenset(),
+}
+"""The states that a job may move to from each state."""
 
 
 @dataclass(slots=True)

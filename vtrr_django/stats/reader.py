@@ -123,7 +123,7 @@ class Reader:
     ) -> dict[str, Tenant]:
         """Return each tenant's activity during roughly the last ``past``, up to two hours.
 
-        Without ``partition_keys``, this returns all tenants, including the combined ``REST``.
+        Without ``partition_keys``, this returns all tenants, including ``REST``.
         """
         columns = ("partition_key", "leases", "completed", "failed", "worker_seconds", "waits")
         samples = self._samples(past)
