@@ -41,6 +41,9 @@ _KEY, _SEQ, _ID, _PRECEDENCE, _WEIGHT, _TASK = range(6)
 _SCHEDULED = 12
 _job_order = itemgetter(_PRECEDENCE, _SCHEDULED, _SEQ)
 
+# All candidates have the same flags, and each column costs time in the MySQL driver.
+_CANDIDATE_COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
+
 _MAX_LOCK_WAITS = 5
 
 
@@ -48,6 +51,7 @@ _MAX_LOCK_WAITS = 5
 class _Candidate(PartitionRow):
     """A locked partition with its next jobs."""
 
+    eligible: bool = True
     jobs: deque[Row] = field(default_factory=deque)
     has_more: bool = True
     capacity: float = math.inf
@@ -102,7 +106,7 @@ class Leaser:
     def _candidates(self, cursor: Cursor, n: int, lock: str) -> list[Row]:
         # The queue's row exists, because activating a partition creates it.
         return cursor.rows(
-            f"SELECT {PARTITION_COLUMNS}, (SELECT period FROM {QUEUE} WHERE queue = %s) "
+            f"SELECT {_CANDIDATE_COLUMNS}, (SELECT period FROM {QUEUE} WHERE queue = %s) "
             f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
             "WHERE queue = %s AND eligible = %s "
             f"ORDER BY virtual_time, head_id LIMIT %s{lock}",

@@ -46,10 +46,10 @@ class PartitionRow:
     share: float | None = None
     declared_share: float = 1.0
     in_flight_limit: int | None = None
-    paused: bool = False
     period: int = 0
     virtual_time: float = 0.0
     leased_tag: float = 0.0
+    paused: bool = False
     eligible: bool = False
 
     @property
