@@ -7,9 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from tests.contract.jobs import end, put, take
+from tests.contract.oracle import TRANSITIONS
 from tests.contract.stores import Store
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
-from vtrr_django.domain.states import TRANSITIONS, State
+from vtrr_django.domain.states import State
 from vtrr_django.engines.base import Engine
 
 Verb = Callable[[Store, Engine, LeasedJob], bool]

@@ -37,9 +37,9 @@ class Meter:
         self.largest = (0, "")
         intercept(engine, lambda name, args, run: self._measure(name, run))
         commands: Any = engine.commands
-        call, look = commands.call, commands.look
+        call, look = commands.call, commands.read
         commands.call = lambda *args: self._measure(args[0], lambda: call(*args))
-        commands.look = lambda *all_: self._measure(all_[0][0], lambda: look(*all_))
+        commands.read = lambda *all_: self._measure(all_[0][0], lambda: look(*all_))
 
     def _counters(self):
         info = self._client.info()
@@ -115,7 +115,7 @@ def test_a_large_enqueue_that_another_has_to_finish(watch, size):
         def dies(run: Callable[[], Any]) -> Any:
             raise Dies
 
-        once(engine, "admit", dies)
+        once(engine, "bulk_store", dies)
         with pytest.raises(Dies):
             engine.enqueue(jobs_of(size(10_000, 100_000), 100), {})
 

@@ -10,7 +10,7 @@ import pytest
 from tests.contract.jobs import all_pages, drain, job, put, take
 from tests.engines.redis.engines import once
 from tests.engines.redis.test_backlog import in_blocks, singles
-from tests.engines.redis.test_spoilt import SPOILT
+from tests.engines.redis.test_corrupt_data import SPOILT
 from tests.engines.redis.test_vtrr_queue import Old
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.states import State
@@ -41,7 +41,7 @@ def test_blocks_that_lie_within_another(store, rows):
         singles(store.engine_named(engine.name), 300)
         return run()
 
-    once(engine, "append" if rows < 1000 else "stage", meanwhile)
+    once(engine, "bulk_append" if rows < 1000 else "bulk_stage", meanwhile)
     ids = put(engine, *["a"] * rows)
     assert in_blocks(engine) >= rows + 100
     pages = [ids_of(all_pages(engine, READY, limit=limit)) for limit in LIMITS]
@@ -97,7 +97,7 @@ def test_ranks_that_change_between_two_commands(store, times):
     assert ids_of(page.jobs) == ids[:300]
     other, gone = store.engine_named(engine.name), iter(range(0, 240, 80))
     commands: Any = engine.commands
-    look, left = commands.look, [None] * times
+    look, left = commands.read, [None] * times
 
     def late(*asked: tuple[Any, ...]) -> Any:
         if asked[0][0] == "ZRANGE" and left:
@@ -106,7 +106,7 @@ def test_ranks_that_change_between_two_commands(store, times):
             assert len(other.cancel(ids[first : first + 80])) == 80
         return look(*asked)
 
-    commands.look = late
+    commands.read = late
     assert ids_of(engine.jobs(SCHEDULED, after=page.next).jobs) == ids[300:350]
     assert not left
 
@@ -120,7 +120,7 @@ class Reads:
     def __init__(self, engine: RedisEngine) -> None:
         self.members = self.commands = 0
         commands: Any = engine.commands
-        look = commands.look
+        look = commands.read
 
         def counted(*asked: tuple[Any, ...]) -> Any:
             replies = look(*asked)
@@ -131,7 +131,7 @@ class Reads:
                     self.members += len(reply) // (2 if flat else 1)
             return replies
 
-        commands.look = counted
+        commands.read = counted
 
 
 @pytest.mark.parametrize("state", [READY, SCHEDULED])

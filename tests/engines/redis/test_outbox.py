@@ -115,7 +115,7 @@ def end_some(engine: RedisEngine, count: int = 20) -> tuple[list[str], list[str]
 def test_what_was_written_and_not_taken_off_is_not_written_twice(box):
     engine = box.engine()
     completed, failed = end_some(engine)
-    dies_before(engine, "moved")
+    dies_before(engine, "trim_outbox")
     with pytest.raises(Dies):
         engine.archive()
     assert (box.completed(), box.failed()) == (completed, failed)
@@ -138,7 +138,7 @@ def test_what_was_not_committed_stays_on_the_outbox(box, monkeypatch):
         raise Dies
 
     with monkeypatch.context() as patch:
-        patch.setattr(engine._history, "drop_earlier_deaths", dies)
+        patch.setattr(engine._history, "drop_earlier_failures", dies)
         with pytest.raises(Dies):
             engine.archive()
     assert (box.completed(), box.waiting("completed")) == ([], 15)
@@ -200,7 +200,7 @@ def test_a_database_that_is_away_keeps_nobody_from_working(box, monkeypatch):
 
 
 def test_many_more_completed_jobs_than_are_kept_are_not_carried(box, monkeypatch):
-    monkeypatch.setattr(commands, "CARRIED", 20)
+    monkeypatch.setattr(commands, "MIN_OUTBOX_SIZE", 20)
     engine = box.engine(completed_retention=10)
     put(engine, *["a"] * 600)
     jobs = drain(engine, 100)
@@ -241,7 +241,7 @@ def entries_read(engine: RedisEngine) -> list[int]:
     """Return what will hold how many entries each look at an outbox read."""
     read: list[int] = []
     told: Any = engine.commands
-    call, look = told.call, told.look
+    call, look = told.call, told.read
 
     def also_call(*command: Any) -> Any:
         reply = call(*command)
@@ -258,7 +258,7 @@ def entries_read(engine: RedisEngine) -> list[int]:
         )
         return replies
 
-    told.call, told.look = also_call, also_look
+    told.call, told.read = also_call, also_look
     return read
 
 
@@ -290,7 +290,7 @@ def test_a_new_msg_id_does_not_read_what_is_on_its_way(box, inside):
         again = [one._replace(id=new_job_id()) if one.msg_id else one for one in named]
         assert engine.known(again) == [one.id for one in named]
         assert engine.enqueue(again, {}) == [one.id for one in named]
-        assert 0 < max(read) <= outbox._LOOKS
+        assert 0 < max(read) <= outbox._LOOKUP_BATCH
         with pytest.raises(DuplicateJobError, match="own3"):
             put(engine, "b", id="own3", given_id=True)
     # It is for others to move.
@@ -307,7 +307,7 @@ def test_names_that_come_up_when_they_have_ended_and_are_on_their_way(box):
         ended.extend(end_named(other, 30))
         return run()
 
-    for script, more in (("enqueue", 0), ("admit", 300)):
+    for script, more in (("enqueue", 0), ("bulk_store", 300)):
         ended.clear()
         once(engine, script, meanwhile)
         new = [job("b", msg_id=f"m{number}") for number in range(10)]
@@ -329,13 +329,13 @@ def forget_all(box: Box) -> None:
 
 @pytest.mark.parametrize("inside", [False, True])
 def test_a_requeue_reads_a_long_outbox_some_at_a_time(box, monkeypatch, inside):
-    monkeypatch.setattr(outbox, "MOVE", 7)
+    monkeypatch.setattr(outbox, "ARCHIVE_BATCH", 7)
     engine = box.engine()
     ids = dead(engine, 30)
     assert engine.requeue(ids[:20]) == ids[:20]
     for one in take(engine, 20):
         assert end(engine, one, FAIL, reason="second")
-    dies_before(engine, "moved")
+    dies_before(engine, "trim_outbox")
     with pytest.raises(Dies):
         engine.archive()
     read = entries_read(engine)
@@ -397,7 +397,7 @@ def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
 ):
     engine, other = box.engine(), box.engine()
     ids = dead(engine)
-    forget, calls = History.forget_dead, []
+    forget, calls = History.delete_failed, []
 
     def undone_once(*args: Any) -> None:
         calls.append(args)
@@ -407,7 +407,7 @@ def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
             raise Conflict("others were quicker")
         forget(*args)
 
-    monkeypatch.setattr(History, "forget_dead", undone_once)
+    monkeypatch.setattr(History, "delete_failed", undone_once)
     assert engine.requeue() == ids
     assert len(calls) == 2
     engine.archive()
@@ -426,7 +426,7 @@ def test_letters_with_a_later_death_on_its_way_hold_up_no_others(box, monkeypatc
         raise Dies
 
     with monkeypatch.context() as patch, pytest.raises(Dies):
-        patch.setattr(History, "forget_dead", die)
+        patch.setattr(History, "delete_failed", die)
         engine.requeue(haunted)
     assert all(engine.finish([outcome(FAIL, one, reason="second") for one in take(engine, 250)]))
     with transaction.atomic(using=box.database):
@@ -442,7 +442,7 @@ def test_a_death_that_was_written_and_is_still_on_the_outbox_comes_back_once(box
     ids = put(engine, *"aaa")
     for one in take(engine, 3):
         assert end(engine, one, FAIL)
-    dies_before(engine, "moved")
+    dies_before(engine, "trim_outbox")
     with pytest.raises(Dies):
         engine.archive()
     assert engine.requeue(ids[:1]) == ids[:1]
