@@ -1,4 +1,4 @@
-"""The admin and ``/metrics`` over a large history, and requeueing all that failed."""
+"""Benchmark the admin, ``/metrics`` and a bulk requeue with a large history."""
 
 from __future__ import annotations
 
@@ -8,20 +8,19 @@ from typing import Any
 from benchmarks.agents import Agent
 from benchmarks.measuring import Bench, Figure, Target
 
-MOST_QUERIES, MOST_MS = 15, 1000
-"""Of a page of the admin."""
+MAX_QUERIES, MAX_MS = 15, 1000
+"""The limits for an admin page."""
 
-MOST_KB, MOST_SCRAPE_MS = 300, 300
+MAX_KB, MAX_SCRAPE_MS = 300, 300
 
-MOST_POST_SECONDS = 30
-"""After which gunicorn, unless told otherwise, kills the process that answers."""
+MAX_POST_SECONDS = 30
+"""gunicorn's default timeout."""
 
 QUEUES = ("uploads", "emails", "reports", "exports")
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """Measure every page of the admin, the metrics, and a run over all dead letters."""
-    # No lease is to run out meanwhile.
+    # Leases must outlast the benchmark.
     queue: dict[str, Any] = {"COMPLETED_RETENTION": None, "LEASE_SECONDS": 6 * 3600}
     rounds = 1 if bench.quick else 3
     if bench.redis is not None:
@@ -55,7 +54,7 @@ def _of_pages(kind: str, rows: Sequence[dict[str, Any]]) -> Iterator[Figure]:
         ours=f"{busiest['queries']}",
         other=busiest["page"],
         ratios=[busiest["queries"]],
-        target=Target(bound=MOST_QUERIES, at="most"),
+        target=Target(bound=MAX_QUERIES, at="most"),
     )
     yield Figure(
         database=kind,
@@ -63,26 +62,26 @@ def _of_pages(kind: str, rows: Sequence[dict[str, Any]]) -> Iterator[Figure]:
         ours=f"{slowest['ms']:,.0f} ms",
         other=f"{slowest['best']:,.0f} at best, {slowest['page']}",
         ratios=[slowest["ms"]],
-        target=Target(bound=MOST_MS, at="most"),
+        target=Target(bound=MAX_MS, at="most"),
     )
 
 
 def _of_metrics(kind: str, tenants: int, found: dict[str, Any]) -> Iterator[Figure]:
-    what = f"/metrics, {tenants} tenants told apart"
+    what = f"/metrics, {tenants} tenant series"
     yield Figure(
         database=kind,
         what=what,
         ours=f"{found['ms']:,.0f} ms",
         other=f"{found['best']:,.0f} at best, {found['samples']:,} samples",
         ratios=[found["ms"]],
-        target=Target(bound=MOST_SCRAPE_MS, at="most"),
+        target=Target(bound=MAX_SCRAPE_MS, at="most"),
     )
     yield Figure(
         database=kind,
         what=what,
         ours=f"{found['bytes'] / 1000:,.1f} kB",
         ratios=[found["bytes"] / 1000],
-        target=Target(bound=MOST_KB, at="most"),
+        target=Target(bound=MAX_KB, at="most"),
     )
 
 
@@ -95,11 +94,11 @@ def _of_run(kind: str, found: dict[str, Any]) -> Iterator[Figure]:
         )
     yield Figure(
         database=kind,
-        what=f"requeue all of {found['letters']:,}: slowest POST",
+        what=f"requeue all of {found['failed']:,}: slowest POST",
         ours=f"{found['slowest_ms']:,.0f} ms",
         other=f"{found['posts']} POSTs, {found['seconds']:,.1f} s in all",
         ratios=[found["slowest_ms"] / 1000],
-        target=Target(bound=MOST_POST_SECONDS, at="most"),
+        target=Target(bound=MAX_POST_SECONDS, at="most"),
     )
     apart = max(one["apart"] for one in found["fairness"].values())
     yield Figure(
@@ -120,12 +119,12 @@ def _table(rows: Sequence[dict[str, Any]]) -> str:
 
 
 def _verdict(row: dict[str, Any]) -> str:
-    """Return by how much a page is beyond a limit, and what it asked of the database."""
+    """Return how far a page exceeds its limits, and the queries responsible."""
     excess = []
-    if row["queries"] > MOST_QUERIES:
+    if row["queries"] > MAX_QUERIES:
         queries = "".join(f"\n      {n} × {sql}" for sql, n in row["sql"].items())
-        excess.append(f"{row['queries'] - MOST_QUERIES} queries too many:{queries}")
-    if row["ms"] > MOST_MS:
+        excess.append(f"{row['queries'] - MAX_QUERIES} queries too many:{queries}")
+    if row["ms"] > MAX_MS:
         slow = "".join(f"\n      {ms:,.0f} ms: {sql}" for ms, sql in row["slow"])
-        excess.append(f"{row['ms'] - MOST_MS:,.0f} ms too long:{slow}")
+        excess.append(f"{row['ms'] - MAX_MS:,.0f} ms too long:{slow}")
     return "\n    ".join(excess) or "OK"

@@ -1,6 +1,6 @@
 """A database router, for queues whose ``DATABASE`` is not the project's default one.
 
-One SQLite file per queue, for example, so that no queue waits for another one's writes::
+For example, with one SQLite file per queue, queues don't wait for each other's writes::
 
     DATABASES = {
         "default": {...},
@@ -11,9 +11,9 @@ One SQLite file per queue, for example, so that no queue waits for another one's
     VTRR = {"QUEUES": {"mails": {"DATABASE": "mails"}, "uploads": {"DATABASE": "uploads"}}}
 
 Then ``manage.py migrate --database=mails`` and ``--database=uploads`` create the tables, and
-plain ``migrate`` does not. Django writes down in each database what it has migrated there,
-with or without tables: a queue that moves to a database later needs them made by hand,
-``migrate vtrr_django zero --database=NAME`` and ``migrate --database=NAME``.
+plain ``migrate`` does not. Django records migrations as applied even where it skips the tables. To
+move a queue to such a database later, run ``migrate vtrr_django zero --database=NAME`` and then
+``migrate --database=NAME``.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ FILE_ALIAS_PREFIX = "vtrr:"
 
 
 class VTRRRouter:
-    """Keeps this app's tables in the databases of the queues; has no opinion on other apps."""
+    """Route this app's models to the queues' databases. Other apps are not affected."""
 
     def db_for_read(self, model: type[Model], **hints: Any) -> str | None:
         """Return the database of the queues, when they share one."""
@@ -54,7 +54,7 @@ class VTRRRouter:
         return db.startswith(FILE_ALIAS_PREFIX) or db in queue_databases()
 
     def _only_database(self, model: type[Model]) -> str | None:
-        # With several, Django goes on to the database a row came from, then to "default".
+        # With several, Django falls back to the instance's database, then to "default".
         if model._meta.app_label != APP_LABEL:
             return None
         databases = queue_databases()
@@ -62,9 +62,5 @@ class VTRRRouter:
 
 
 def queue_databases() -> set[str]:
-    """Return the ``DATABASES`` aliases that queues use.
-
-    Raises:
-        ConfigurationError: ``settings.VTRR`` is wrong.
-    """
+    """Return the ``DATABASES`` aliases that queues use."""
     return {config.database for config in get_settings().queues.values()}

@@ -14,7 +14,7 @@ from django.urls import reverse
 from tests.admin.html import Page, numbers
 from tests.contract.jobs import put
 from vtrr_django import Queue
-from vtrr_django.admin.links import quoted
+from vtrr_django.admin.links import quote_job_id
 from vtrr_django.models import CompletedJob, FailedJob, Job, WorkerSighting
 
 QUEUES = "/admin/vtrr_django/queuestate/"
@@ -42,25 +42,25 @@ QUEUE_ACTIONS = {
 
 # The internal names that the limits fixture overrides.
 LIMITS = {
-    "filter_choices": "vtrr_django.admin.history_filters.MOST_CHOICES",
-    "bulk_batch": "vtrr_django.admin.bulk_step.CHUNK",
-    "bulk_seconds": "vtrr_django.admin.bulk_step.SECONDS",
-    "bulk_rows_scanned": "vtrr_django.admin.bulk_step.SPAN",
-    "bulk_poll_interval": "vtrr_django.admin.bulk_step._LOOK",
-    "bulk_lock_timeout": "vtrr_django.admin.bulk_step.PATIENCE",
-    "confirmation_max_age": "vtrr_django.admin.bulk.LASTS",
-    "autostart_max_age": "vtrr_django.admin.bulk_page._JUST",
-    "history_per_page": "vtrr_django.admin.history.HistoryAdmin.list_per_page",
-    "history_listed": "vtrr_django.admin.history_window.MOST_LISTED",
-    "history_scanned": "vtrr_django.admin.history_window.MOST_READ",
-    "history_looked_up": "vtrr_django.admin.history_window.MOST_LOOKED_UP",
-    "history_queues_merged": "vtrr_django.admin.history_window.MOST_MERGED",
-    "history_queues": "vtrr_django.admin.history_names.MOST_QUEUES",
-    "requeue_batch": "vtrr_django.admin.queue_actions.REQUEUE_BATCH",
-    "requeue_seconds": "vtrr_django.admin.queue_actions.REQUEUE_SECONDS",
-    "requeue_clock": "vtrr_django.admin.queue_actions.monotonic",
-    "tenants": "vtrr_django.admin.queue_pages.MOST",
-    "workers": "vtrr_django.admin.queue_pages.SHOWN_WORKERS",
+    "filter_choices": "vtrr_django.admin.history.filters.MAX_CHOICES",
+    "bulk_batch": "vtrr_django.admin.bulk.batches.BATCH_SIZE",
+    "bulk_seconds": "vtrr_django.admin.bulk.batches.REQUEST_SECONDS",
+    "bulk_rows_scanned": "vtrr_django.admin.bulk.batches.MAX_ROWS_SCANNED",
+    "bulk_poll_interval": "vtrr_django.admin.bulk.batches.POLL_INTERVAL",
+    "bulk_lock_timeout": "vtrr_django.admin.bulk.batches.LOCK_TIMEOUT",
+    "confirmation_max_age": "vtrr_django.admin.bulk.confirmation.MAX_AGE",
+    "autostart_max_age": "vtrr_django.admin.bulk.views.AUTOSTART_MAX_AGE",
+    "history_per_page": "vtrr_django.admin.history.model_admin.HistoryAdmin.list_per_page",
+    "history_listed": "vtrr_django.admin.history.pagination.WINDOW_SIZE",
+    "history_scanned": "vtrr_django.admin.history.pagination.MAX_SCANNED",
+    "history_looked_up": "vtrr_django.admin.history.pagination.MAX_LOOKED_UP",
+    "history_queues_merged": "vtrr_django.admin.history.pagination.MAX_MERGED",
+    "history_queues": "vtrr_django.admin.history_queries.MAX_QUEUES",
+    "requeue_batch": "vtrr_django.admin.queues.actions.REQUEUE_BATCH",
+    "requeue_seconds": "vtrr_django.admin.queues.actions.REQUEUE_SECONDS",
+    "requeue_clock": "vtrr_django.admin.queues.actions.monotonic",
+    "tenants": "vtrr_django.admin.queues.queue_detail.MAX_TENANTS",
+    "workers": "vtrr_django.admin.queues.queue_detail.MAX_WORKERS",
     "redis_scan_pages": "vtrr_django.engines.redis.orphans._PAGES",
 }
 
@@ -89,7 +89,7 @@ def action_url(queue, action):
 
 
 def job_url(queue, job_id):
-    return queue_url(queue, "job", quoted(job_id))
+    return queue_url(queue, "job", quote_job_id(job_id))
 
 
 def history_url(row, page="change"):

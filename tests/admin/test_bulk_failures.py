@@ -240,7 +240,7 @@ def test_second_tab_waits_for_the_first(queue, root, in_new_tab, monkeypatch, ac
         first = in_new_tab(url)
         assert blocked.wait(PATIENCE)
         clock = Mock(wraps=time)
-        monkeypatch.setattr("vtrr_django.admin.bulk_step.time", clock)
+        monkeypatch.setattr("vtrr_django.admin.bulk.batches.time", clock)
         second = in_new_tab(url)
         until(lambda: clock.sleep.call_count > 5 or second.done(), "the second tab to wait")
         assert not second.done()

@@ -1,5 +1,7 @@
 """Running a bulk action batch by batch: its progress page, result and log entries."""
 
+from datetime import timedelta
+
 import pytest
 from django.contrib.admin.models import LogEntry
 from django.core import signing
@@ -33,6 +35,7 @@ from tests.admin.html import numbers
 from tests.contract.jobs import put
 from vtrr_django import get_queue
 from vtrr_django.models import (
+    BulkAction,
     CompletedJob,
     Job,
 )
@@ -203,7 +206,7 @@ def test_page_of_a_finished_action_shows_the_result(alias, root):
 
 def test_page_continues_automatically_only_right_after_a_click(alias, root, limits):
     def autostarts(client, url):
-        return "data-goes" in get_page(client, url).one("#vtrr-run").attrs
+        return "data-autostart" in get_page(client, url).one("#vtrr-run").attrs
 
     add_failed(alias, "one", 7)
     earlier, latest = start(root, "copy").url, start(root, "copy").url
@@ -301,33 +304,49 @@ def test_action_on_one_job_is_in_that_jobs_log(alias, root):
 
     assert row.id in text
     assert entry.change_message in text
-    assert "{" not in text, "The stored progress must be hidden."
 
 
-# These tests depend on the progress being stored in the admin's log.
-
-
-def test_corrupt_progress_is_rejected(alias, root):
+def test_action_survives_a_new_secret_key_and_a_cleared_log(alias, root, settings):
     add_failed(alias, "one", 3)
-    url = start(root, "discard").url
-    original = log_entry().change_message
-    signed = original.rpartition("[run ")[2].split(" ")[1]
-    wrong_salt = signing.dumps({"action": "discard"}, salt="other")
+    response = start(root, "discard")
+    LogEntry.objects.all().delete()
+    settings.SECRET_KEY = "another key"
 
-    for text in ("[run ", "[run x", "[run x y {}]", original.replace(signed, wrong_salt)):
-        LogEntry.objects.update(change_message=text)
-        assert error_message(root.post(url))
-        assert root.get(url).url == FAILED
-    assert len(failed_ids()) == 1
+    assert messages(finish(log_in(root.user), response)) == [("success", 3)]
+
+
+def test_starting_an_action_prunes_old_ones(alias, root):
+    add_failed(alias, "one", 5)
+    old, recent = start(root, "copy"), start(root, "copy")
+    for row, days in zip(BulkAction.objects.order_by("log_entry"), (91, 89), strict=True):
+        row.updated_at -= timedelta(days=days)
+        row.save()
+
+    start(root, "copy")
+
+    assert messages(root.post(old.url)) == [("error", 5, 2)]
+    assert messages(finish(root, recent)) == [("success", 5)]
+
+
+@pytest.mark.service("postgres")
+@pytest.mark.django_db(databases=["default", "postgres"])
+def test_progress_is_stored_with_the_jobs_and_ignores_other_outages(settings, root):
+    settings.DATABASE_ROUTERS = ["vtrr_django.routers.VTRRRouter"]
+    settings.VTRR = {"QUEUES": {"lost": {"DATABASE": "nowhere"}, "one": {"DATABASE": "postgres"}}}
+    add_failed("postgres", "one", 3)
+
+    assert run(root, "requeue", "?queue=one") == [("success", 3)]
+    assert [BulkAction.objects.using(db).count() for db in ("default", "postgres")] == [0, 1]
+    assert "nowhere" in root.post(f"{RUN}0/", headers=JSON).json()["trouble"]
 
 
 def test_action_ends_if_its_progress_is_deleted(alias, root, monkeypatch):
-    def delete_log(original, job_ids, call):
-        LogEntry.objects.all().delete()
+    def delete_progress(original, job_ids, call):
+        BulkAction.objects.all().delete()
         return original(job_ids)
 
     add_failed(alias, "one", 3)
-    intercept(monkeypatch, "copy", delete_log)
+    intercept(monkeypatch, "copy", delete_progress)
 
     response = start(root, "copy")
 

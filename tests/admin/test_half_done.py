@@ -16,7 +16,7 @@ from tests.admin.helpers import (
 from tests.admin.html import numbers
 from tests.contract.jobs import put
 from vtrr_django import Queue
-from vtrr_django.admin import queue_actions
+from vtrr_django.admin.queues import actions
 from vtrr_django.engines.redis import engine as redis
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
@@ -148,7 +148,7 @@ def test_saved_setting_is_logged_despite_an_error(queue, root, monkeypatch, acti
 
 def test_requeue_succeeds_even_if_counting_the_rest_fails(queue, root, monkeypatch):
     fail_jobs(queue, 3)
-    fail_at(monkeypatch, queue_actions, "_failed", 2)
+    fail_at(monkeypatch, actions, "_count_failed", 2)
 
     assert messages(root.post(action_url(queue, "requeue"))) == [("success", 3)]
     assert numbers(*logged()) == [3]

@@ -257,7 +257,7 @@ def test_date_hierarchy_covers_the_range_of_the_history(alias, root):
     assert list(days)[1:] == [f"February {n}" for n in range(1, 29)]
     back = links(days["February 27"])["\u2039 February 2026"]
     assert back == "?failed_at__month=2&failed_at__year=2026&q=acme"
-    assert list(links("?queue=two")) == ["March 5"]
+    assert list(links("?queue=two")) == ["\u2039 2026", "March 5"]
     assert links("?queue=unknown") == {}
 
 

@@ -78,7 +78,7 @@ def test_job_page_follows_a_job_through_its_states(queue, root):
 
     ready = get_page(root, url)
     assert values(ready)[:3] == [job_id, "tests.task", "acme"]
-    assert values(ready)[-5:] == ["7", "3", "0", "0", "m-1"]
+    assert values(ready)[-5:] == ["m-1", "3", "7", "0", "0"]
     assert json.loads(ready.one("pre").text) == json.loads(payload)
     assert not ready.select(".vtrr-scroll"), "There are no attempts or relatives to list."
 

@@ -36,8 +36,8 @@ from vtrr_django.admin import markup
     ],
 )
 def test_all_of_a_name_is_to_be_seen(given, shown):
-    assert markup.visible(given) == shown
-    assert markup.spoken(given) == f"\u2068{shown}\u2069"
+    assert markup.escape_invisible(given) == shown
+    assert markup.plain_name(given) == f"\u2068{shown}\u2069"
 
 
 def test_an_escape_is_told_from_a_name_that_looks_like_one():

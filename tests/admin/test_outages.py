@@ -182,7 +182,7 @@ def test_confirmation_works_again_after_an_outage(alias, broken, root, select_al
     data = confirmation(root, "discard", "?queue=one", None if select_all else rows)
 
     with override_settings(VTRR={"QUEUES": {"one": {"DATABASE": broken}}}):
-        assert broken in parse(root.post(RUN, data, follow=True), 200 if select_all else 503).text
+        assert broken in parse(root.post(RUN, data, follow=True), 503).text
 
     assert failed_ids() == ids(rows)
     assert messages(root.post(RUN, data)) == [("success", 1)]

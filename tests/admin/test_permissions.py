@@ -37,7 +37,7 @@ from tests.admin.helpers import (
     start,
 )
 from tests.contract.jobs import put
-from vtrr_django.admin.queue_actions import VERBS
+from vtrr_django.admin.queues.actions import ACTION_PERMISSIONS
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,
@@ -100,7 +100,7 @@ def test_even_superusers_cannot_add_change_or_delete_rows(alias, root):
 
 
 def test_every_queue_action_is_tested():
-    assert set(QUEUE_ACTIONS) == {*VERBS, "purge"}
+    assert set(QUEUE_ACTIONS) == {*ACTION_PERMISSIONS, "purge"}
 
 
 @pytest.mark.parametrize(("action", "permission"), QUEUE_ACTIONS.items())

@@ -7,10 +7,10 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.admin.html import Page, numbers
-from vtrr_django.admin import charts, plots
-from vtrr_django.admin.plots import Bar, Series
+from vtrr_django.admin.plots import Bar, Plot, Series
+from vtrr_django.admin.queues import charts
+from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.admin.tenants import Row
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.stats.reader import REST, Minute, Tenant
@@ -44,13 +44,13 @@ def waits(*seconds: float) -> Histogram:
     return histogram
 
 
-def row(key: str, seconds: float, total: float, due: float) -> Row:
-    return Row(
+def row(key: str, seconds: float, total: float, fair_share: float) -> TenantRow:
+    return TenantRow(
         stats=PartitionStats(partition_key=key),
-        past=Tenant(worker_seconds=seconds),
+        last_hour=Tenant(worker_seconds=seconds),
         now=None,
         used=seconds / total,
-        due=due,
+        fair_share=fair_share,
     )
 
 
@@ -63,11 +63,11 @@ def test_columns_are_stacked_to_scale():
         Series(label="two", values=[3, 0, None], css="b"),
     ]
 
-    plot = plots.columns("p", "Title", "Words", ["0:00", "0:01", "0:02"], series)
+    plot = Plot("p", "Title", "Words").columns(["0:00", "0:01", "0:02"], series)
 
     drawn = [one for one in rects(plot.svg) if one[0] != "vtrr-hit"]
     assert drawn == [("a", 1, 90, 8, 30), ("b", 1, 0, 8, 90), ("a", 11, 60, 8, 60)]
-    assert (plot.top, plot.first, plot.last) == ("4 jobs", "0:00", "0:02")
+    assert plot.top == "4 jobs"
     assert plot.rows == [["0:00", "1", "3"], ["0:01", "2", "0"], ["0:02", "–", "–"]]
     assert [numbers(text) for text in Page(plot.svg).texts("g title")][::2] == [[1, 3], []]
 
@@ -75,18 +75,18 @@ def test_columns_are_stacked_to_scale():
 def test_few_are_seen_beside_many():
     series = [Series(label="one", values=[1, 1_000_000], css="a")]
 
-    plot = plots.columns("p", "Title", "Words", ["0:00", "0:01"], series)
+    plot = Plot("p", "Title", "Words").columns(["0:00", "0:01"], series)
 
     assert [one[4] for one in rects(plot.svg) if one[0] == "a"] == [1, 120]
 
 
 def test_lying_bars_have_an_inner_part_and_a_mark():
     bars = [
-        Bar(label="one", value=4, inner=1, text="1 / 4", cells=["1", "4"]),
-        Bar(label="two", value=2, mark=3, text="2 / 3", cells=["2", "3"]),
+        Bar(label="one", value=4, inner=1, cells=["1", "4"]),
+        Bar(label="two", value=2, mark=3, cells=["2", "3"]),
     ]
 
-    plot = plots.lying("p", "Title", "Words", bars, ["name", "a", "b"])
+    plot = Plot("p", "Title", "Words").bars(bars)
 
     assert [(x, y, width) for _, x, y, width, _ in rects(plot.svg)] == [
         (0, 5, 100),
@@ -102,7 +102,7 @@ def test_lying_bars_have_an_inner_part_and_a_mark():
 def test_a_drawing_says_what_it_is_to_those_who_do_not_see_it(hostile):
     series = [Series(label=hostile, values=[1], css="a")]
 
-    svg = plots.columns("p", f"Title {hostile}", f"Words {hostile}", ["0:00"], series).svg
+    svg = Plot("p", f"Title {hostile}", f"Words {hostile}").columns(["0:00"], series).svg
     page = Page(svg)
 
     assert page.unsafe == []
@@ -116,62 +116,62 @@ def test_a_drawing_says_what_it_is_to_those_who_do_not_see_it(hostile):
 
 def test_nothing_is_drawn_where_there_is_nothing():
     nothing = [Series(label="a", values=[0, None], css="a")]
-    assert plots.columns("p", "T", "D", ["a", "b"], nothing).empty
-    assert plots.columns("p", "T", "D", [], []).empty
-    assert plots.lying("p", "T", "D", [], []).empty
-    assert charts.throughput([]).empty
-    assert charts.waiting([], TenantNames()).empty
-    assert charts.waits({}, TenantNames()).empty
-    assert charts.work([], {}, TenantNames()).empty
-    assert rects(plots.spark("p", "T", "D", nothing)) == []
+    assert not Plot("p", "T", "D").columns(["a", "b"], nothing).svg
+    assert not Plot("p", "T", "D").columns([], []).svg
+    assert not Plot("p", "T", "D").bars([]).svg
+    assert not charts.throughput([]).svg
+    assert not charts.backlog([], TenantNames()).svg
+    assert not charts.wait_time({}, TenantNames()).svg
+    assert not charts.worker_time([], {}, TenantNames()).svg
+    assert rects(Plot("p", "T", "D").sparkline(nothing)) == []
 
 
 # -- what is drawn -----------------------------------------------------------------
 
 
 def test_the_longest_lines_have_a_colour_and_the_rest_is_together():
-    lines = {f"t{n}": 100 - n for n in range(charts.LINES)} | {"small": 1, "-": 5}
+    lines = {f"t{n}": 100 - n for n in range(charts.MAX_SERIES)} | {"small": 1, "-": 5}
 
-    plot = charts.waiting(minutes(lines, None, {"t0": 7}), TenantNames())
+    plot = charts.backlog(minutes(lines, None, {"t0": 7}), TenantNames())
 
-    assert [str(head).count("bdi") for head in plot.heads] == [0] + [2] * (charts.LINES + 1)
+    assert [str(head).count("bdi") for head in plot.headers] == [0] + [2] * (charts.MAX_SERIES + 1)
     first, gap, last = plot.rows
-    assert first[1:] == [*(str(100 - n) for n in range(charts.LINES)), "6"]
+    assert first[1:] == [*(str(100 - n) for n in range(charts.MAX_SERIES)), "6"]
     assert set(gap[1:]) == {"–"}
-    assert last[1:] == ["7", *["0"] * charts.LINES]
-    assert len({css for css, _ in plot.legend}) == charts.LINES + 1
+    assert last[1:] == ["7", *["0"] * charts.MAX_SERIES]
+    assert len({css for css, _ in plot.legend}) == charts.MAX_SERIES + 1
 
 
 def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
     others = {f"o{n}": 50 for n in range(TOP_BACKLOGS)}
     known = {"acme": 9_000}
 
-    plot = charts.waiting(minutes(known, others | {"-": 40}, known | {"-": 0}), TenantNames())
+    plot = charts.backlog(minutes(known, others | {"-": 40}, known | {"-": 0}), TenantNames())
 
-    assert Page(str(plot.heads[1])).text == "acme"
+    assert Page(str(plot.headers[1])).text == "acme"
     first, full, last = plot.rows
     assert (first[1], full[1], last[1]) == ("9,000", "–", "9,000")
-    assert full[-1] == str(50 * (TOP_BACKLOGS - charts.LINES + 1) + 40)
+    assert full[-1] == str(50 * (TOP_BACKLOGS - charts.MAX_SERIES + 1) + 40)
 
 
 def test_those_who_waited_longest_have_the_bars():
-    past = {f"t{n:02}": Tenant(waits=waits(*[2.0**n / 100] * 9)) for n in range(15)}
-    past[REST] = Tenant(waits=waits(1000))
-    past["never"] = Tenant()
+    last_hour = {f"t{n:02}": Tenant(waits=waits(*[2.0**n / 100] * 9)) for n in range(15)}
+    last_hour[REST] = Tenant(waits=waits(1000))
+    last_hour["never"] = Tenant()
 
-    plot = charts.waits(past, TenantNames())
+    plot = charts.wait_time(last_hour, TenantNames())
 
     names = [Page(str(row[0])).text for row in plot.rows]
-    assert names[0] not in past, "The combined bar has a label of its own."
+    assert names[0] not in last_hour, "The combined bar has a label of its own."
     assert names[1:] == [f"t{n:02}" for n in range(14, 5, -1)]
     assert plot.rows[1][3] == "9"
 
 
 def test_worker_time_is_set_against_what_is_due():
     rows = [row("a", 60, 100, 0.25), row("b", 30, 100, 0.75)]
-    past = {"a": Tenant(worker_seconds=60), "b": Tenant(worker_seconds=30)}
+    last_hour = {"a": Tenant(worker_seconds=60), "b": Tenant(worker_seconds=30)}
 
-    plot = charts.work(rows, past | {REST: Tenant(worker_seconds=10)}, TenantNames())
+    plot = charts.worker_time(rows, last_hour | {REST: Tenant(worker_seconds=10)}, TenantNames())
 
     assert [numbers(" ".join(r[1:])) for r in plot.rows] == [[60, 25, 60], [30, 75, 30], [10, 10]]
     assert len(Page(plot.svg).select("line")) == 2, "what all others are due is not known"
@@ -180,16 +180,16 @@ def test_worker_time_is_set_against_what_is_due():
 def test_beyond_the_bars_the_rest_is_together():
     rows = [row(f"t{n:02}", 5, 100, 0.05) for n in range(20)]
 
-    plot = charts.work(rows, {one.key: one.past for one in rows}, TenantNames())
+    plot = charts.worker_time(rows, {one.key: one.last_hour for one in rows}, TenantNames())
 
-    assert [numbers(r[1]) for r in plot.rows] == [[5]] * charts.BARS + [[50]]
+    assert [numbers(r[1]) for r in plot.rows] == [[5]] * charts.MAX_BARS + [[50]]
     assert numbers(plot.rows[-1][2]) == [50]
 
 
 def test_a_small_plot_tells_its_sums():
     ended = [Minute(at=START, completed=3, failed=1), Minute(at=START, completed=2)]
 
-    svg = charts.small_throughput("p", ended)
+    svg = charts.throughput_sparkline("p", ended)
 
     assert numbers(Page(svg).one("desc").text) == [5, 1, 4]
     assert [one[0] for one in rects(svg)] == ["vtrr-s1", "vtrr-bad", "vtrr-s1"]

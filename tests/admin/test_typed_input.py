@@ -14,7 +14,7 @@ from tests.admin.helpers import (
     tenant_stats,
 )
 from tests.contract.jobs import put
-from vtrr_django.admin.markup import spoken
+from vtrr_django.admin.markup import plain_name
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -56,7 +56,7 @@ def test_mistyped_tenant_key(queue, root):
         queue_url(queue, "partition", key="acme "),
         queue_url(queue, "jobs", "ready", partition="acem"),
     ):
-        assert f"Did you mean “{spoken('acme')}”?" in get_page(root, url).html
+        assert f"Did you mean “{plain_name('acme')}”?" in get_page(root, url).html
     known = get_page(root, queue_url(queue, "jobs", "leased", partition="acme"))
     assert not known.select(".vtrr-note")
 

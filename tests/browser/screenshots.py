@@ -71,7 +71,7 @@ def _take(pictures: dict[str, Any], folder: Path, redis: OwnRedis, scratch: Path
     vtrr = _prepare(redis, scratch)
     from django.contrib.auth.models import User
 
-    from tests.browser import addresses, chromium, demonstration
+    from tests.browser import chromium, demonstration, urls
     from tests.browser.board import Board
     from tests.browser.pages import Browser
     from tests.browser.site_process import Site
@@ -81,14 +81,14 @@ def _take(pictures: dict[str, Any], folder: Path, redis: OwnRedis, scratch: Path
     try:
         browser = Browser(driver, site)
         browser.sign_in(User.objects.create_superuser("ada"))
-        browser.open(addresses.QUEUES)
+        browser.open(urls.QUEUES)
         browser.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'false')")
         for name, (path, scheme, width, height) in pictures.items():
             browser.resize(width)
             browser.prefer(scheme)
             demonstration.refresh()
             browser.driver.get("about:blank")
-            browser.open(addresses.QUEUES + path)
+            browser.open(urls.QUEUES + path)
             if path.startswith(DASHBOARD):
                 Board(browser).wait_until_shown()
             _save(folder / f"{name}.png", _picture(browser, width, height))

@@ -3,9 +3,9 @@
 import pytest
 
 from tests.admin.helpers import all_urls, fill
-from tests.browser import addresses
+from tests.browser import urls
+from tests.browser.accessibility import PHONE, assert_accessible, is_too_wide
 from tests.browser.data import HOSTILE, IDS, LONG_NAME, fill_with_hostile, put
-from tests.browser.looking import PHONE, assert_accessible, is_too_wide
 from vtrr_django.models import CompletedJob, FailedJob
 
 
@@ -23,7 +23,7 @@ def test_every_page_is_accessible(boss, queue):
 
 def test_growing_backlog_is_purged_with_the_keyboard(boss, queue):
     put(queue, "acme")
-    boss.open(addresses.queue(queue.name, "purge"))
+    boss.open(urls.queue(queue.name, "purge"))
     put(queue, "acme")
     boss.follow(".vtrr-danger")
     assert_accessible(boss)
@@ -49,11 +49,11 @@ def test_untrusted_names_are_text_and_fit_on_a_phone(boss, queue):
 
     for url in [
         *all_urls(queue),
-        *(addresses.queue(queue.name, page, key=LONG_NAME) for page in ("partition", "purge")),
-        addresses.queue(queue.name, "jobs", "ready", partition=LONG_NAME),
-        addresses.job(queue.name, widest),
-        *(f"{addresses.FAILED}{queue.name}:{widest}/{page}/" for page in ("change", "history")),
-        f"{addresses.FAILED}?task={LONG_NAME}&partition={LONG_NAME}",
+        *(urls.queue(queue.name, page, key=LONG_NAME) for page in ("partition", "purge")),
+        urls.queue(queue.name, "jobs", "ready", partition=LONG_NAME),
+        urls.job(queue.name, widest),
+        *(f"{urls.FAILED}{queue.name}:{widest}/{page}/" for page in ("change", "history")),
+        f"{urls.FAILED}?task={LONG_NAME}&partition={LONG_NAME}",
     ]:
         boss.open(url)
         assert is_too_wide(boss) == "", url
@@ -80,9 +80,9 @@ def test_the_table_of_queues_fits_beside_the_sidebar(boss, queue, width):
     """With numbers as wide as those of a large site: the last column is not cut."""
     put(queue, "acme")
     boss.resize(width)
-    boss.open(addresses.QUEUES)
+    boss.open(urls.QUEUES)
     boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
-    boss.open(addresses.QUEUES)
+    boss.open(urls.QUEUES)
     assert boss.ask("return document.querySelector('#nav-sidebar').checkVisibility()")
 
     needed, there = boss.ask(_FILL)

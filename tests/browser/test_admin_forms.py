@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.browser import addresses
+from tests.browser import urls
 from tests.browser.data import fail, put, waiting
 from tests.browser.site.choices import BATCH
 from vtrr_django.models import FailedJob
@@ -10,7 +10,7 @@ from vtrr_django.models import FailedJob
 
 def test_one_checkbox_selects_all_jobs(boss, queue):
     put(queue, "acme", "globex")
-    boss.open(addresses.queue(queue.name, "jobs", "ready"))
+    boss.open(urls.queue(queue.name, "jobs", "ready"))
 
     boss.click("[data-vtrr-all]")
     boss.follow(".vtrr-danger")
@@ -23,7 +23,7 @@ def test_back_button_clears_selected_jobs(boss, queue, scripts):
     """A browser restores checkboxes by position, which would select a different job."""
     first, selected, last = put(queue, "acme", "acme", "acme")
     boss.run_scripts(scripts)
-    boss.open(addresses.queue(queue.name, "jobs", "ready"))
+    boss.open(urls.queue(queue.name, "jobs", "ready"))
     boss.click(f"[value='{selected}']")
     boss.follow(".vtrr-danger")
 
@@ -35,7 +35,7 @@ def test_back_button_clears_selected_jobs(boss, queue, scripts):
 
 def test_back_button_clears_selected_failed_jobs(boss, queue):
     _, newest = fail(queue, "acme", "acme")
-    boss.open(addresses.FAILED)
+    boss.open(urls.FAILED)
     boss.click("tr:first-child .action-select")
     boss.choose_action("discard")
     queue.discard([newest])
@@ -48,7 +48,7 @@ def test_back_button_clears_selected_failed_jobs(boss, queue):
 
 def test_search_and_settings_forms(boss, queue):
     put(queue, "acme", "globex")
-    boss.open(addresses.queue(queue.name))
+    boss.open(urls.queue(queue.name))
     boss.fill("#vtrr-q", "glo")
     boss.follow(".vtrr-search button")
     boss.follow("#partitions tbody th a")
@@ -58,7 +58,7 @@ def test_search_and_settings_forms(boss, queue):
         boss.follow(f"#vtrr-{field} + button")
     assert [(one.share, one.limit) for one in queue.partitions("globex")] == [(2.5, 3)]
 
-    boss.open(addresses.queue(queue.name, "jobs", "ready"))
+    boss.open(urls.queue(queue.name, "jobs", "ready"))
     boss.fill("#vtrr-partition", "acme")
     boss.follow(".vtrr-search button")
     assert boss.texts(".vtrr-name a") == ["acme"]
@@ -67,7 +67,7 @@ def test_search_and_settings_forms(boss, queue):
 def test_commas_in_numbers_reach_the_server(boss, queue):
     """Chromium drops a comma that is typed into <input type="number">."""
     queue.set_partition("acme", limit=4)
-    boss.open(addresses.queue(queue.name))
+    boss.open(urls.queue(queue.name))
     boss.follow("#partitions tbody th a")
 
     for field, typed, level in (
@@ -86,7 +86,7 @@ def started(boss, queue):
     """Start a bulk action of three batches without JavaScript, and return its page's path."""
     fail(queue, *["acme"] * 3 * BATCH)
     boss.run_scripts(False)
-    boss.open(addresses.FAILED)
+    boss.open(urls.FAILED)
     for checkbox in boss.all(".action-select"):
         checkbox.click()
     boss.choose_action("requeue")
@@ -100,7 +100,7 @@ def test_bulk_action_without_javascript(boss, queue, started):
 
     boss.follow("#vtrr-run-on")
     boss.follow("#vtrr-run-stop")
-    assert boss.path == addresses.FAILED
+    assert boss.path == urls.FAILED
 
     boss.leave(boss.driver.back)
     assert (boss.path, boss.all("#vtrr-run")) == (started, [])

@@ -176,11 +176,11 @@ def test_pause_and_resume(board, browser, queue):
     board.enter(queue.name)
     assert {row[0]: row[2] for row in board.rows("partitions")} == {"acme": "2", "globex": "1"}
 
-    for state in ("paused", "active"):
+    for state in ("paused", "no_workers"):
         assert queue.name in board.act("#pause")
         browser.wait_for(f"#state.{state}")
         assert queue.depth().paused == (state == "paused")
-    for state in ("paused", "active"):
+    for state in ("paused", "waiting"):
         assert "acme" in board.act("#partitions tr:first-child button")
         browser.wait_for(f"#partitions tr:first-child .{state}")
         assert [one.paused for one in queue.partitions()] == [state == "paused", False]

@@ -62,7 +62,7 @@ def test_nobody_looks_while_the_tab_is_hidden(board, browser, queue):
         const [later, ask] = [window.setTimeout, window.fetch];
         window.setTimeout = (...all) => { found.push("a look later"); return later(...all); };
         window.fetch = (...all) => { found.push("a look"); return ask(...all); };
-        looking.now().then(() => {
+        poller.now().then(() => {
           [window.setTimeout, window.fetch] = [later, ask];
           done(found);
         });

@@ -1,9 +1,9 @@
 """The queue page shows the largest backlogs without scrolling."""
 
 from tests.admin.helpers import fill
-from tests.browser import addresses
+from tests.browser import urls
+from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import put
-from tests.browser.looking import PHONE, is_too_wide
 from vtrr_django.models import WorkerSighting
 
 _BOXES = """
@@ -17,9 +17,9 @@ def test_largest_backlogs_are_on_the_first_screen(boss, queue):
     queue.pause("globex")
     WorkerSighting.objects.all().delete()
     boss.resize(1366, 650)  # What a browser's toolbars leave of a 1366x768 screen.
-    boss.open(addresses.QUEUES)
+    boss.open(urls.QUEUES)
     boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
-    boss.open(f"{addresses.QUEUES}{queue.name}/")
+    boss.open(f"{urls.QUEUES}{queue.name}/")
 
     assert len(boss.all(".vtrr-note")) == 3
     assert boss.texts("#partitions .vtrr-key") == ["(42)"]

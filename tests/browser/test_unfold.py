@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.browser import addresses
+from tests.browser import urls
+from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import LONG_NAME, complete, fail, put, waiting
-from tests.browser.looking import PHONE, is_too_wide
 from vtrr_django import get_queue
 
 
@@ -35,24 +35,24 @@ def test_every_page_renders_and_fits_on_a_phone(boss):
     wide, cut = {}, {}
     for page in (
         "/admin/",
-        addresses.QUEUES,
-        addresses.queue("orders"),
-        addresses.queue("orders", "partition", key=LONG_NAME),
-        addresses.queue("orders", "jobs", "ready"),
-        addresses.queue("orders", "purge", key=LONG_NAME),
-        addresses.job("orders", dead),
-        addresses.job("orders", done),
-        addresses.FAILED,
-        f"{addresses.FAILED}?queue=orders",
-        addresses.COMPLETED,
-        f"{addresses.FAILED}orders:{dead}/change/",
-        f"{addresses.FAILED}orders:{dead}/history/",
-        f"{addresses.COMPLETED}orders:{done}/change/",
+        urls.QUEUES,
+        urls.queue("orders"),
+        urls.queue("orders", "partition", key=LONG_NAME),
+        urls.queue("orders", "jobs", "ready"),
+        urls.queue("orders", "purge", key=LONG_NAME),
+        urls.job("orders", dead),
+        urls.job("orders", done),
+        urls.FAILED,
+        f"{urls.FAILED}?queue=orders",
+        urls.COMPLETED,
+        f"{urls.FAILED}orders:{dead}/change/",
+        f"{urls.FAILED}orders:{dead}/history/",
+        f"{urls.COMPLETED}orders:{done}/change/",
     ):
         boss.open(page)
         assert page == "/admin/" or "orders" in boss.text or dead in boss.text, page
         wide[page], cut[page] = is_too_wide(boss), boss.ask(_CUT)
-    boss.open(f"{addresses.FAILED}orders:{dead}/change/")
+    boss.open(f"{urls.FAILED}orders:{dead}/change/")
     boss.follow("button[value=copy]")
     wide["confirm"] = is_too_wide(boss)
 
@@ -62,16 +62,16 @@ def test_every_page_renders_and_fits_on_a_phone(boss):
 
 def test_buttons_work(boss, queue):
     put(queue, "acme", "globex")
-    boss.open(addresses.queue(queue.name))
+    boss.open(urls.queue(queue.name))
     boss.follow(".vtrr-bar [action$='/pause/'] button")
     assert queue.depth().paused
 
-    boss.open(addresses.queue(queue.name, "partition", key="acme"))
+    boss.open(urls.queue(queue.name, "partition", key="acme"))
     boss.fill("#vtrr-share", "3")
     boss.follow("#vtrr-share + button")
     assert [one.share for one in queue.partitions("acme")] == [3]
 
-    boss.open(addresses.queue(queue.name, "jobs", "ready"))
+    boss.open(urls.queue(queue.name, "jobs", "ready"))
     boss.click("[data-vtrr-all]")
     boss.follow(".vtrr-danger")
     assert waiting(queue) == []
@@ -79,7 +79,7 @@ def test_buttons_work(boss, queue):
 
 def test_failed_jobs_are_requeued(boss, queue):
     one, two = fail(queue, "acme", "globex")
-    boss.open(f"{addresses.FAILED}{queue.name}:{one}/change/")
+    boss.open(f"{urls.FAILED}{queue.name}:{one}/change/")
     boss.follow("button[value=requeue]")
     boss.follow(".vtrr-bulk button")
     assert [job.id for job in waiting(queue)] == [one]

@@ -35,7 +35,7 @@ def found(databases: list[str] | None = None) -> list[CheckMessage]:
     """Run the checks; with ``databases`` also the one that connects."""
     messages = run_checks(tags=["vtrr"])
     if databases is not None:
-        messages += vtrr_django.checks.check_database_versions(databases=databases)
+        messages += vtrr_django.checks.databases.check_database_versions(databases=databases)
     return sorted(messages, key=lambda one: str(one.id))
 
 

@@ -154,11 +154,11 @@ def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monke
     found = findings(queue)["outbox"]
     assert (found.status, found.facts["jobs"]) == ("ok", 2)
     with monkeypatch.context() as patch:
-        patch.setattr("vtrr_django.health.rules.MOST_ON_THEIR_WAY", 1)
+        patch.setattr("vtrr_django.health.check.MAX_OUTBOX_JOBS", 1)
         assert findings(queue)["outbox"].status == "warning"
     with monkeypatch.context() as patch:
-        patch.setattr("vtrr_django.health.reclaiming.SHORTEST_LIMIT", 0.001)
-        patch.setattr("vtrr_django.health.reclaiming.MISSED", 0)
+        patch.setattr("vtrr_django.health.reclaim.MIN_OVERDUE_SECONDS", 0.001)
+        patch.setattr("vtrr_django.health.reclaim.MAX_MISSED_RUNS", 0)
         found = findings(queue)["outbox"]
     assert found.status == "warning"
     assert "vtrr_reclaim" in found.sentence
@@ -214,7 +214,7 @@ class Failing(SQLEngine):
 
 
 def faulty(settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(probe, "_said", {})
+    monkeypatch.setattr(probe, "_logged", {})
     failing = {"ENGINE": f"{__name__}.Failing"}
     settings.VTRR = {"QUEUES": {"faulty": failing, "sound": failing}}
 
@@ -249,7 +249,7 @@ def test_a_bug_is_said_once_until_it_is_over(settings, monkeypatch, caplog):
         patch.setattr(Failing, "depth", SQLEngine.depth)
         patch.setattr(Failing, "depths", Engine.depths)
         findings(get_queue("faulty"))
-        probe.Look(get_queue("faulty"), probe.Looker()).depth  # noqa: B018 - asks it alone
+        probe.Probe(get_queue("faulty"), probe.ProbeSession()).stats  # noqa: B018 - asks it alone
     check_health()
     assert told() == 2
 

@@ -1,4 +1,4 @@
-"""The admin: see who waits and why, and steer it. Pages read; what they do, queues do."""
+"""The admin pages. Importing this package registers them on the default site."""
 
 from vtrr_django.admin import history, queues
 

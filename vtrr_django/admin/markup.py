@@ -1,4 +1,4 @@
-"""Numbers, durations, moments and names, as the pages show them."""
+"""Format numbers, times and untrusted names for display. None is shown as a dash."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from django.utils.translation import gettext, gettext_lazy, ngettext
 from vtrr_django.domain import durations
 from vtrr_django.queues.overview import COUNTED
 
-LONGEST_NAME: Final = 48
+MAX_NAME_LENGTH: Final = 48
 
-NOTHING: Final = "–"
+EMPTY: Final = "–"
 
 NO_KEY: Final = '""'
-"""How the partition of jobs that were published without one is written."""
+"""The displayed key of jobs without a tenant."""
 
 _STATES: Final = {
     "ready": gettext_lazy("Ready"),
@@ -33,37 +33,54 @@ _STATES: Final = {
     "completed": gettext_lazy("Completed"),
     "paused": gettext_lazy("Paused"),
     "waiting": gettext_lazy("Waiting"),
-    "at its limit": gettext_lazy("At limit"),
+    "at_limit": gettext_lazy("At limit"),
     "idle": gettext_lazy("Idle"),
+    "unavailable": gettext_lazy("Unavailable"),
+    "no_workers": gettext_lazy("No workers"),
+    "blocked": gettext_lazy("Blocked"),
+    "active": gettext_lazy("Active"),
+}
+_STATE_CLASSES: Final = {
+    **dict.fromkeys(["unavailable", "no_workers", "failed"], "vtrr-is-bad"),
+    **dict.fromkeys(["paused", "blocked"], "vtrr-is-paused"),
+    "idle": "vtrr-is-idle",
 }
 
 _JOINERS: Final = "\u200c\u200d"
-_BLANK: Final = "\u034f\u115f\u1160\u17b4\u17b5\u2800\u3164\uffa0"
-"""Letters and marks that show nothing, ..."""
-
-_UNSEEN: Final = {"Cc", "Cf", "Co", "Cs", "Zl", "Zp", "Zs"}
-"""... as all of these categories of Unicode do."""
+_INVISIBLE_CHARS: Final = "\u034f\u115f\u1160\u17b4\u17b5\u2800\u3164\uffa0"
+_INVISIBLE_CATEGORIES: Final = {"Cc", "Cf", "Co", "Cs", "Zl", "Zp", "Zs"}
 
 
 def number(value: float | None) -> str:
     """Return ``1,234``, ``0.5`` or a dash."""
     if value is None:
-        return NOTHING
+        return EMPTY
     if float(value).is_integer():
         return f"{int(value):,}"
-    return f"{value:,.12g}"  # a share as it was set, and no digits that only rounding made
+    return f"{value:,.12g}"  # This hides floating-point noise.
 
 
-def counted(value: int | None) -> str:
-    """Return a number of ``overview.at_a_glance``, or a dash for None."""
+def capped_count(value: int | None) -> str:
+    """Format a result of ``count_history()``, such as ``100,000+``."""
     if value is None or value <= COUNTED:
         return number(value)
     return f"{COUNTED:,}+"
 
 
 def state_label(state: str) -> str:
-    """Return the translated label of a job's or a tenant's state."""
+    """Return the translated label of a job's, tenant's or queue's state."""
     return str(_STATES[state])
+
+
+def state_badge(state: str) -> str:
+    """Return a state's label as coloured HTML."""
+    css = _STATE_CLASSES.get(state, "")
+    return format_html('<span class="vtrr-state {}">{}</span>', css, state_label(state))
+
+
+def did_you_mean(key: str | None) -> str:
+    """Return a sentence that suggests a key, or "" for None."""
+    return "" if key is None else gettext("Did you mean “%(key)s”?") % {"key": plain_name(key)}
 
 
 def listing(items: Sequence[str], total: int) -> str:
@@ -77,112 +94,103 @@ def listing(items: Sequence[str], total: int) -> str:
     }
 
 
-def shortened(text: str, longest: int) -> str:
+def truncate(text: str, max_length: int) -> str:
     """Truncate a long text, and add how many characters were left out."""
-    more = len(text) - longest
+    more = len(text) - max_length
     if more <= 0:
         return text
     note = ngettext("… and %(count)s more character", "… and %(count)s more characters", more) % {
         "count": number(more)
     }
-    return f"{text[:longest]}\n{note}"
+    return f"{text[:max_length]}\n{note}"
 
 
 def percent(part: float | None) -> str:
-    """Return ``12 %`` of the share of a whole, or a dash."""
+    """Format a fraction, such as ``12 %``."""
     if part is None:
-        return NOTHING
+        return EMPTY
     if 0 < part < 0.01:
         return "< 1 %"
     return f"{part * 100:.0f} %"
 
 
 def duration(seconds: float | None) -> str:
-    """Return a length of time as :func:`durations.duration` has it, or a dash."""
-    return NOTHING if seconds is None else durations.duration(seconds)
+    """Format seconds, such as ``3 min``."""
+    return EMPTY if seconds is None else durations.duration(seconds)
 
 
 def seconds_between(earlier: datetime | None, later: datetime | None) -> float | None:
-    """Return the seconds from one moment to another, at least 0; None where one is unknown."""
+    """Return the non-negative difference, or None if either time is unknown."""
     if earlier is None or later is None:
         return None
     return max(0.0, (later - earlier).total_seconds())
 
 
-def local(moment: datetime) -> datetime:
-    """Return a moment as a clock on the reader's wall shows it."""
-    return moment if timezone.is_naive(moment) else timezone.localtime(moment)
+def local(value: datetime) -> datetime:
+    """Convert an aware datetime to the current time zone."""
+    return value if timezone.is_naive(value) else timezone.localtime(value)
 
 
-def clock(moment: datetime) -> str:
+def clock(value: datetime) -> str:
     """Return ``17:05``."""
-    return f"{local(moment):%H:%M}"
+    return f"{local(value):%H:%M}"
 
 
-def stamp(moment: datetime | None) -> str:
+def timestamp(value: datetime | None) -> str:
     """Return ``2026-11-30 17:05:09``, or a dash."""
-    return NOTHING if moment is None else f"{local(moment):%Y-%m-%d %H:%M:%S}"
+    return EMPTY if value is None else f"{local(value):%Y-%m-%d %H:%M:%S}"
 
 
-def since(moment: datetime | None, now: datetime | None) -> str | SafeString:
-    """Return how long it is since a moment, with the moment for those who point at it."""
-    if moment is None:
-        return NOTHING
+def elapsed_time(value: datetime | None, now: datetime | None) -> str:
+    """Return the time since a timestamp, with the timestamp as a tooltip."""
+    return EMPTY if value is None else _time_tag(value, duration(seconds_between(value, now)))
+
+
+def _time_tag(value: datetime, text: str) -> str:
     return format_html(
-        '<time datetime="{}" title="{}">{}</time>',
-        moment.isoformat(),
-        stamp(moment),
-        duration(seconds_between(moment, now)),
+        '<time datetime="{}" title="{}">{}</time>', value.isoformat(), timestamp(value), text
     )
 
 
-def distance(moment: datetime, now: datetime) -> str:
+def _from_now(value: datetime, now: datetime) -> str:
     """Return ``in 3 min`` or ``3 min ago``."""
-    apart = duration(abs((moment - now).total_seconds()))
-    text = gettext("in {duration}") if moment > now else gettext("{duration} ago")
+    apart = duration(abs((value - now).total_seconds()))
+    text = gettext("in {duration}") if value > now else gettext("{duration} ago")
     return text.format(duration=apart)
 
 
-def relative(moment: datetime | None, now: datetime | None) -> str | SafeString:
-    """Return how far a moment is from now, with the moment for those who point at it."""
-    if moment is None or now is None:
-        return when(moment)
-    return format_html(
-        '<time datetime="{}" title="{}">{}</time>',
-        moment.isoformat(),
-        stamp(moment),
-        distance(moment, now),
-    )
+def relative_time(value: datetime | None, now: datetime | None) -> str:
+    """Return a time relative to now, with the timestamp as a tooltip."""
+    if value is None or now is None:
+        return absolute_time(value)
+    return _time_tag(value, _from_now(value, now))
 
 
-def when(moment: datetime | None, now: datetime | None = None) -> str | SafeString:
-    """Return a moment in full, and how far it is from now."""
-    if moment is None:
-        return NOTHING
-    shown = format_html('<time datetime="{}">{}</time>', moment.isoformat(), stamp(moment))
-    return shown if now is None else format_html("{} ({})", shown, distance(moment, now))
+def absolute_time(value: datetime | None, now: datetime | None = None) -> str:
+    """Return a timestamp, followed by the relative time if ``now`` is given."""
+    if value is None:
+        return EMPTY
+    shown = format_html('<time datetime="{}">{}</time>', value.isoformat(), timestamp(value))
+    return shown if now is None else format_html("{} ({})", shown, _from_now(value, now))
 
 
-def aware(moment: datetime | None) -> datetime | None:
-    """Return a moment of a ``DateTimeField`` with its time zone, ``USE_TZ`` or not."""
-    if moment is None or timezone.is_aware(moment):
-        return moment
-    return timezone.make_aware(moment, timezone.get_default_timezone()).astimezone(UTC)
+def aware(value: datetime | None) -> datetime | None:
+    """Make a ``DateTimeField`` value aware, even without ``USE_TZ``."""
+    if value is None or timezone.is_aware(value):
+        return value
+    return timezone.make_aware(value, timezone.get_default_timezone()).astimezone(UTC)
 
 
-def cut(text: str, longest: int = LONGEST_NAME) -> str:
-    """Return ``text`` with its middle left out where it is too long."""
-    if len(text) <= longest:
+def truncate_middle(text: str) -> str:
+    """Shorten a long name by omitting its middle."""
+    if len(text) <= MAX_NAME_LENGTH:
         return text
-    half = (longest - 1) // 2
-    return f"{text[: longest - 1 - half]}…{text[-half:]}"
+    half = MAX_NAME_LENGTH // 2
+    return f"{text[:half]}…{text[1 - half :]}"
 
 
-def visible(text: str) -> str:
-    """Return ``text`` with escapes for what nobody sees, or what turns its surroundings.
-
-    Else a name could look like another one, or like none.
-    """
+def escape_invisible(text: str) -> str:
+    """Escape invisible and bidirectional characters, which could make two names look alike."""
     return "".join(shown for shown, _ in _characters(text))
 
 
@@ -190,38 +198,42 @@ def _characters(text: str) -> Iterator[tuple[str, bool]]:
     """Yield how each character is shown, and whether that is an escape."""
     last = len(text) - 1
     for at, char in enumerate(text):
-        # Within a word these choose its letters' forms, in Persian or in an emoji.
+        # Inside a word, joiners shape Persian letters and emoji.
         inside = 0 < at < last and text[at - 1] not in _JOINERS
         if char == " ":
             hidden = at in {0, last} or text[at - 1] == " "
             yield ("\N{OPEN BOX}" if hidden else char), hidden
         elif char in _JOINERS and inside:
             yield char, False
-        elif char in _BLANK or unicodedata.category(char) in _UNSEEN:
+        elif char in _INVISIBLE_CHARS or unicodedata.category(char) in _INVISIBLE_CATEGORIES:
             yield char.encode("unicode-escape", "surrogatepass").decode(), True
         else:
             yield char, False
 
 
-def _marked(text: str) -> SafeString:
+def _highlight_escapes(text: str) -> SafeString:
     def part(hidden: bool, shown: str) -> str:
         return format_html('<span class="vtrr-escape">{}</span>', shown) if hidden else shown
 
     runs = groupby(_characters(text), key=itemgetter(1))
     return format_html_join(
-        "", "{}", ((part(hidden, "".join(one for one, _ in run)),) for hidden, run in runs)
+        "", "{}", ((part(hidden, "".join(char for char, _ in run)),) for hidden, run in runs)
     )
 
 
-def name(text: str | None) -> str | SafeString:
-    """Return a name that somebody else chose: cut, all to be seen, and turning nothing around."""
+def name(text: str | None) -> str:
+    """Return an untrusted name as HTML that is truncated, escaped and direction-isolated."""
     if not text:
-        return NOTHING
-    if len(text) <= LONGEST_NAME:
-        return format_html('<bdi dir="auto">{}</bdi>', _marked(text))
-    return format_html('<bdi dir="auto" title="{}">{}</bdi>', visible(text), _marked(cut(text)))
+        return EMPTY
+    if len(text) <= MAX_NAME_LENGTH:
+        return format_html('<bdi dir="auto">{}</bdi>', _highlight_escapes(text))
+    return format_html(
+        '<bdi dir="auto" title="{}">{}</bdi>',
+        escape_invisible(text),
+        _highlight_escapes(truncate_middle(text)),
+    )
 
 
-def spoken(text: str) -> str:
-    """Return a name for a message in plain text: cut, and isolated from what is around it."""
-    return f"\u2068{visible(cut(text or NO_KEY))}\u2069"
+def plain_name(text: str) -> str:
+    """Return the plain-text equivalent of ``name()``."""
+    return f"\u2068{escape_invisible(truncate_middle(text or NO_KEY))}\u2069"

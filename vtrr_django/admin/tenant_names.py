@@ -57,7 +57,11 @@ class TenantNames:
     def text(self, key: str) -> str:
         """Return the name and the key for use in a plain-text sentence."""
         name = self.name(key)
-        return f"{markup.spoken(name)} ({markup.spoken(key)})" if name else markup.spoken(key)
+        return (
+            f"{markup.plain_name(name)} ({markup.plain_name(key)})"
+            if name
+            else markup.plain_name(key)
+        )
 
     def html(self, key: str) -> str:
         """Return the name and the key as safe HTML."""

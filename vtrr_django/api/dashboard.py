@@ -1,8 +1,7 @@
-"""The dashboard: one page, complete in itself, that asks the API for all it shows.
+"""Serve the dashboard, a single page built from the files in ``page/``.
 
-It is put together from the files in ``page``. Everybody may have it: nothing of the project is
-in it. Its policy lets run the one script, and hold the one style, whose digests it names, and
-talk to nobody but the server it came from.
+The page is public because it loads all its data from the API. Its Content Security Policy only
+allows its own script and style, and requests to the same origin.
 """
 
 from __future__ import annotations
@@ -25,10 +24,10 @@ from vtrr_django.api.responses import Refused
 from vtrr_django.connections import outside_transactions
 
 SCRIPTS: Final = (
-    *("parts", "asking", "looking", "tables", "plots"),
-    *("list", "dialogs", "queue", "start"),
+    *("utils", "api", "polling", "tables", "charts"),
+    *("queue_list", "dialogs", "queue_detail", "main"),
 )
-"""In this order they make the script of the page."""
+"""The scripts are concatenated in this order."""
 
 logger = logging.getLogger("vtrr_django.api")
 
@@ -62,7 +61,7 @@ POLICY: Final = "; ".join(
         "base-uri 'none'",
         "form-action 'none'",
         "frame-ancestors 'none'",
-        # No text may become markup, even by a mistake in the script.
+        # Prevent text from being parsed as HTML, even if the script has a bug.
         "require-trusted-types-for 'script'",
         "trusted-types 'none'",
     ]
@@ -72,19 +71,18 @@ _HEADERS: Final = {
     "Content-Security-Policy": POLICY,
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
-    # Django's check for CSRF wants the origin of what a page sends.
+    # Django's CSRF check needs the origin of each request.
     "Referrer-Policy": "same-origin",
-    # Who leaves it and comes back does not find it as it was, with the secret in it.
+    # Keep the page, and the secret in it, out of the back/forward cache.
     "Cache-Control": "no-store",
 }
 
 
+@outside_transactions
+@login_not_required
+@csrf_exempt  # A POST gets 405 instead of 403.
 def dashboard(request: HttpRequest) -> HttpResponse:
-    """Return the page; GET and HEAD only.
-
-    It learns whether the API lets whoever asks in without a secret, and if it is staff who
-    may, the token without which no form of Django's is taken.
-    """
+    """Return the page, which includes whether a secret is needed and a CSRF token for staff."""
     if request.method not in {"GET", "HEAD"}:
         message = f"Method {request.method} is not allowed. Allowed methods: GET, HEAD."
         return Refused(405, message, headers={"Allow": "GET, HEAD"}).answer()
@@ -96,12 +94,8 @@ def dashboard(request: HttpRequest) -> HttpResponse:
     return _page_for_staff(request)
 
 
-# Who has only the secret has no user. And a POST is told that it is none of this page's methods.
-dashboard = outside_transactions(login_not_required(csrf_exempt(dashboard)))
-
-
 def _caller(request: HttpRequest) -> Caller | None:
-    """Return whom the API lets in as this request comes; None: nobody, or it cannot say."""
+    """Return the authenticated caller, or None."""
     try:
         return authenticate(request, b"")
     except Refused:
@@ -124,7 +118,4 @@ def _page_for_staff(request: HttpRequest) -> HttpResponse:
 
 
 def _page(meta: str) -> HttpResponse:
-    response = HttpResponse(PAGE.replace(_META, meta, 1))
-    for name, value in _HEADERS.items():
-        response[name] = value
-    return response
+    return HttpResponse(PAGE.replace(_META, meta, 1), headers=_HEADERS)

@@ -1,4 +1,4 @@
-"""How queues stand, and what happened to them. No arguments of jobs are told here."""
+"""Read-only endpoints for queues, tenants and statistics. They never return job arguments."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from vtrr_django.api.endpoint import Call, endpoint
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.transport import with_unix_times
 from vtrr_django.domain.values import check_partition_key
+from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.stats.reader import Minute
 
 MOST_PARTITIONS: Final = 1000
 PARTITIONS: Final = 100
-"""How many partitions are told, at most and by default."""
+"""The maximum and default number of tenants in a response."""
 
 MINUTE_FIELDS: Final = (
     *("at", "leases", "completed", "failed", "ready", "leased", "scheduled", "oldest_wait"),
@@ -32,13 +32,13 @@ def queues(call: Call) -> Any:
     wants_counts = call.choice("include", ["counts"], default="")
     if get_settings().standalone and not wants_counts:
         return list(get_settings().queues)
-    return {"queues": [_told(one) for one in overviews(all_queues())]}
+    return {"queues": [_serialize(overview) for overview in overviews(all_queues())]}
 
 
-def _told(one: Overview) -> dict[str, Any]:
-    config, stats, kept = one.queue.config, one.stats, one.kept
+def _serialize(overview: Overview) -> dict[str, Any]:
+    config, stats, activity = overview.queue.config, overview.stats, overview.activity
     return {
-        "queue": one.queue.name,
+        "queue": overview.queue.name,
         "engine": config.engine,
         "celery_queue": config.celery_queue,
         "paused": None if stats is None else stats.paused,
@@ -47,20 +47,22 @@ def _told(one: Overview) -> dict[str, Any]:
         "scheduled": None if stats is None else stats.scheduled,
         "partitions_waiting": None if stats is None else stats.partitions_waiting,
         "oldest_wait_seconds": None if stats is None else stats.oldest_wait_seconds,
-        "failed": None if kept is None else kept.failed,
-        "completed": None if kept is None else kept.completed,
-        "workers": None if kept is None else kept.alive,
-        "trouble": one.trouble or one.history_trouble or None,
+        "failed": None if activity is None else activity.failed,
+        "completed": None if activity is None else activity.completed,
+        "workers": None if activity is None else activity.workers,
+        "trouble": overview.error or overview.history_error or None,
+        "state": queue_state(overview),
+        "note": state_summary(overview),
     }
 
 
 @endpoint(read=True)
 def stats(call: Call) -> Any:
     """Return the counts of a queue, and its most recent runs and failures."""
-    told = call.queue.stats()
+    data = call.queue.stats()
     if not call.may_see_payloads:
-        told["recent_failures"] = [{**one, "reason": HIDDEN} for one in told["recent_failures"]]
-    return with_unix_times(told) if get_settings().standalone else told
+        data["recent_failures"] = [{**job, "reason": HIDDEN} for job in data["recent_failures"]]
+    return with_unix_times(data) if get_settings().standalone else data
 
 
 @endpoint(read=True, query=("partition_key", "limit"))
@@ -71,14 +73,11 @@ def partitions(call: Call) -> Any:
     if call.has("partition_key"):
         key = check_partition_key(call.values["partition_key"], "partition_key", required=False)
     found = call.queue.partitions(key, limit=limit)
-    return {"partitions": [asdict(one) for one in found]}
+    return {"partitions": [asdict(tenant) | {"state": tenant_state(tenant)} for tenant in found]}
 
 
 @endpoint(read=True)
 def minutes(call: Call) -> Any:
     """Return every minute of the last hour, oldest first."""
-    return {"minutes": [_minute(one) for one in call.queue.figures.minutes()]}
-
-
-def _minute(one: Minute) -> dict[str, Any]:
-    return {name: getattr(one, name) for name in MINUTE_FIELDS}
+    rows = call.queue.figures.minutes()
+    return {"minutes": [{name: getattr(row, name) for name in MINUTE_FIELDS} for row in rows]}

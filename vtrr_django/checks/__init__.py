@@ -1,7 +1,7 @@
-"""System checks: what is wrong in settings is said before a job meets it.
+"""System checks.
 
-``manage.py check --tag vtrr`` runs these alone, except those that have to connect: those for
-databases belong to ``manage.py check --database ALIAS``, the one for Redis to ``--deploy``.
+``manage.py check --tag vtrr`` runs those that need no connection. Add ``--deploy`` to connect to
+Redis, or run ``manage.py check --database ALIAS`` to connect to a database.
 """
 
 from __future__ import annotations
@@ -17,32 +17,8 @@ from vtrr_django.checks.databases import check_database_versions, check_database
 from vtrr_django.checks.engines import check_engines, check_redis, check_redis_servers
 from vtrr_django.checks.http import check_loopback, check_secrets
 from vtrr_django.checks.leases import check_leases, check_limits, check_time_limits
-from vtrr_django.checks.orphans import check_databases_for_strays, check_stores_for_strays
+from vtrr_django.checks.orphans import check_orphans_in_databases, check_orphans_in_stores
 from vtrr_django.checks.settings import check_settings, check_unused
-
-__all__ = [
-    "TAG",
-    "check_beat_rows",
-    "check_beat_scheduler",
-    "check_celery_app",
-    "check_celery_queues",
-    "check_database_versions",
-    "check_databases",
-    "check_databases_for_strays",
-    "check_engines",
-    "check_leases",
-    "check_limits",
-    "check_loopback",
-    "check_redis",
-    "check_redis_servers",
-    "check_router",
-    "check_secrets",
-    "check_settings",
-    "check_stores_for_strays",
-    "check_time_limits",
-    "check_unused",
-    "register",
-]
 
 TAG = "vtrr"
 
@@ -68,8 +44,8 @@ def register() -> None:
         checks.register(check, TAG)
     checks.register(check_redis_servers, TAG, deploy=True)
     checks.register(check_loopback, TAG, deploy=True)
-    checks.register(check_stores_for_strays, TAG, deploy=True)
+    checks.register(check_orphans_in_stores, TAG, deploy=True)
     # Without TAG: Django 6.1 runs what is tagged "database" when one of its tags is asked for.
     checks.register(check_database_versions, Tags.database)
     checks.register(check_beat_rows, Tags.database)
-    checks.register(check_databases_for_strays, Tags.database)
+    checks.register(check_orphans_in_databases, Tags.database)

@@ -1,4 +1,4 @@
-"""Celery's beat, where the rows of django-celery-beat say what it does."""
+"""Checks for django-celery-beat."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from django.core import checks
 from django.core.checks import CheckMessage
 from django.utils.module_loading import import_string
 
-from vtrr_django.checks.declared import declared_queues
+from vtrr_django.checks.utils import configured_queues
 
 
 def check_beat_scheduler(**kwargs: Any) -> list[CheckMessage]:
-    """W015: a scheduler that reads no rows, where django-celery-beat is installed."""
+    """W015: django-celery-beat is installed, but beat uses another scheduler."""
     if not apps.is_installed("django_celery_beat"):
         return []
     name = import_string("vtrr_django.contrib.beat.inspect.other_scheduler")()
@@ -35,8 +35,8 @@ def check_beat_scheduler(**kwargs: Any) -> list[CheckMessage]:
 
 
 def check_beat_rows(*, databases: Sequence[str] | None = None, **kwargs: Any) -> list[CheckMessage]:
-    """W015: no row has beat look after a queue; it connects, so only when asked to."""
-    if not databases or not declared_queues() or not apps.is_installed("django_celery_beat"):
+    """W015: A periodic task is missing from the database."""
+    if not databases or not configured_queues() or not apps.is_installed("django_celery_beat"):
         return []
     missing = import_string("vtrr_django.contrib.beat.inspect.missing_tasks")(databases)
     if not missing:

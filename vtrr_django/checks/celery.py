@@ -1,4 +1,4 @@
-"""Celery, where it runs queues: their triggers, its app and its broker."""
+"""Checks for queues that Celery runs."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 from django.utils.module_loading import import_string
 
-from vtrr_django.checks.declared import declared_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path
 
 SHORT_VISIBILITY = 660.0
-"""Seconds: the longest backoff of Celery's ``autoretry_for``, 600, and a minute more."""
+"""The longest backoff of Celery's ``autoretry_for`` (600 seconds), plus a minute."""
 
 
 def check_celery_queues(**kwargs: Any) -> list[CheckMessage]:
-    """E010: two queues whose triggers would mix; E014: no Celery to send them with."""
+    """E010: Two queues share a Celery queue. E014: Celery is not installed."""
     messages: list[CheckMessage] = []
-    first_of: dict[str, str] = {}
-    for name, config in declared_queues():
+    owners: dict[str, str] = {}
+    for name, config in configured_queues():
         celery_queue = config.celery_queue
         if celery_queue is None:
             continue
@@ -36,7 +36,7 @@ def check_celery_queues(**kwargs: Any) -> list[CheckMessage]:
                     id="vtrr.E014",
                 )
             )
-        first = first_of.setdefault(celery_queue, name)
+        first = owners.setdefault(celery_queue, name)
         if first != name:
             messages.append(
                 Error(
@@ -51,13 +51,15 @@ def check_celery_queues(**kwargs: Any) -> list[CheckMessage]:
 
 
 def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
-    """E015, W005, W012, W013: a Celery app that is not there, or does not suit the queues."""
-    queues = {name: config for name, config in declared_queues() if config.celery_queue is not None}
+    """E015, W005, W012, W013: The Celery app is missing or misconfigured."""
+    queues = {
+        name: config for name, config in configured_queues() if config.celery_queue is not None
+    }
     if not queues or find_spec("celery") is None:
         return []
     try:
         facts = import_string("vtrr_django.contrib.celery.inspect.app_facts")()
-    except Exception as error:  # noqa: BLE001 - whatever a broker's client lacks or refuses
+    except Exception as error:  # noqa: BLE001 - broker clients raise many kinds of error
         return [
             checks.Error(
                 f"Celery cannot use its broker settings. {type(error).__name__}: {error}",

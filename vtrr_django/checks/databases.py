@@ -1,4 +1,4 @@
-"""The databases that queues live in: of what kind, how set up, and with which tables."""
+"""Checks for the queues' databases and routers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 from django.db import connections, router
 
-from vtrr_django.checks.declared import declared_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.models import Job
 from vtrr_django.routers import VTRRRouter, queue_databases
 
@@ -27,13 +27,10 @@ _SETS_WAL = re.compile(r"journal_mode\s*=\s*['\"]?wal\b", re.IGNORECASE)
 
 
 def check_databases(**kwargs: Any) -> list[CheckMessage]:
-    """E002, E005 to E007 and W001: databases that cannot, or hardly, hold a queue.
-
-    It reads ``DATABASES`` and connects to none.
-    """
+    """E002, E005 to E007, W001: A database's settings are unsuitable. This doesn't connect."""
     messages: list[CheckMessage] = []
     known: dict[str, None] = {}
-    for name, config in declared_queues():
+    for name, config in configured_queues():
         if config.database in connections:
             known[config.database] = None
         else:
@@ -67,7 +64,7 @@ def _check_database(alias: str) -> Iterator[CheckMessage]:
             id="vtrr.E006",
         )
     if connection.vendor == "sqlite":
-        version = connection.get_database_version()  # of the library: no connection is opened
+        version = connection.get_database_version()  # This doesn't open a connection.
         yield from _check_sqlite(alias, connection.settings_dict, version)
 
 
@@ -106,7 +103,7 @@ def _sqlite_hint(alias: str, missing: Mapping[str, str], *, has_options: bool) -
 def _missing_sqlite_options(database: Mapping[str, Any]) -> dict[str, str]:
     name, options = str(database["NAME"]), database["OPTIONS"]
     if name == ":memory:" or "mode=memory" in name:
-        return {}  # of this process alone, as in many tests
+        return {}  # No other process can use an in-memory database.
     missing = {}
     commands = str(options.get("init_command") or "")
     if not _SETS_WAL.search(commands) and not _is_wal(Path(name)):
@@ -117,7 +114,7 @@ def _missing_sqlite_options(database: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _is_wal(path: Path) -> bool:
-    """Return whether the file was switched to WAL by hand; its header remembers that."""
+    """Return whether the file's header shows that it is already in WAL mode."""
     try:
         with path.open("rb") as file:
             return file.read(20)[18:] == b"\x02\x02"
@@ -128,8 +125,8 @@ def _is_wal(path: Path) -> bool:
 def check_database_versions(
     *, databases: Sequence[str] | None = None, **kwargs: Any
 ) -> list[CheckMessage]:
-    """E008: a server that cannot lease side by side; it connects, so only when asked to."""
-    used = {config.database for _, config in declared_queues()}
+    """E008: The MariaDB or MySQL server is too old."""
+    used = {config.database for _, config in configured_queues()}
     messages: list[CheckMessage] = []
     for alias in databases or ():
         if alias not in used or connections[alias].vendor != "mysql":
@@ -151,8 +148,8 @@ def check_database_versions(
 
 
 def check_router(**kwargs: Any) -> list[CheckMessage]:
-    """E011: tables that no migration creates where they are needed; W006: no router."""
-    if not declared_queues():
+    """E011: A router prevents the tables from being created. W006: VTRRRouter is missing."""
+    if not configured_queues():
         return []
     used = queue_databases() & set(connections)
     messages: list[CheckMessage] = [
@@ -166,11 +163,11 @@ def check_router(**kwargs: Any) -> list[CheckMessage]:
         for alias in sorted(used)
         if not router.allow_migrate_model(alias, Job)
     ]
-    elsewhere = router.db_for_read(Job)
-    if used and elsewhere not in used and not _is_routed():
+    routed_to = router.db_for_read(Job)
+    if used and routed_to not in used and not _is_routed():
         messages.append(
             checks.Warning(
-                f"The vtrr_django models are routed to database {elsewhere!r}, but the queues use "
+                f"The vtrr_django models are routed to database {routed_to!r}, but the queues use "
                 f"{', '.join(map(repr, sorted(used)))}.",
                 hint=(
                     f"Add DATABASE_ROUTERS = [{_ROUTER!r}] to your settings, then run "
@@ -187,7 +184,7 @@ def check_router(**kwargs: Any) -> list[CheckMessage]:
 
 
 def _is_routed() -> bool:
-    return any(isinstance(one, VTRRRouter) for one in router.routers)
+    return any(isinstance(item, VTRRRouter) for item in router.routers)
 
 
 def _database_path(alias: str, *keys: str) -> str:

@@ -1,4 +1,4 @@
-"""The engine of each queue; and, for those in Redis, the way to it and its server."""
+"""Checks for each queue's engine and Redis connection."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from django.core.checks import CheckMessage, Error
 from django.utils.module_loading import import_string
 
 from vtrr_django import conf
-from vtrr_django.checks.declared import declared_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.base import Engine
 
 
 def check_engines(**kwargs: Any) -> list[CheckMessage]:
-    """E003: an ``ENGINE`` that cannot be imported; E004: one that is no engine."""
+    """E003: ``ENGINE`` cannot be imported. E004: It is not an engine."""
     return [
-        message for name, config in declared_queues() for message in _check_engine(name, config)
+        message for name, config in configured_queues() for message in _check_engine(name, config)
     ]
 
 
@@ -48,18 +48,18 @@ def _check_engine(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
 
 
 def check_redis(**kwargs: Any) -> list[CheckMessage]:
-    """E012, W007 and W008: the way to Redis. It connects to none."""
-    return _ask_redis("check_way")
+    """E012, W007, W008: The Redis connection settings are unsuitable. This doesn't connect."""
+    return _run_redis_check("check_way")
 
 
 def check_redis_servers(**kwargs: Any) -> list[CheckMessage]:
     """Check each Redis server's configuration. This connects, so it needs ``--deploy``."""
-    return _ask_redis("check_server")
+    return _run_redis_check("check_server")
 
 
-def _ask_redis(what: str) -> list[CheckMessage]:
-    queues = [(name, config) for name, config in declared_queues() if config.engine == "redis"]
+def _run_redis_check(function: str) -> list[CheckMessage]:
+    queues = [(name, config) for name, config in configured_queues() if config.engine == "redis"]
     if not queues or find_spec("redis") is None:
-        return []  # E003 says so
-    ask = getattr(import_module("vtrr_django.engines.redis.checks"), what)
-    return [message for name, config in queues for message in ask(name, config)]
+        return []  # E003 reports the missing library.
+    check = getattr(import_module("vtrr_django.engines.redis.checks"), function)
+    return [message for name, config in queues for message in check(name, config)]

@@ -1,4 +1,4 @@
-"""Who may use HTTP: the secrets, and whether any is asked for."""
+"""Checks for the HTTP API's authentication settings."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _GOOD_SECRET = 'Use at least 32 random characters. Generate them with "openssl r
 
 
 def check_secrets(**kwargs: Any) -> list[CheckMessage]:
-    """E016: a secret that is none; W016: one that could be better. None of it is shown."""
+    """E016, W016: A secret is unsafe or weak. The messages never include it."""
     secrets = _secrets()
-    messages = [message for one in secrets for message in _check_secret(*one)]
+    messages = [message for item in secrets for message in _check_secret(*item)]
     if len({secret for _, secret in secrets}) < len(secrets):
         messages.append(
             checks.Warning(
@@ -36,15 +36,15 @@ def check_secrets(**kwargs: Any) -> list[CheckMessage]:
     return messages
 
 
-def _check_secret(which: str, secret: str) -> Iterator[CheckMessage]:
-    why = weakness(secret)
+def _check_secret(path: str, secret: str) -> Iterator[CheckMessage]:
+    reason = weakness(secret)
     if secret in (settings.SECRET_KEY, *settings.SECRET_KEY_FALLBACKS):
-        why = "is also a Django SECRET_KEY, so API clients could forge sessions"
-    if why is not None:
+        reason = "is also a Django SECRET_KEY, so API clients could forge sessions"
+    if reason is not None:
         yield Error(
-            f"The secret {why}. Anyone who knows or guesses it has full access to the HTTP API.",
+            f"The secret {reason}. Anyone who knows or guesses it has full access to the HTTP API.",
             hint=_GOOD_SECRET,
-            obj=which,
+            obj=path,
             id="vtrr.E016",
         )
     elif len(secret) < MIN_SECRET_LENGTH:
@@ -52,24 +52,24 @@ def _check_secret(which: str, secret: str) -> Iterator[CheckMessage]:
             f"The secret has only {len(secret)} characters. An attacker who captures a signed "
             "request can try to guess it offline.",
             hint=_GOOD_SECRET,
-            obj=which,
+            obj=path,
             id="vtrr.W016",
         )
 
 
 def _secrets() -> list[tuple[str, str]]:
-    """Return each secret with where it is; none when settings are wrong, which E001 says."""
+    """Return the path and value of each secret. E001 reports invalid settings."""
     try:
         found = conf.get_settings().secret
     except ConfigurationError:
         return []
     if found is None or isinstance(found, str):
         return [(_SECRET_PATH, found)] if found else []
-    return [(f"{_SECRET_PATH}[{index}]", one) for index, one in enumerate(found)]
+    return [(f"{_SECRET_PATH}[{index}]", item) for index, item in enumerate(found)]
 
 
 def check_loopback(**kwargs: Any) -> list[CheckMessage]:
-    """W017: HTTP is open to whoever is on this machine; only for ``--deploy``."""
+    """W017: Any local process can use the HTTP API."""
     try:
         parsed = conf.get_settings()
     except ConfigurationError:

@@ -1,4 +1,4 @@
-"""How long leases last, beside what renews them and what runs under them; and limits."""
+"""Checks for lease durations, time limits and concurrency limits."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 from django.utils.module_loading import autodiscover_modules, import_string
 
-from vtrr_django.checks.declared import declared_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.task import Runnable
 
 SHORT_LEASE = 5.0
-"""Seconds; a pause of a process or a store may well take a third of it, and then some."""
+"""Below this many seconds, a brief pause of a process or store can let a lease expire."""
 
 
 def check_leases(**kwargs: Any) -> list[CheckMessage]:
-    """W002: leases too short to be renewed in time; W003: reclaimed long after they ran out."""
+    """W002: Leases are too short to renew reliably. W003: Reclaim runs too rarely."""
     messages: list[CheckMessage] = []
-    for name, config in declared_queues():
+    for name, config in configured_queues():
         if config.heartbeat and config.lease_seconds < SHORT_LEASE:
             messages.append(
                 checks.Warning(
@@ -48,20 +48,20 @@ def check_leases(**kwargs: Any) -> list[CheckMessage]:
 
 
 def check_limits(**kwargs: Any) -> list[CheckMessage]:
-    """W004: a ``PARTITION_LIMIT`` that is never reached."""
+    """W004: ``PARTITION_LIMIT`` can never be reached."""
     messages: list[CheckMessage] = []
-    for name, config in declared_queues():
-        limit, most = config.partition_limit, config.max_concurrency - config.reserve
-        # Without a RESERVE it bounds no jobs: with Celery, it does the triggers that wait.
-        if config.reserve and limit is not None and limit > most:
+    for name, config in configured_queues():
+        limit, maximum = config.partition_limit, config.max_concurrency - config.reserve
+        # Without RESERVE, MAX_CONCURRENCY only limits the number of waiting Celery triggers.
+        if config.reserve and limit is not None and limit > maximum:
             messages.append(
                 checks.Warning(
                     f"No tenant can reach the concurrency limit of {limit}, because "
                     f"MAX_CONCURRENCY ({config.max_concurrency}) minus RESERVE ({config.reserve}) "
-                    f"is {most}.",
+                    f"is {maximum}.",
                     hint=(
-                        f"Set PARTITION_LIMIT to {most} or less, raise MAX_CONCURRENCY, or lower "
-                        "RESERVE."
+                        f"Set PARTITION_LIMIT to {maximum} or less, raise MAX_CONCURRENCY, or "
+                        "lower RESERVE."
                     ),
                     obj=queue_path(name, "PARTITION_LIMIT"),
                     id="vtrr.W004",
@@ -71,13 +71,13 @@ def check_limits(**kwargs: Any) -> list[CheckMessage]:
 
 
 def check_time_limits(**kwargs: Any) -> list[CheckMessage]:
-    """E009: without heartbeat, a task that may outlive its lease and so run twice."""
-    unrenewed = [(name, config) for name, config in declared_queues() if not config.heartbeat]
+    """E009: Without a heartbeat, a task can outlive its lease and run twice."""
+    unrenewed = [(name, config) for name, config in configured_queues() if not config.heartbeat]
     if unrenewed:
-        # Only then: a project's tasks modules may be slow to import, or not for this process.
+        # Import tasks only if needed, because they may be slow or meant for another process.
         autodiscover_modules("tasks")
     return [
-        _outlives(name, config, task, soft, hard)
+        _time_limit_error(name, config, task, soft, hard)
         for name, config in unrenewed
         for task in get_queue(name).runnables.values()
         for hard, soft in [_limits(config, task)]
@@ -86,7 +86,7 @@ def check_time_limits(**kwargs: Any) -> list[CheckMessage]:
 
 
 def _limits(config: QueueConfig, task: Runnable) -> tuple[float | None, float | None]:
-    """Return the hard and the soft limit in force for a task, as far as settings say."""
+    """Return a task's hard and soft time limits, including Celery's defaults."""
     if config.celery_queue is None or find_spec("celery") is None:
         return task.time_limit, task.soft_time_limit
     found: tuple[float | None, float | None] = import_string(
@@ -95,7 +95,7 @@ def _limits(config: QueueConfig, task: Runnable) -> tuple[float | None, float | 
     return found
 
 
-def _outlives(
+def _time_limit_error(
     name: str, config: QueueConfig, task: Runnable, soft: float | None, hard: float | None
 ) -> CheckMessage:
     return Error(

@@ -1,4 +1,4 @@
-"""Settings that are wrong, and those that nothing reads."""
+"""Checks for invalid and unused settings."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
-from vtrr_django.checks.declared import declared_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.conf import errors
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
@@ -19,7 +19,7 @@ _CELERY_KEYS = ("DRAIN_SECONDS", "RECLAIM_QUEUE")
 
 
 def check_settings(**kwargs: Any) -> list[CheckMessage]:
-    """E001: one message for each error in ``settings.VTRR``."""
+    """E001: ``settings.VTRR`` is invalid."""
     try:
         conf.get_settings()
     except ConfigurationError as error:
@@ -31,22 +31,22 @@ def check_settings(**kwargs: Any) -> list[CheckMessage]:
 
 
 def check_unused(**kwargs: Any) -> list[CheckMessage]:
-    """W009: settings that have no effect on a queue like this."""
+    """W009: A setting has no effect on this kind of queue."""
     return [
-        message for name, config in declared_queues() for message in _check_unused(name, config)
+        message for name, config in configured_queues() for message in _check_unused(name, config)
     ]
 
 
 def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
-    said = {**config.options, "RECLAIM_QUEUE": config.reclaim_queue}
+    values = {**config.options, "RECLAIM_QUEUE": config.reclaim_queue}
     if config.engine == "orm":
-        why, cure = "this queue's ENGINE is 'orm'", "Remove it, or set ENGINE to 'redis'."
-        yield from (_unused(name, key, why, cure) for key in _REDIS_KEYS if said.get(key))
+        reason, hint = "this queue's ENGINE is 'orm'", "Remove it, or set ENGINE to 'redis'."
+        yield from (_unused(name, key, reason, hint) for key in _REDIS_KEYS if values.get(key))
     if config.celery_queue is not None:
         return
-    why = "this queue has no CELERY_QUEUE"
-    cure = "Remove it, or set CELERY_QUEUE."
-    yield from (_unused(name, key, why, cure) for key in _CELERY_KEYS if said.get(key))
+    reason = "this queue has no CELERY_QUEUE"
+    hint = "Remove it, or set CELERY_QUEUE."
+    yield from (_unused(name, key, reason, hint) for key in _CELERY_KEYS if values.get(key))
     if config.max_concurrency != QueueConfig().max_concurrency and not config.reserve:
         yield _unused(
             name,
@@ -57,7 +57,10 @@ def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
         )
 
 
-def _unused(name: str, key: str, why: str, cure: str) -> CheckMessage:
+def _unused(name: str, key: str, reason: str, hint: str) -> CheckMessage:
     return checks.Warning(
-        f"{key} has no effect because {why}.", hint=cure, obj=queue_path(name, key), id="vtrr.W009"
+        f"{key} has no effect because {reason}.",
+        hint=hint,
+        obj=queue_path(name, key),
+        id="vtrr.W009",
     )

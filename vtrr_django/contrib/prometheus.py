@@ -1,7 +1,7 @@
-"""Metrics for Prometheus: a collector for any registry, and a view.
+"""A Prometheus collector and view.
 
-Counters and histograms come from what was counted since the queue exists, never from a
-table that is pruned, so they never go back. Gauges are asked of the store at each scrape.
+Counters and histograms come from totals that are never pruned, so they never decrease. Gauges are
+read from the store on each scrape.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
 from typing import Final
 
 from django.contrib.auth.decorators import login_not_required
@@ -27,9 +28,10 @@ from prometheus_client.utils import floatToGoString
 
 from vtrr_django.conf import MAX_METRICS_TENANTS, get_settings
 from vtrr_django.connections import outside_transactions
-from vtrr_django.domain.histogram import BOUNDS, Histogram
+from vtrr_django.domain.histogram import BOUNDS
 from vtrr_django.domain.job import QueueStats
-from vtrr_django.health.probe import Look, Looker
+from vtrr_django.health.probe import Probe, ProbeSession
+from vtrr_django.health.status import QUEUE_STATES, queue_state
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.stats.reader import Totals
@@ -48,8 +50,6 @@ GAUGES: Final = {
     "vtrr_workers_alive": "Workers seen in the last minute.",
 }
 
-UP: Final = ("vtrr_store_up", "vtrr_figures_up")
-"""In the order of ``Look.problems``."""
 
 COUNTERS: Final = {
     "vtrr_leases_total": ("leases", "Leases granted to workers."),
@@ -64,7 +64,7 @@ COUNTERS: Final = {
         "Job outcomes rejected because the worker no longer held the lease.",
     ),
 }
-"""Families, with the counters of ``figures.recorder.COUNTERS`` they show."""
+"""Each metric's key in ``Totals.counts``, and its help text."""
 
 HISTOGRAMS: Final = {
     "vtrr_job_wait_seconds": "Time from a job becoming ready until a worker leased it.",
@@ -78,30 +78,30 @@ PARTITION_GAUGES: Final = {
 }
 
 OTHER: Final = "_other"
-"""Label of all tenants that are not told apart."""
+"""The label for all tenants without a series of their own."""
 
 NONE: Final = "_none"
-"""Label of the partition ``""``: to Prometheus an empty label is none."""
+"""The label for the tenant ``""``, because Prometheus drops empty labels."""
 
-LONGEST_LABEL: Final = 64
+MAX_LABEL_LENGTH: Final = 64
 
 _RESERVED = re.compile(r"_+(other|none)")
 _LE = [*map(floatToGoString, BOUNDS), "+Inf"]
 
 
 class VTRRCollector(Collector):
-    """Shows how queues stand and what has happened on them, at each scrape anew.
+    """Collect queue metrics on each scrape.
 
-    A store or a database that does not answer is shown as 0 in ``vtrr_store_up`` or
-    ``vtrr_figures_up``; what it would have told is left out.
+    If a store or database is unavailable, ``vtrr_store_up`` or ``vtrr_figures_up`` is 0 and the
+    metrics that depend on it are omitted.
 
     Args:
-        queues: which; None: all that settings declare.
-        tenants: how many tenants of each queue, those with the most ready jobs, have series of
-            their own, up to 100; None: as ``VTRR["METRICS_TENANTS"]`` says.
+        queues: The queues to include. Defaults to all configured queues.
+        tenants: How many of each queue's busiest tenants get their own series, up to 100. Defaults
+            to ``VTRR["METRICS_TENANTS"]``.
 
     Raises:
-        ValueError: ``tenants`` is no such number.
+        ValueError: ``tenants`` is not an integer in that range.
     """
 
     def __init__(
@@ -118,31 +118,37 @@ class VTRRCollector(Collector):
         self._tenants = tenants
 
     def describe(self) -> Iterable[Metric]:
-        """Return the families without samples: registering asks no store."""
+        """Return the families without samples, so that registering runs no queries."""
         return Families(tenants=1)
 
     def collect(self) -> Iterable[Metric]:
-        """Ask the stores, and return all families."""
+        """Query the stores and return all metric families."""
         tenants = get_settings().metrics_tenants if self._tenants is None else self._tenants
         families = Families(tenants)
-        for look in Looker().look_all(all_queues() if self._queues is None else self._queues):
-            families.add(look)
+        for probe in ProbeSession().probe_all(
+            all_queues() if self._queues is None else self._queues
+        ):
+            families.add(probe)
         return families
 
 
 class Families:
-    """The families of one scrape, and how they are filled.
-
-    Args:
-        tenants: how many tenants of each queue have series of their own.
-    """
+    """The metric families of one scrape."""
 
     def __init__(self, tenants: int) -> None:
         self._tenants = tenants
         partitions = PARTITION_GAUGES if tenants else {}
-        self._gauges = {name: _gauge(name, text) for name, text in GAUGES.items()}
+        self._state = GaugeMetricFamily(
+            "vtrr_queue_state",
+            "1 for the queue's current state, otherwise 0.",
+            labels=["queue", "state"],
+        )
+        self._gauges = {
+            name: GaugeMetricFamily(name, text, labels=["queue"]) for name, text in GAUGES.items()
+        }
         self._partitions = {
-            name: _gauge(name, text, "partition") for name, text in partitions.items()
+            name: GaugeMetricFamily(name, text, labels=["queue", "partition"])
+            for name, text in partitions.items()
         }
         self._counters = {
             name: CounterMetricFamily(name, text, labels=["queue"])
@@ -154,26 +160,29 @@ class Families:
         }
 
     def __iter__(self) -> Iterator[Metric]:
+        yield self._state
         yield from self._gauges.values()
         yield from self._counters.values()
         yield from self._histograms.values()
         yield from self._partitions.values()
 
-    def add(self, look: Look) -> None:
+    def add(self, probe: Probe) -> None:
         """Add the samples of one queue."""
-        queue, depth, totals = look.queue.name, look.depth, look.totals
+        queue, depth, totals = probe.queue.name, probe.stats, probe.totals
         if depth is not None:
             self._add_depth(queue, depth)
             if self._tenants:
-                self._add_partitions(look, depth)
+                self._add_partitions(probe, depth)
         if totals is not None:
             self._add_totals(queue, totals)
-            alive = len(look.workers)
-            if not look.problems[1]:
-                self._set("vtrr_workers_alive", queue, alive)
-        # Last: a place may have gone away in the midst.
-        for name, problem in zip(UP, look.problems, strict=True):
-            self._set(name, queue, not problem)
+        if probe.worker_count is not None:
+            self._set("vtrr_workers_alive", queue, probe.worker_count)
+        # These come last because an outage may have started during the scrape.
+        current = queue_state(probe)
+        for state in QUEUE_STATES:
+            self._state.add_metric([queue, state], state == current)
+        self._set("vtrr_store_up", queue, not probe.error)
+        self._set("vtrr_figures_up", queue, not probe.history_error)
 
     def _set(self, name: str, queue: str, value: float) -> None:
         self._gauges[name].add_metric([queue], value)
@@ -193,56 +202,52 @@ class Families:
         for name, (counter, _) in COUNTERS.items():
             self._counters[name].add_metric([queue], totals.counts[counter])
         for name, histogram in zip(HISTOGRAMS, (totals.waits, totals.runs), strict=True):
-            self._histograms[name].add_metric([queue], _buckets(histogram), histogram.total)
+            buckets = list(zip(_LE, accumulate(map(float, histogram.counts)), strict=True))
+            self._histograms[name].add_metric([queue], buckets, histogram.total)
 
-    def _add_partitions(self, look: Look, depth: QueueStats) -> None:
-        first = look.partitions(self._tenants)
-        if look.problems[0]:
+    def _add_partitions(self, probe: Probe, depth: QueueStats) -> None:
+        busiest = probe.tenants(limit=self._tenants)
+        if probe.error:
             return
         ready, leased, seconds = self._partitions.values()
-        queue = look.queue.name
-        _add_each(ready, queue, {one.partition_key: one.ready for one in first}, depth.ready)
-        _add_each(leased, queue, {one.partition_key: one.leased for one in first}, depth.leased)
-        each, total = look.worker_seconds([one.partition_key for one in first])
-        if not look.problems[1]:
-            mine = {one.partition_key: each.get(one.partition_key, 0.0) for one in first}
-            _add_each(seconds, queue, mine, total)
+        queue = probe.queue.name
+        _add_tenants(
+            ready, queue, {tenant.partition_key: tenant.ready for tenant in busiest}, depth.ready
+        )
+        _add_tenants(
+            leased, queue, {tenant.partition_key: tenant.leased for tenant in busiest}, depth.leased
+        )
+        keys = [tenant.partition_key for tenant in busiest]
+        usage = probe.query_database(
+            lambda: probe.queue.figures.worker_seconds(keys), "calculating worker time"
+        )
+        if usage is not None and not probe.history_error:
+            by_key, total = usage
+            _add_tenants(seconds, queue, {key: by_key.get(key, 0.0) for key in keys}, total)
 
 
-def _gauge(name: str, text: str, *more: str) -> GaugeMetricFamily:
-    return GaugeMetricFamily(name, text, labels=["queue", *more])
-
-
-def _add_each(
+def _add_tenants(
     family: GaugeMetricFamily, queue: str, values: dict[str, float], total: float
 ) -> None:
-    """Add the values of tenants, and what all others have of ``total``."""
+    """Add a sample for each tenant, and one for the remainder of ``total``."""
     labelled: dict[str, float] = {}
     for key, value in values.items():
-        label = label_of(key)
+        label = tenant_label(key)
         labelled[label] = labelled.get(label, 0) + value
-    # What was asked one after the other may not add up.
+    # The total comes from a separate query, so it can be lower than the sum.
     labelled[OTHER] = max(0, total - sum(values.values()))
     for label, value in labelled.items():
         family.add_metric([queue, label], value)
 
 
-def label_of(partition_key: str) -> str:
+def tenant_label(partition_key: str) -> str:
     """Return the label of a tenant: its name, unless that is reserved, empty or very long."""
     if not partition_key:
         return NONE
-    if len(partition_key) > LONGEST_LABEL:
+    if len(partition_key) > MAX_LABEL_LENGTH:
         digest = hashlib.sha256(partition_key.encode()).hexdigest()[:16]
-        return f"{partition_key[:LONGEST_LABEL]}~{digest}"
+        return f"{partition_key[:MAX_LABEL_LENGTH]}~{digest}"
     return f"_{partition_key}" if _RESERVED.fullmatch(partition_key) else partition_key
-
-
-def _buckets(histogram: Histogram) -> list[tuple[str, float]]:
-    buckets, seen = [], 0
-    for bound, count in zip(_LE, histogram.counts, strict=True):
-        seen += count
-        buckets.append((bound, float(seen)))
-    return buckets
 
 
 @login_not_required
@@ -250,9 +255,9 @@ def _buckets(histogram: Histogram) -> list[tuple[str, float]]:
 @never_cache
 @require_safe
 def metrics(request: HttpRequest) -> HttpResponse:
-    """Answer with the metrics of all queues, in the format that the scraper asks for.
+    """Return the metrics of all queues in the format that the scraper accepts.
 
-    Anybody who can reach it may read it; keep it where only Prometheus does.
+    This view has no authentication, so only expose it to Prometheus.
     """
     encode, content_type = choose_encoder(request.headers.get("Accept", ""))
     return HttpResponse(encode(VTRRCollector()), content_type=content_type)

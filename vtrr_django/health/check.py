@@ -1,56 +1,147 @@
-"""The check as a whole."""
+"""Run the health check, including the store, backlog and outbox findings."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator
+from typing import Final
 
-from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.domain.durations import duration
+from vtrr_django.domain.job import QueueStats
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.health.probe import Look, Looker
-from vtrr_django.health.report import Finding, HealthReport
-from vtrr_django.health.rules import judge
-from vtrr_django.health.workers import judge_workers
+from vtrr_django.health.beat import beat_finding
+from vtrr_django.health.probe import Probe, ProbeSession
+from vtrr_django.health.reclaim import overdue_after, reclaim_finding
+from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
+from vtrr_django.health.workers import workers_finding
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.stats.reader import SeenWorker, Totals
+from vtrr_django.stats.reader import Totals
 
-
-def check_workers(
-    queue: Queue,
-    depth: QueueStats,
-    totals: Totals,
-    *,
-    workers: Sequence[SeenWorker],
-    partitions: Sequence[PartitionStats],
-) -> Finding:
-    """Judge the workers of one queue as :func:`check_health` does, by what is known already.
-
-    Args:
-        queue: which.
-        depth: how it stands.
-        totals: its figures.
-        workers: those that are alive.
-        partitions: those with the most ready jobs, up to 10,000.
-
-    Raises:
-        ConfigurationError: settings are wrong.
-    """
-    return judge_workers(Look.knowing(queue, depth, workers, partitions), depth, totals)
+MAX_OUTBOX_JOBS: Final = 10_000
+"""Workers empty the Redis outbox every second, so more jobs than this indicate a problem."""
 
 
 def check_health(queues: Iterable[Queue] | None = None) -> HealthReport:
-    """Return how queues are: their stores, workers, backlogs, reclaims and beat.
+    """Check each queue's store, workers, backlog, reclaim and Celery beat.
 
-    A store or a database that does not answer is a finding, never an exception. It waits for
-    each of them once, for as long as its client does.
+    An unavailable store or database is reported as a finding and never raises an exception. The
+    check waits for each one only once, until its client times out.
 
     Args:
-        queues: which; None: all that settings declare.
+        queues: The queues to check. Defaults to all configured queues.
     """
     try:
-        chosen = all_queues() if queues is None else list(queues)
-        looks = Looker().look_all(chosen)
+        probes = ProbeSession().probe_all(all_queues() if queues is None else list(queues))
     except ConfigurationError as error:
-        wrong = Finding(id="settings", status="critical", sentence=str(error))
-        return HealthReport(queues=(), findings=(wrong,))
-    return HealthReport(queues=tuple(judge(look) for look in looks))
+        return HealthReport(queues=(), findings=(finding("settings", "critical", str(error)),))
+    return HealthReport(queues=tuple(map(_check_queue, probes)))
+
+
+def _check_queue(probe: Probe) -> QueueHealth:
+    results = _run_checks(probe, probe.stats, probe.totals)
+    errors, findings = (probe.error, probe.history_error), []
+    for result in results:
+        if (probe.error, probe.history_error) != errors:
+            break  # A query has just failed, so this result is based on missing data.
+        if result is not None:
+            findings.append(result)
+    return QueueHealth(
+        queue=probe.queue.name, findings=(_store(probe), _database(probe), *findings)
+    )
+
+
+def _run_checks(
+    probe: Probe, depth: QueueStats | None, totals: Totals | None
+) -> Iterator[Finding | None]:
+    if depth is not None:
+        yield _backlog(probe, depth)
+        yield _age(probe, depth)
+        if totals is not None:
+            yield workers_finding(probe, depth, totals)
+            yield reclaim_finding(probe, depth, totals)
+        yield _outbox(probe, depth)
+    if totals is not None:
+        yield beat_finding(probe, totals)
+
+
+def _store(probe: Probe) -> Finding:
+    depth, rejected = probe.stats, None
+    if depth is not None:
+        rejected = probe.query_store(probe.queue.engine.replication_problem, "counting replicas")
+    store = {"orm": "The database", "redis": "Redis"}.get(probe.queue.config.engine, "The store")
+    if depth is None or probe.error:
+        return finding("store", "critical", f"The queue cannot be read. {probe.error}")
+    paused = " The queue is paused." if depth.paused else ""
+    counts = f"{depth.ready:,} ready, {depth.scheduled:,} scheduled, {depth.leased:,} running"
+    state = f"Jobs cannot be enqueued. {rejected}" if rejected else f"{store} is available."
+    return finding(
+        "store",
+        "critical" if rejected else "ok",
+        f"{state} Jobs: {counts}.{paused}",
+        paused=depth.paused,
+        ready=depth.ready,
+        scheduled=depth.scheduled,
+        leased=depth.leased,
+        partitions_waiting=depth.partitions_waiting,
+        oldest_wait_seconds=depth.oldest_wait_seconds,
+    )
+
+
+def _database(probe: Probe) -> Finding:
+    alias, problem = probe.queue.config.database, probe.history_error
+    if problem:
+        return finding(
+            "database",
+            "critical",
+            f"The statistics in database {alias!r} are unavailable, so workers and reclaim were "
+            f"not checked. {problem}",
+            database=alias,
+        )
+    return finding(
+        "database", "ok", f"The statistics in database {alias!r} are available.", database=alias
+    )
+
+
+def _backlog(probe: Probe, depth: QueueStats) -> Finding | None:
+    limit = probe.queue.config.health_max_ready
+    if limit is None:
+        return None
+    paused = "The queue is paused. " if depth.paused else ""
+    message = f"{paused}Ready jobs: {depth.ready:,}. HEALTH_MAX_READY is {limit:,}."
+    status: Status = "critical" if depth.ready > limit and not paused else "ok"
+    return finding("backlog", status, message, ready=depth.ready, limit=limit)
+
+
+def _age(probe: Probe, depth: QueueStats) -> Finding | None:
+    limit, wait = probe.queue.config.health_max_wait, depth.oldest_wait_seconds
+    if limit is None:
+        return None
+    paused = "The queue is paused. " if depth.paused else ""
+    if wait > limit and not paused:
+        tenants = [tenant for tenant in probe.waiting if not tenant.paused]
+        wait = max(map(probe.wait_seconds, tenants), default=0.0)
+    message = (
+        f"{paused}The oldest ready job has waited {duration(wait)}, excluding paused tenants. "
+        f"HEALTH_MAX_WAIT is {duration(limit)}."
+    )
+    status: Status = "critical" if wait > limit and not paused else "ok"
+    return finding("age", status, message, oldest_wait_seconds=wait, limit_seconds=limit)
+
+
+def _outbox(probe: Probe, depth: QueueStats) -> Finding | None:
+    if depth.outbox is None:
+        return None
+    count, seconds, limit = depth.outbox, depth.outbox_seconds, overdue_after(probe)
+    facts: dict[str, Fact] = {"jobs": count, "oldest_seconds": seconds, "limit_seconds": limit}
+    if not count:
+        return finding(
+            "outbox", "ok", "All finished jobs have been written to the history.", **facts
+        )
+    message = (
+        f"Finished jobs not yet written to the history: {count:,}. The oldest finished "
+        f"{duration(seconds)} ago."
+    )
+    if seconds <= limit and count <= MAX_OUTBOX_JOBS:
+        return finding("outbox", "ok", message, **facts)
+    fix = "Check the worker log for database errors, or run vtrr_reclaim."
+    return finding("outbox", "warning", f"{message} {fix}", **facts)

@@ -1,4 +1,4 @@
-"""What a health check says."""
+"""The result of a health check."""
 
 from __future__ import annotations
 
@@ -12,29 +12,29 @@ from vtrr_django.domain.transport import time_to_text
 Status = Literal["ok", "warning", "critical"]
 
 STATUSES: Final[tuple[Status, ...]] = ("ok", "warning", "critical")
-"""From the best to the worst; the place of each is the exit status of ``vtrr_health``."""
+"""From best to worst. The index is the exit status of ``vtrr_health``."""
 
 
 Fact: TypeAlias = "float | str | datetime | None"
-"""A number, a name, a moment, yes or no; None: there is none, or nobody knows."""
 
 
 def worst(statuses: Iterable[Status]) -> Status:
-    """Return the worst of them; of none, ``"ok"``."""
+    """Return the worst status, or "ok" if there is none."""
     return max(statuses, key=STATUSES.index, default="ok")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Finding:
-    """One thing that was looked at.
+    """The result of one check.
 
     Attributes:
-        id: what was looked at: ``store``, ``database``, ``workers``, ``backlog``, ``age``,
-            ``reclaim``, ``outbox``, ``beat``; of a report as a whole ``settings``.
-        status: what was found.
-        sentence: the same for people. It names no tenant and quotes no arguments, but workers,
-            and what a store answered.
-        facts: numbers and timestamps by name, see docs/monitoring.md; durations in seconds.
+        id: "store", "database", "workers", "backlog", "age", "reclaim", "outbox" or "beat". A
+            finding about the whole report has the ID "settings".
+        status: "ok", "warning" or "critical".
+        sentence: A description. It can include worker IDs and a store's error message, but never
+            tenants or job arguments.
+        facts: The values listed in docs/monitoring.md. Durations are in seconds, and unknown values
+            are None.
     """
 
     id: str
@@ -43,8 +43,8 @@ class Finding:
     facts: Mapping[str, Fact] = field(default_factory=dict)
 
     def as_dict(self) -> dict[str, Any]:
-        """Return it as JSON has it; moments are RFC 3339 in UTC."""
-        facts = {name: _told(fact) for name, fact in self.facts.items()}
+        """Return a JSON-serializable dictionary. Timestamps are RFC 3339 in UTC."""
+        facts = {name: _to_json(fact) for name, fact in self.facts.items()}
         return {
             "id": self.id,
             "status": str(self.status),
@@ -53,7 +53,12 @@ class Finding:
         }
 
 
-def _told(fact: Fact) -> float | str | None:
+def finding(id: str, status: Status, sentence: str, **facts: Fact) -> Finding:
+    """Create a finding with its facts as keyword arguments."""
+    return Finding(id=id, status=status, sentence=sentence, facts=facts)
+
+
+def _to_json(fact: Fact) -> float | str | None:
     if isinstance(fact, datetime):
         return time_to_text(fact)
     return round(fact, 3) if isinstance(fact, float) else fact
@@ -61,24 +66,24 @@ def _told(fact: Fact) -> float | str | None:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class QueueHealth:
-    """How one queue is."""
+    """The findings for one queue."""
 
     queue: str
     findings: tuple[Finding, ...]
 
     @property
     def status(self) -> Status:
-        """The worst of its findings."""
+        """The worst status of the findings."""
         return worst(finding.status for finding in self.findings)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class HealthReport:
-    """How queues are.
+    """The result of ``check_health()``.
 
     Attributes:
-        queues: in the order of settings.
-        findings: about the whole; empty unless nothing could be looked at.
+        queues: The result for each queue, in the order of the settings.
+        findings: Errors that prevented the whole check.
     """
 
     queues: tuple[QueueHealth, ...]
@@ -86,25 +91,25 @@ class HealthReport:
 
     @property
     def status(self) -> Status:
-        """The worst of all."""
-        return worst(
-            [
-                *(queue.status for queue in self.queues),
-                *(finding.status for finding in self.findings),
-            ]
-        )
+        """The worst status in the report."""
+        parts: list[QueueHealth | Finding] = [*self.queues, *self.findings]
+        return worst(part.status for part in parts)
 
     def as_dict(self) -> dict[str, Any]:
-        """Return it as JSON has it."""
+        """Return a JSON-serializable dictionary."""
 
-        def told(findings: Iterable[Finding]) -> list[dict[str, Any]]:
+        def serialize(findings: Iterable[Finding]) -> list[dict[str, Any]]:
             return [finding.as_dict() for finding in findings]
 
         return {
             "status": self.status,
-            "findings": told(self.findings),
+            "findings": serialize(self.findings),
             "queues": [
-                {"queue": one.queue, "status": one.status, "findings": told(one.findings)}
-                for one in self.queues
+                {
+                    "queue": queue.queue,
+                    "status": queue.status,
+                    "findings": serialize(queue.findings),
+                }
+                for queue in self.queues
             ],
         }

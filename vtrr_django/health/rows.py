@@ -1,10 +1,8 @@
-"""What the rows of django-celery-beat say of how often beat is to come."""
+"""Read the schedule of this app's tasks from django-celery-beat."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from django.apps import apps
 from django.db import router
@@ -15,56 +13,26 @@ from vtrr_django.engines.sql.store import Store
 
 BEAT: Final[str] = "django_celery_beat"
 
-_A_DAY: Final = 86_400.0
-"""Seconds between two times of what goes by the calendar, as far as anybody knows."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Entries:
-    """The rows for tasks of ours.
-
-    Attributes:
-        intervals: seconds between two times by task; 0: its rows are disabled.
-        problem: why they could not be read, for people; empty where they could.
-    """
-
-    intervals: dict[str, float] = field(default_factory=dict)
-    problem: str = ""
-
-    @classmethod
-    def of(cls, rows: Sequence[Any], problem: str = "") -> Entries:
-        """Return what rows of ``PeriodicTask`` say, or why there are none."""
-        intervals: dict[str, float] = {}
-        for row in rows:
-            every = 0.0
-            if row.enabled:
-                every = _A_DAY if row.interval is None else _seconds(row.interval)
-            known = intervals.get(row.task, 0.0)
-            intervals[row.task] = min(known, every) if known and every else known or every
-        return cls(intervals=intervals, problem=problem)
-
-    def interval_of(self, task: str) -> float | None:
-        """Return how often a task is to run, in seconds; 0: never; None: no row says so."""
-        return self.intervals.get(task)
+_CALENDAR_INTERVAL: Final = 86_400.0
+"""Crontab and other calendar schedules are assumed to run daily."""
 
 
 def database() -> str | None:
-    """Return the alias of the database with the rows; None: there are none in this project."""
+    """Return the database of the periodic tasks, or None if the app is not installed."""
     if not apps.is_installed(BEAT):
         return None
     return str(router.db_for_read(apps.get_model(BEAT, "PeriodicTask")))
 
 
-def read(alias: str) -> list[Any]:
-    """Return the rows for tasks of ours.
-
-    Raises:
-        StoreUnavailable: the database cannot be reached, or was not migrated.
-    """
-    rows = apps.get_model(BEAT, "PeriodicTask")._default_manager.using(alias)
-    ours = Q(task=MAINTENANCE_TASK) | Q(task__startswith=RECLAIM_TASK_PREFIX)
-    return Store(alias).persist(lambda: list(rows.filter(ours).select_related("interval")))
-
-
-def _seconds(interval: Any) -> float:
-    return float(interval.schedule.run_every.total_seconds())
+def read(alias: str) -> dict[str, float]:
+    """Return each task's shortest interval in seconds, or 0 if the task is disabled."""
+    tasks = apps.get_model(BEAT, "PeriodicTask")._default_manager.using(alias)
+    tasks = tasks.filter(Q(task=MAINTENANCE_TASK) | Q(task__startswith=RECLAIM_TASK_PREFIX))
+    intervals: dict[str, list[float]] = {}
+    for row in Store(alias).persist(lambda: list(tasks.select_related("interval"))):
+        seconds = intervals.setdefault(row.task, [])
+        if row.enabled and row.interval is None:
+            seconds.append(_CALENDAR_INTERVAL)
+        elif row.enabled:
+            seconds.append(row.interval.schedule.run_every.total_seconds())
+    return {task: min(filter(None, seconds), default=0.0) for task, seconds in intervals.items()}

@@ -1,4 +1,4 @@
-"""The check for monitors that speak HTTP."""
+"""The health check view."""
 
 from __future__ import annotations
 
@@ -25,26 +25,25 @@ logger = logging.getLogger("vtrr_django.health")
 @never_cache
 @require_safe
 def health(request: HttpRequest) -> JsonResponse:
-    """Answer with the health of all queues as JSON; status 503 if one is critical, else 200.
+    """Return the health of all queues as JSON, with HTTP 503 if it is critical.
 
-    Everybody gets the status of the whole. Queues and findings are for signed-in staff who may
-    view queues.
+    The overall status is public. Only staff with the view_queuestate permission see the findings.
     """
-    return answer(tells=_may_read(request))
+    return answer(tells=_can_view_findings(request))
 
 
 def answer(*, tells: bool) -> JsonResponse:
-    """Return the answer to who may read the findings, or to who may not."""
+    """Run the health check and return its response, with or without the findings."""
     report = check_health()
-    told = report.as_dict() if tells else {"status": report.status}
-    return JsonResponse(told, status=503 if report.status == "critical" else 200)
+    data = report.as_dict() if tells else {"status": report.status}
+    return JsonResponse(data, status=503 if report.status == "critical" else 200)
 
 
-def _may_read(request: HttpRequest) -> bool:
+def _can_view_findings(request: HttpRequest) -> bool:
     user: Any = getattr(request, "user", None)
     try:
         return bool(user and user.is_active and user.is_staff and user.has_perm(VIEW_QUEUES))
     except Exception as error:  # noqa: BLE001 - the sessions may be in the database that is down
-        # Not its text, which may quote anything.
+        # The message may contain sensitive data.
         logger.warning("Could not authenticate the request (%s).", type(error).__name__)
         return False

@@ -1,4 +1,7 @@
-"""Jobs that a rename left behind: they wait where settings look for no queue of their name."""
+"""Find orphaned jobs, whose queue was renamed, removed or moved to another store.
+
+Unavailable stores are skipped, because every caller reports outages separately.
+"""
 
 from __future__ import annotations
 
@@ -12,53 +15,52 @@ from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql import orphans as rows
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 
-MOST_NAMED: Final = 10
-"""Of more queues that jobs were left in, only the number is told."""
-
-_UNTOLD = (StoreUnavailable, ConfigurationError)
-"""Why a place is passed over: whoever asks says elsewhere that it does not answer."""
+MAX_WARNINGS: Final = 10
 
 
 def find(queues: Iterable[Queue]) -> list[OrphanedJobs]:
-    """Return what was left behind in the places of these queues, which should answer."""
+    """Return the orphaned jobs in the databases and stores that these queues use."""
     queues = list(queues)
     return [*in_databases(queue.config.database for queue in queues), *in_stores(queues)]
 
 
 def in_databases(aliases: Iterable[str]) -> list[OrphanedJobs]:
-    """Return what was left behind in databases; one query each."""
+    """Return the orphaned jobs in databases, with one query each."""
     found: list[OrphanedJobs] = []
     for alias in dict.fromkeys(aliases):
         try:
-            found += rows.strays(Store(alias), [q.name for q in all_queues() if _is_in(q, alias)])
-        except _UNTOLD:
+            found += rows.strays(
+                Store(alias), [q.name for q in all_queues() if _uses_database(q, alias)]
+            )
+        except OUTAGE_ERRORS:
             continue
     return found
 
 
-def _is_in(queue: Queue, alias: str) -> bool:
+def _uses_database(queue: Queue, alias: str) -> bool:
     try:
         return queue.engine.transaction_alias == alias
-    except ConfigurationError:  # nobody knows
+    except ConfigurationError:
         return queue.config.database == alias
 
 
 def in_stores(queues: Iterable[Queue]) -> list[OrphanedJobs]:
-    """Return what was left behind in stores of these queues that are no database."""
-    asked = {place for place, _ in _engines(queues)}
+    """Return the orphaned jobs in these queues' non-SQL stores, such as Redis."""
+    places = {place for place, _ in _engines(queues)}
     groups: dict[Hashable, list[Engine]] = {}
     for place, engine in _engines(all_queues()):
-        if place in asked:
+        if place in places:
             groups.setdefault(place, []).append(engine)
     found: list[OrphanedJobs] = []
     for engines in groups.values():
         try:
             found += type(engines[0]).strays(engines)
-        except _UNTOLD:
+        except OUTAGE_ERRORS:
             continue
     return found
 
@@ -73,11 +75,10 @@ def _engines(queues: Iterable[Queue]) -> Iterable[tuple[Hashable, Engine]]:
             yield (type(engine), engine.config.place), engine
 
 
-def told(strays: Iterable[OrphanedJobs]) -> list[str]:
-    """Return a sentence about each, and what to do about it."""
-    strays = list(strays)
-    sentences = [_told(one) for one in strays[:MOST_NAMED]]
-    more = len(strays) - MOST_NAMED
+def warnings(orphans: list[OrphanedJobs]) -> list[str]:
+    """Return a warning for each queue with orphaned jobs."""
+    sentences = [_warning(orphaned) for orphaned in orphans[:MAX_WARNINGS]]
+    more = len(orphans) - MAX_WARNINGS
     if more > 0:
         text = ngettext(
             "%(count)d more queue has orphaned jobs.",
@@ -88,14 +89,14 @@ def told(strays: Iterable[OrphanedJobs]) -> list[str]:
     return sentences
 
 
-def _told(stray: OrphanedJobs) -> str:
+def _warning(orphaned: OrphanedJobs) -> str:
     counts = (
-        (stray.ready, gettext("%(count)s ready")),
-        (stray.scheduled, gettext("%(count)s scheduled")),
-        (stray.leased, gettext("%(count)s leased")),
+        (orphaned.ready, gettext("%(count)s ready")),
+        (orphaned.scheduled, gettext("%(count)s scheduled")),
+        (orphaned.leased, gettext("%(count)s leased")),
     )
     jobs = ", ".join(text % {"count": f"{count:,}"} for count, text in counts if count)
-    if stray.queue in get_settings().queues:
+    if orphaned.queue in get_settings().queues:
         message = gettext(
             "Queue %(queue)s has orphaned jobs in %(place)s: %(jobs)s. No worker will run them "
             "because the queue now stores its jobs elsewhere. Restore the previous settings of "
@@ -107,4 +108,4 @@ def _told(stray: OrphanedJobs) -> str:
             "because the queue is not configured. Add '%(queue)s' back to VTRR['QUEUES'], then "
             'let workers run them or delete them with "manage.py vtrr_purge --queue %(queue)s".'
         )
-    return message % {"queue": stray.queue, "place": stray.place, "jobs": jobs}
+    return message % {"queue": orphaned.queue, "place": orphaned.place, "jobs": jobs}

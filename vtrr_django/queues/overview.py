@@ -1,209 +1,145 @@
-"""All queues at a glance, in few queries, however many there are.
-
-Live jobs are asked of their queue, history and figures of the database.
-"""
+"""Load a summary of several queues with a fixed number of queries per database."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 from django.db.models import Count, Max, Q
 
 from vtrr_django.domain.job import Due, QueueStats
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.engines.sql.tables import COMPLETED, FAILED
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
-from vtrr_django.models import QueueSample, WorkerSighting
+from vtrr_django.models import CompletedJob, FailedJob, QueueSample, QueueTotals, WorkerSighting
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import depths, dues
 from vtrr_django.stats.reader import ALIVE, HOUR, Minute
-from vtrr_django.stats.statements import TOTALS
 from vtrr_django.stats.writer import MINUTE, floor
 
 COUNTED: Final = 100_000
-"""Rows of the history that are counted; "100,000+" tells as much as the number would."""
+"""History counts stop at one more than this. Counting a million rows takes half a second."""
 
-TROUBLE: Final = (StoreUnavailable, ConfigurationError)
-"""What keeps one queue from being shown; the others are, all the same."""
-
-
-class Still(Store):
-    """A database whose clock is read once: who asks several things means one moment."""
-
-    _read: int | None = None
-
-    def set_now(self, microseconds: int) -> None:
-        """Take a time that was read from the same database a moment ago."""
-        self._read = microseconds
-
-    def now(self) -> int:
-        """Return the database's time of the first call, in microseconds since the epoch."""
-        if self._read is None:
-            self._read = super().now()
-        return self._read
+OUTAGE_ERRORS: Final = (StoreUnavailable, ConfigurationError)
+"""Errors that affect one queue and must not hide the others."""
 
 
 @dataclass(kw_only=True, slots=True)
-class Kept:
-    """What the database keeps about one queue.
+class Activity:
+    """A queue's finished jobs and workers, according to its database.
 
     Attributes:
-        now: the database's time.
-        completed: completed jobs in the history.
-        failed: dead letters.
-        minutes: the last hour, oldest first.
-        alive: workers seen just now.
-        seen_at: when a worker was seen last, within a day.
-        unknown_at: when a worker was last given a job whose task it does not have.
+        now: The database's time.
+        unknown_task_at: When a worker last received a job for an unregistered task.
+        minutes: The last hour, oldest first.
+        workers: The number of active workers.
+        worker_seen_at: When a worker was last seen, if that was within a day.
     """
 
     now: datetime
-    completed: int = 0
-    failed: int = 0
+    completed: int
+    failed: int
+    unknown_task_at: datetime | None
     minutes: list[Minute] = field(default_factory=list)
-    alive: int = 0
-    seen_at: datetime | None = None
-    unknown_at: datetime | None = None
+    workers: int = 0
+    worker_seen_at: datetime | None = None
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(slots=True)
 class Overview:
-    """One queue among others; None is what could not be found out.
-
-    Attributes:
-        queue: which.
-        stats: its live jobs.
-        kept: its history and figures.
-        trouble: why there are no ``stats``; "": there are.
-        history_trouble: why nothing is known of what was ``kept``; "": it is.
-        due: what keeps its jobs waiting, if that was asked for.
-    """
+    """A queue's summary. ``error`` explains missing stats, ``history_error`` missing activity."""
 
     queue: Queue
-    stats: QueueStats | None
-    kept: Kept | None
-    trouble: str = ""
-    history_trouble: str = ""
+    stats: QueueStats | None = None
     due: Due = field(default_factory=Due)
+    activity: Activity | None = None
+    error: str = ""
+    history_error: str = ""
+
+    @property
+    def worker_count(self) -> int | None:
+        """The number of active workers, or None if it is unknown."""
+        return None if self.activity is None else self.activity.workers
 
 
-def overviews(queues: Iterable[Queue], *, due: bool = False) -> list[Overview]:
-    """Return every queue as it stands; one that does not answer says why.
-
-    Args:
-        queues: which.
-        due: find out what keeps their jobs waiting, too.
-    """
+def overviews(queues: Iterable[Queue]) -> list[Overview]:
+    """Return a summary of each queue. Outages are recorded in it instead of being raised."""
     queues = list(queues)
-    kept: dict[str, Kept] = {}
-    troubles: dict[str, str] = {}
+    result = {queue.name: Overview(queue) for queue in queues}
     for alias in dict.fromkeys(queue.config.database for queue in queues):
         names = [queue.name for queue in queues if queue.config.database == alias]
         try:
-            kept |= _kept(Still(alias), names)
-        except TROUBLE as error:
-            troubles |= dict.fromkeys(names, str(error))
-    looks = depths(queues)
-    waits = whats_due(queues, looks) if due else {}
-    return [
-        _overview(
-            queue,
-            looks[queue.name],
-            waits.get(queue.name, Due()),
-            kept.get(queue.name),
-            troubles.get(queue.name, ""),
-        )
-        for queue in queues
+            for name, activity in _load_activity(Store(alias), names).items():
+                result[name].activity = activity
+        except OUTAGE_ERRORS as error:
+            for name in names:
+                result[name].history_error = str(error)
+
+    all_stats, waiting = depths(queues), []
+    for name, stats in all_stats.items():
+        if isinstance(stats, VTRRError):
+            result[name].error = str(stats)
+            continue
+        result[name].stats = stats
+        if has_waiting_jobs(stats):
+            waiting.append(result[name].queue)
+    for name, due in dues(waiting, all_stats).items():
+        if isinstance(due, VTRRError):
+            result[name].stats, result[name].error = None, str(due)
+        else:
+            result[name].due = due
+    return list(result.values())
+
+
+def has_waiting_jobs(stats: QueueStats) -> bool:
+    """Return whether a queue has ready or scheduled jobs and is not paused."""
+    return not stats.paused and stats.ready + stats.scheduled > 0
+
+
+def count_history(store: Store, names: Sequence[str]) -> dict[str, Activity]:
+    """Count the finished jobs of several queues in one query, without minutes or workers."""
+    count = "(SELECT COUNT(*) FROM (SELECT 1 FROM {} WHERE queue = %s LIMIT {}) t)"
+    columns = [
+        count.format(CompletedJob._meta.db_table, COUNTED + 1),
+        count.format(FailedJob._meta.db_table, COUNTED + 1),
+        f"(SELECT unknown_at FROM {QueueTotals._meta.db_table} WHERE queue = %s)",  # noqa: S608
     ]
-
-
-def whats_due(
-    queues: Iterable[Queue], looks: Mapping[str, QueueStats | VTRRError]
-) -> dict[str, Due | VTRRError]:
-    """Return what keeps jobs waiting, of those queues where some do and are meant to run."""
-
-    def waits(look: QueueStats | VTRRError) -> bool:
-        return isinstance(look, QueueStats) and not look.paused and look.ready + look.scheduled > 0
-
-    return dues([queue for queue in queues if waits(looks[queue.name])], looks)
-
-
-def _overview(
-    queue: Queue,
-    look: QueueStats | VTRRError,
-    due: Due | VTRRError,
-    kept: Kept | None,
-    trouble: str,
-) -> Overview:
-    if isinstance(look, VTRRError) or isinstance(due, VTRRError):
-        problem = str(look if isinstance(look, VTRRError) else due)
-        return Overview(
-            queue=queue, stats=None, kept=kept, trouble=problem, history_trouble=trouble
-        )
-    return Overview(queue=queue, stats=look, kept=kept, history_trouble=trouble, due=due)
-
-
-def _kept(store: Still, names: Sequence[str]) -> dict[str, Kept]:
+    params = [name for name in names for _ in columns]
+    [row] = store.read(f"SELECT {', '.join(columns * len(names))}", params)
     now = from_microseconds(store.now())
-    found = {name: Kept(now=now) for name in names}
-    for name, of in at_a_glance(store, names).items():
-        kept = found[name]
-        kept.completed, kept.failed, kept.unknown_at = of.completed, of.failed, of.unknown_at
-    last = floor(now, MINUTE)
-    steps = [last - HOUR + n * MINUTE for n in range(int(HOUR / MINUTE) + 1)]
-    samples = {(one[0], one[1]): one[2:] for one in _samples(store, names, steps[0])}
-    for name, kept in found.items():
-        for at in steps:
-            completed, failed = samples.get((name, at), (0, 0))
-            kept.minutes.append(Minute(at=at, completed=completed, failed=failed))
-    for name, alive, seen_at in _sightings(store, names, now - ALIVE):
-        found[name].alive, found[name].seen_at = alive, seen_at
-    return found
-
-
-class Glance(NamedTuple):
-    """What one query tells of a queue; see :class:`Kept`."""
-
-    completed: int
-    failed: int
-    unknown_at: datetime | None
-
-
-def at_a_glance(store: Store, names: Sequence[str]) -> dict[str, Glance]:
-    """Return how many completed jobs and dead letters are kept of each queue, and more.
-
-    Counted up to one more than ``COUNTED``: a million rows take a database half a second.
-    """
-    of_one = [
-        *(
-            f"(SELECT COUNT(*) FROM (SELECT 1 FROM {table} WHERE queue = %s LIMIT {COUNTED + 1}) t)"  # noqa: S608 - names of ours
-            for table in (COMPLETED, FAILED)
-        ),
-        f"(SELECT unknown_at FROM {TOTALS} WHERE queue = %s)",  # noqa: S608 - names of ours
-    ]
-    columns = ", ".join(of_one * len(names))
-    [found] = store.read(f"SELECT {columns}", [n for name in names for n in (name,) * 3])
-    rows = zip(*[iter(found)] * 3, strict=True)
+    values = zip(names, row[0::3], row[1::3], row[2::3], strict=True)
     return {
-        name: Glance(int(completed), int(failed), unknown and from_microseconds(unknown))
-        for name, (completed, failed, unknown) in zip(names, rows, strict=True)
+        name: Activity(
+            now=now,
+            completed=int(completed),
+            failed=int(failed),
+            unknown_task_at=unknown_at and from_microseconds(unknown_at),
+        )
+        for name, completed, failed, unknown_at in values
     }
 
 
-def _samples(store: Store, names: Sequence[str], since: datetime) -> list[Any]:
-    rows = _rows(QueueSample, store, names).filter(at__gte=since)
-    return store.persist(lambda: list(rows.values_list("queue", "at", "completed", "failed")))
+def _load_activity(store: Store, names: Sequence[str]) -> dict[str, Activity]:
+    result = count_history(store, names)
+    now = result[names[0]].now
+    start = floor(now, MINUTE) - HOUR
+    samples = QueueSample.objects.using(store.alias).filter(queue__in=names, at__gte=start)
+    rows = store.persist(lambda: list(samples.values_list("queue", "at", "completed", "failed")))
+    counts = {(name, at): (completed, failed) for name, at, completed, failed in rows}
+    for name, activity in result.items():
+        for n in range(HOUR // MINUTE + 1):
+            at = start + n * MINUTE
+            completed, failed = counts.get((name, at), (0, 0))
+            activity.minutes.append(Minute(at=at, completed=completed, failed=failed))
 
-
-def _sightings(store: Store, names: Sequence[str], since: datetime) -> list[Any]:
-    seen = _rows(WorkerSighting, store, names).values_list("queue")
-    alive = Count("pk", filter=Q(seen_at__gte=since))
-    return store.persist(lambda: list(seen.annotate(alive=alive, last=Max("seen_at"))))
-
-
-def _rows(model: Any, store: Store, names: Sequence[str]) -> Any:
-    return model._default_manager.using(store.alias).filter(queue__in=names).order_by()
+    workers = (
+        WorkerSighting.objects.using(store.alias)
+        .filter(queue__in=names)
+        .values_list("queue")
+        .annotate(active=Count("pk", filter=Q(seen_at__gte=now - ALIVE)), last=Max("seen_at"))
+    )
+    for name, active, seen_at in store.persist(lambda: list(workers)):
+        result[name].workers, result[name].worker_seen_at = active, seen_at
+    return result

@@ -125,7 +125,7 @@ def _sample(queue: Queue, *, idle: bool) -> Iterator[str]:
     """Yield the keys of busy, declared and recent tenants. ``idle`` adds merely configured ones."""
     if queue.depth().partitions_waiting <= MAX_RANKED:
         busiest = queue.partitions(limit=SAMPLE_SIZE)
-        yield from (one.partition_key for one in busiest if idle or _has_jobs(one))
+        yield from (tenant.partition_key for tenant in busiest if idle or _has_jobs(tenant))
     yield from islice(_declared(queue), SAMPLE_SIZE)
     store = Store(queue.config.database)
     for model, newest_first in _HISTORY:

@@ -1,4 +1,4 @@
-"""The admin and ``/metrics`` over much data. This module is the root of the addresses too."""
+"""The site for the pages benchmark. This module is also its URLconf."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from prometheus_client.openmetrics import parser as openmetrics_parser
 import vtrr_django.contrib.prometheus
 from benchmarks.sites import common
 from benchmarks.sites.common import prepare
-from benchmarks.sites.pages import data, figures, visiting, walking
-from benchmarks.sites.pages.requeueing import requeue_all
+from benchmarks.sites.pages import browser, data, scenarios, stats
+from benchmarks.sites.pages.bulk_requeue import requeue_all
 from vtrr_django.models import FailedJob, QueueState
 
 __all__ = ["prepare", "requeue_all"]
@@ -34,30 +34,26 @@ PARSE_STRICTLY: Any = openmetrics_parser.text_string_to_metric_families
 
 
 def fill(scale: float) -> None:
-    """Fill everything."""
+    """Create the test data."""
     data.fill_live(scale)
     data.fill_history(scale)
-    figures.fill_figures(scale)
-    visiting.staff()
-    letter = FailedJob.objects.earliest("seq")
-    log = {walking.LARGEST: QueueState, f"{letter.queue}:{letter.id}": FailedJob}
-    figures.fill_log(User.objects.get().pk, log, round(figures.ENTRIES * scale))
+    stats.fill_stats(scale)
+    browser.staff()
+    job = FailedJob.objects.earliest("seq")
+    log = {scenarios.LARGEST: QueueState, f"{job.queue}:{job.id}": FailedJob}
+    stats.fill_log(User.objects.get().pk, log, round(stats.ENTRIES * scale))
     common.gather_statistics()
 
 
 def walk(scale: float, rounds: int, only: str) -> list[dict[str, Any]]:
-    """Open every page with ``only`` in its name; return what each needed."""
-    visitor = visiting.Visitor(visiting.staff(), rounds, only)
-    walking.walk(visitor, data.tenants_of(walking.LARGEST, scale))
+    """Measure every page whose name contains ``only``."""
+    visitor = browser.Visitor(browser.staff(), rounds, only)
+    scenarios.walk(visitor, data.tenants_of(scenarios.LARGEST, scale))
     return visitor.rows
 
 
 def scrape(tenants: int) -> dict[str, Any]:
-    """Get ``/metrics`` with so many tenants told apart; return its size, time and samples.
-
-    Raises:
-        ValueError: prometheus-client cannot read it.
-    """
+    """Return the size, duration and sample count of ``/metrics``."""
     client, taken, given = Client(), [], getattr(settings, "VTRR", {})
     with override_settings(VTRR={**given, "METRICS_TENANTS": tenants}):
         for _ in range(4):

@@ -1,4 +1,4 @@
-"""What the pages are about: live jobs and the history of a busy site with many tenants.
+"""Create the unfinished jobs and the history of a busy site with many tenants.
 
 The history is rows, inserted many at a time. Live jobs come in and are leased through their
 queues, so that they are the same in every store.
@@ -27,7 +27,7 @@ READY, SCHEDULED, LEASED = 100_000, 10_000, 500
 """Live jobs of all queues."""
 
 PRIORITIES = {1: 10, 2: -10}
-"""Of two jobs in ten; all others have none."""
+"""Two jobs in ten have a priority."""
 
 DAYS = 60
 _CHUNK = 10_000
@@ -36,7 +36,7 @@ ALIVE = 40
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Trade:
+class QueueProfile:
     """One queue of the site.
 
     Attributes:
@@ -50,18 +50,20 @@ class Trade:
     tasks: tuple[str, ...]
 
 
-QUEUES: Mapping[str, Trade] = {
-    "uploads": Trade(
+QUEUES: Mapping[str, QueueProfile] = {
+    "uploads": QueueProfile(
         part=0.6,
         partitions=1,
         tasks=("uploads.tasks.scan", "uploads.tasks.thumbnail", "uploads.tasks.convert"),
     ),
-    "emails": Trade(part=0.25, partitions=0.2, tasks=("mails.tasks.send", "mails.tasks.digest")),
-    "reports": Trade(part=0.12, partitions=0.05, tasks=("reports.tasks.monthly",)),
-    "exports": Trade(part=0.03, partitions=0.002, tasks=("exports.tasks.write",)),
+    "emails": QueueProfile(
+        part=0.25, partitions=0.2, tasks=("mails.tasks.send", "mails.tasks.digest")
+    ),
+    "reports": QueueProfile(part=0.12, partitions=0.05, tasks=("reports.tasks.monthly",)),
+    "exports": QueueProfile(part=0.03, partitions=0.002, tasks=("exports.tasks.write",)),
 }
 OLD_TASK, OLD_ERROR = "uploads.tasks.migrate", "uploads.MigrationFailed"
-"""What only the oldest hundredth of the rows names: a filter by it looks far back."""
+"""Only the oldest 1% of rows use this, so filtering by it must search far back."""
 
 ERRORS = (
     ("builtins.TimeoutError", "the scanner did not answer within 30 s"),
@@ -83,8 +85,8 @@ _FIELDS = (
 )
 
 
-class Dice:
-    """Draws tenants and tasks: the first ones far more often, in every run the same."""
+class Sampler:
+    """A seeded generator of tenants and tasks, skewed towards the first ones."""
 
     def __init__(self, scale: float) -> None:
         self.random = random.Random(7)
@@ -123,17 +125,17 @@ def payload(number: int) -> str:
 
 
 def fill_live(scale: float) -> None:
-    """Let jobs come into every queue, and workers of the largest take some."""
-    dice = Dice(scale)
+    """Enqueue jobs in every queue, and lease some from the largest."""
+    sampler = Sampler(scale)
     for name, trade in QUEUES.items():
-        queue, tenants = get_queue(name), dice.tenants[name]
+        queue, tenants = get_queue(name), sampler.tenants[name]
         ready = max(len(tenants), round(READY * scale * trade.part))
-        keys = [*tenants, *dice.keys(name, ready - len(tenants))]
-        dice.random.shuffle(keys)
-        later = dice.keys(name, round(SCHEDULED * scale * trade.part))
+        keys = [*tenants, *sampler.keys(name, ready - len(tenants))]
+        sampler.random.shuffle(keys)
+        later = sampler.keys(name, round(SCHEDULED * scale * trade.part))
         jobs = [
-            *(_new(dice, name, key, None) for key in keys),
-            *(_new(dice, name, key, dice.random.uniform(7200, 400_000)) for key in later),
+            *(_new(sampler, name, key, None) for key in keys),
+            *(_new(sampler, name, key, sampler.random.uniform(7200, 400_000)) for key in later),
         ]
         for start in range(0, len(jobs), _CHUNK):
             chunk = jobs[start : start + _CHUNK]
@@ -143,17 +145,17 @@ def fill_live(scale: float) -> None:
     uploads = get_queue("uploads")
     for n in range(max(10, round(LEASED * scale)) // 10):
         uploads.lease(10, worker_id=worker(n % ALIVE))
-    for key in dice.tenants["uploads"][5:15]:
+    for key in sampler.tenants["uploads"][5:15]:
         uploads.set_partition(key, share=2)
-    uploads.set_partition(dice.tenants["uploads"][15], limit=3)
-    uploads.pause(dice.tenants["uploads"][16])
+    uploads.set_partition(sampler.tenants["uploads"][15], limit=3)
+    uploads.pause(sampler.tenants["uploads"][16])
 
 
-def _new(dice: Dice, queue: str, key: str, delay: float | None) -> NewJob:
-    number = dice.random.randrange(10**6)
+def _new(sampler: Sampler, queue: str, key: str, delay: float | None) -> NewJob:
+    number = sampler.random.randrange(10**6)
     return NewJob(
         id="",
-        task_name=dice.task(queue),
+        task_name=sampler.task(queue),
         payload=payload(number),
         partition_key=key,
         priority=PRIORITIES.get(number % 10, 0),
@@ -170,30 +172,30 @@ def worker(number: int) -> str:
 
 
 def fill_history(scale: float) -> None:
-    """Write what has ended, the oldest first, as it would have come in."""
+    """Insert finished jobs, oldest first."""
     for model, count in ((CompletedJob, COMPLETED), (FailedJob, FAILED)):
         more: tuple[str, ...] = ("completed_at",)
         if model is FailedJob:
             more = ("failed_at", "reason", "error_class", "traceback")
-        rows = _ended(Dice(scale), model is FailedJob, round(count * scale))
+        rows = _ended(Sampler(scale), model is FailedJob, round(count * scale))
         _insert(model._meta.db_table, (*_FIELDS, *more), rows)
 
 
-def _ended(dice: Dice, dead: bool, count: int) -> Iterator[tuple[Any, ...]]:
+def _ended(sampler: Sampler, dead: bool, count: int) -> Iterator[tuple[Any, ...]]:
     adapt: Any = connection.ops.adapt_datetimefield_value
     step, start = timedelta(days=DAYS) / count, timezone.now() - timedelta(days=DAYS)
-    at, rolls, parents = start, dice.random, dict[str, str]()
+    at, rolls, parents = start, sampler.random, dict[str, str]()
     ids = IdGenerator(clock=lambda: int(at.timestamp() * 1e9))
     names, keys = list[str](), dict[str, Iterator[str]]()
     for made in range(count):
         if made % _CHUNK == 0:
-            names = dice.queues(_CHUNK)
-            keys = {name: iter(dice.keys(name, _CHUNK)) for name in QUEUES}
+            names = sampler.queues(_CHUNK)
+            keys = {name: iter(sampler.keys(name, _CHUNK)) for name in QUEUES}
         name, old = names[made % _CHUNK], made * 100 < count
         at = start + (made + 1) * step
         wait, ran = rolls.expovariate(1 / 60), rolls.expovariate(1 / 2)
         [job_id] = ids.take(1)
-        task = OLD_TASK if old and name == "uploads" else dice.task(name)
+        task = OLD_TASK if old and name == "uploads" else sampler.task(name)
         ready = adapt(at - timedelta(seconds=wait + ran))
         row = (
             *(job_id, name, next(keys[name]), task, payload(made), 1, 3 if dead else 0, 0),
@@ -203,11 +205,11 @@ def _ended(dice: Dice, dead: bool, count: int) -> Iterator[tuple[Any, ...]]:
         )
         if made % 50 == 0:
             parents[name] = job_id
-        yield (*row, *_death(dice, old)) if dead else row
+        yield (*row, *_failure(sampler, old)) if dead else row
 
 
-def _death(dice: Dice, old: bool) -> tuple[str, str, str]:
-    kind, text = ERRORS[min(int(dice.random.expovariate(1)), len(ERRORS) - 1)]
+def _failure(sampler: Sampler, old: bool) -> tuple[str, str, str]:
+    kind, text = ERRORS[min(int(sampler.random.expovariate(1)), len(ERRORS) - 1)]
     kind = OLD_ERROR if old else kind
     return text, kind, f"{_TRACEBACK}{kind}: {text}\n"
 

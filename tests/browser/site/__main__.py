@@ -22,10 +22,10 @@ class _Quiet(WSGIRequestHandler):
 def main() -> None:
     """Serve until the test run ends, however it ends."""
     django.setup()
-    from vtrr_django.admin import bulk_step
+    from vtrr_django.admin.bulk import batches
 
     # A few batches of a few letters, not several of thousands, make a long run.
-    bulk_step.SECONDS, bulk_step.CHUNK = 0.0, BATCH  # type: ignore[misc]
+    batches.REQUEST_SECONDS, batches.BATCH_SIZE = 0.0, BATCH  # type: ignore[misc]
     server = ThreadedWSGIServer(("127.0.0.1", 0), _Quiet)
     server.set_app(StaticFilesHandler(get_wsgi_application()))
 

@@ -19,7 +19,7 @@ MIDDLEWARE = ["tests.browser.site.middleware.strict_policy", *_MIDDLEWARE]
 LOGGING = {
     "version": 1,
     "disable_existing_loggers": False,
-    "handlers": {"kept": {"class": "tests.browser.site.told.Keeper"}},
+    "handlers": {"kept": {"class": "tests.browser.site.reports.Keeper"}},
     "root": {"handlers": ["kept"], "level": "WARNING"},
     "loggers": {
         # Django's own goes to the terminal, and mails.

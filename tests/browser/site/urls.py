@@ -3,14 +3,14 @@
 from django.contrib import admin
 from django.urls import include, path
 
-from tests.browser.site import told
+from tests.browser.site import reports
 
 urlpatterns = [
     path("admin/", admin.site.urls),
-    path("csp-report", told.report),
-    path("favicon.ico", told.icon),
-    path("probe", told.probe),
-    path("probe.js", told.dialog),
-    path("told", told.told),
+    path("csp-report", reports.report),
+    path("favicon.ico", reports.icon),
+    path("probe", reports.probe),
+    path("probe.js", reports.dialog),
+    path("told", reports.told),
     path("vtrr/", include("vtrr_django.api.urls")),
 ]

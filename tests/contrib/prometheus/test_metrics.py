@@ -47,6 +47,8 @@ def test_an_unused_queue_is_there_with_zeros(make_queue):
     queue, found = make_queue(), scrape()
     of_it = {name: value for (name, labels), value in found.samples.items()}
     assert of_it.pop("vtrr_store_up") == of_it.pop("vtrr_figures_up") == 1
+    del of_it["vtrr_queue_state"]
+    assert sum(found.by("state", "vtrr_queue_state").values()) == 1
     assert set(of_it.values()) == {0}
     assert set(found.by("queue", "vtrr_jobs_ready")) == {queue.name}
 

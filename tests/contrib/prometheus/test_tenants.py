@@ -12,7 +12,7 @@ from tests.contrib.prometheus.conftest import scrape
 from tests.races.roles import Note
 from vtrr_django import ConfigurationError, Queue
 from vtrr_django.conf import parse
-from vtrr_django.contrib.prometheus import LONGEST_LABEL, VTRRCollector, label_of, metrics
+from vtrr_django.contrib.prometheus import MAX_LABEL_LENGTH, VTRRCollector, metrics, tenant_label
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -67,7 +67,7 @@ def test_names_of_tenants_are_never_those_of_the_rest(make_queue, settings):
     for count, key in enumerate(("", "_other", "__other", "_none", "other", odd, long), start=1):
         publish(queue, **{key: count})
     ready = scrape().by("partition", "vtrr_partition_ready")
-    assert ready.pop(label_of(long)) == 7
+    assert ready.pop(tenant_label(long)) == 7
     assert ready == {
         "_none": 1,
         "__other": 2,
@@ -80,11 +80,11 @@ def test_names_of_tenants_are_never_those_of_the_rest(make_queue, settings):
 
 
 def test_long_names_are_cut_and_stay_apart():
-    fits = "x" * LONGEST_LABEL
-    assert label_of(fits) == fits
-    labels = {label_of(fits + end) for end in ("y", "z", "y" * 191)}
+    fits = "x" * MAX_LABEL_LENGTH
+    assert tenant_label(fits) == fits
+    labels = {tenant_label(fits + end) for end in ("y", "z", "y" * 191)}
     assert len(labels) == 3
-    assert {len(label) for label in labels} == {LONGEST_LABEL + 17}
+    assert {len(label) for label in labels} == {MAX_LABEL_LENGTH + 17}
 
 
 def test_response_size_is_bounded(make_queue, settings):

@@ -1,14 +1,14 @@
 // -- dialogs ----------------------------------------------------------------------
 
-for (const one of document.querySelectorAll("[data-close]"))
-  one.addEventListener("click", () => one.closest("dialog").close(""));
+for (const item of document.querySelectorAll("[data-close]"))
+  item.addEventListener("click", () => item.closest("dialog").close(""));
 
-// Ask whether to go on; Escape and Cancel say no.
-const isSure = (title, text, yes) => {
+// Ask for confirmation. Escape and Cancel resolve to false.
+const confirmAction = (title, text, yes) => {
   const dialog = $("sure");
-  say($("sure-title"), title);
-  say($("sure-text"), text);
-  say($("sure-yes"), yes);
+  setText($("sure-title"), title);
+  setText($("sure-text"), text);
+  setText($("sure-yes"), yes);
   dialog.returnValue = "";
   dialog.showModal();
   return new Promise((resolve) => {
@@ -21,37 +21,37 @@ $("sure").firstElementChild.addEventListener("submit", (event) => {
   $("sure").close("yes");
 });
 
-// A job's id, a UUIDv7: with it, an enqueueing whose answer was lost may be said again.
+// Create a UUIDv7, which makes it safe to repeat a request whose response was lost.
 const newId = () => {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   const random = BigInt(bytes[6] << 8 | bytes[7]);
   new DataView(bytes.buffer).setBigUint64(0, BigInt(Date.now()) << 16n | random);
   bytes[6] = bytes[6] & 0x0f | 0x70;
   bytes[8] = bytes[8] & 0x3f | 0x80;
-  const hex = [...bytes].map((one) => one.toString(16).padStart(2, "0")).join("");
+  const hex = [...bytes].map((item) => item.toString(16).padStart(2, "0")).join("");
   return hex.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 };
 
-class Wrong extends Error {
+class FieldError extends Error {
   constructor(field, message) {
     super(message);
     this.field = field;
   }
 }
 
-// Fields as JSON. What is no number goes as text: what is expected instead, the API says best.
+// Serialize the fields. An invalid number is sent as a string, so that the API explains the error.
 const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?$/;
 const asText = (field) => JSON.stringify(field.value);
 const asNumber = ({ value }) => NUMBER.test(value.trim()) ? value.trim() : JSON.stringify(value);
 const asJson = ({ name, value }) => {
   try {
     JSON.parse(value);
-    return value; // as it is: parsed, a large number would lose digits
+    return value; // Parsing would round large numbers.
   } catch (error) {
-    throw new Wrong(name, `Enter valid JSON. ${error.message}`);
+    throw new FieldError(name, `Enter valid JSON. ${error.message}`);
   }
 };
-const WRITTEN = {
+const SERIALIZERS = {
   task: asText,
   args: asJson,
   kwargs: asJson,
@@ -61,77 +61,77 @@ const WRITTEN = {
   delay: asNumber,
 };
 
-const enqueueing = {
+const enqueueDialog = {
   form: $("enqueue").firstElementChild,
   id: newId(),
 
   field(name) {
-    return Object.hasOwn(WRITTEN, name) ? this.form.elements[name] : null;
+    return Object.hasOwn(SERIALIZERS, name) ? this.form.elements[name] : null;
   },
 
-  // Say what is wrong at the field it is about, or below all of them.
-  blame(name, message) {
+  // Show an error at its field, or below the form.
+  showError(name, message) {
     const field = this.field(name);
-    say(field ? $(`${name}-error`) : $("enqueue-error"), message);
+    setText(field ? $(`${name}-error`) : $("enqueue-error"), message);
     if (!field) return;
     field.setAttribute("aria-invalid", "true");
     field.focus();
   },
 
-  forgive() {
-    say($("enqueue-error"), "");
-    for (const name of Object.keys(WRITTEN)) {
-      say($(`${name}-error`), "");
+  clearErrors() {
+    setText($("enqueue-error"), "");
+    for (const name of Object.keys(SERIALIZERS)) {
+      setText($(`${name}-error`), "");
       this.field(name).removeAttribute("aria-invalid");
     }
   },
 
   async send() {
-    this.forgive();
+    this.clearErrors();
     try {
-      const fields = Object.entries(WRITTEN).map(
+      const fields = Object.entries(SERIALIZERS).map(
         ([name, write]) => `"${name}": ${write(this.field(name))}`);
       const body = `{"id": "${this.id}", ${fields.join(", ")}}`;
-      const { ids } = await api.ask(`${queuePage.name}/jobs`, { body });
+      const { ids } = await api.request(`${queuePage.name}/jobs`, { body });
       this.id = newId();
       $("enqueue").close();
-      tell(`Job ${ids[0]} was enqueued.`);
+      notify(`Job ${ids[0]} was enqueued.`);
     } catch (error) {
-      if (error instanceof Wrong) this.blame(error.field, error.message);
-      else if (error instanceof Refused) {
-        if (error.status === 401 && keptOut(error)) return;
-        this.blame(/^(?:jobs\[0\]\.)?(\w+)/.exec(error.path)?.[1], error.message);
+      if (error instanceof FieldError) this.showError(error.field, error.message);
+      else if (error instanceof ApiError) {
+        if (error.status === 401 && handleAuthError(error)) return;
+        this.showError(/^(?:jobs\[0\]\.)?(\w+)/.exec(error.path)?.[1], error.message);
       } else {
-        this.blame("", "The server is unavailable. You can safely press Enqueue again: the job "
+        this.showError("", "The server is unavailable. You can safely press Enqueue again: the job "
           + "will be enqueued only once.");
       }
     }
-    looking.now();
+    poller.now();
   },
 };
 
-const offerTasks = (names) => {
+const suggestTasks = (names) => {
   const offered = [...$("tasks").options].map(({ value }) => value);
   if (offered.join("\n") !== names.join("\n"))
     $("tasks").replaceChildren(...names.map((value) => make("option", { value })));
 };
 
-for (const name of Object.keys(WRITTEN)) {
-  const field = enqueueing.field(name);
+for (const name of Object.keys(SERIALIZERS)) {
+  const field = enqueueDialog.field(name);
   field.setAttribute("aria-describedby", `${name}-error`);
   field.after(make("p", { class: "error", id: `${name}-error` }));
 }
 
-// Another job has another id.
-enqueueing.form.addEventListener("input", () => {
-  enqueueing.id = newId();
+// Editing the form makes it a different job.
+enqueueDialog.form.addEventListener("input", () => {
+  enqueueDialog.id = newId();
 });
 
-enqueueing.form.addEventListener("submit", (event) => {
+enqueueDialog.form.addEventListener("submit", (event) => {
   event.preventDefault();
   if ($("send").ariaBusy) return;
   $("send").ariaBusy = "true";
-  enqueueing.send().finally(() => { $("send").ariaBusy = null; });
+  enqueueDialog.send().finally(() => { $("send").ariaBusy = null; });
 });
 
 $("open-enqueue").addEventListener("click", () => $("enqueue").showModal());

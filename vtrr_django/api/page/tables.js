@@ -1,16 +1,16 @@
 // -- tables -----------------------------------------------------------------------
 
-// Whoever points at a row, or is about to press its button, should not have it move away.
+// Rows must not move while the user is pointing at, selecting or focusing them.
 const isInUse = (table) => {
   const selection = getSelection();
   return table.matches(":hover, :focus-within")
     || (!selection.isCollapsed && table.contains(selection.anchorNode));
 };
 
-// A column: its head, a class, and what makes of an empty cell a function that shows a row.
-const text = (head, of, css = "") => ({ head, css, make: (cell) => (row) => say(cell, of(row)) });
+// A column has a header, a class, and a function that sets up a cell and returns its renderer.
+const text = (head, of, css = "") => ({ head, css, make: (cell) => (row) => setText(cell, of(row)) });
 
-const figure = (head, of) => text(head, of, "n");
+const numeric = (head, of) => text(head, of, "n");
 
 const named = (head, of, css = "") => ({
   head,
@@ -18,9 +18,9 @@ const named = (head, of, css = "") => ({
   make(cell) {
     const shown = cell.appendChild(make("bdi", { dir: "auto" }));
     return (row) => {
-      const name = visible(of(row));
-      say(shown, name);
-      mark(shown, "title", name.length > 20 ? name : null);
+      const name = escapeInvisible(of(row));
+      setText(shown, name);
+      setAttr(shown, "title", name.length > 20 ? name : null);
     };
   },
 });
@@ -34,37 +34,37 @@ const state = (head, of) => ({
   },
 });
 
-const showState = (one, now) => {
-  say(one, now === "trouble" ? "unavailable" : now);
-  mark(one, "class", `state ${now}`);
+const showState = (element, current) => {
+  setText(element, current.replace("_", " "));
+  setAttr(element, "class", `state ${current}`);
 };
 
 const button = (label, about, press) => ({
   head: "Action",
   css: "action",
   make(cell) {
-    let now;
-    const one = cell.appendChild(make("button", { type: "button" }));
-    one.addEventListener("click", () => act(one, () => press(now)));
+    let current;
+    const element = cell.appendChild(make("button", { type: "button" }));
+    element.addEventListener("click", () => runAction(element, () => press(current)));
     return (row) => {
-      now = row;
-      say(one, label(row));
-      mark(one, "aria-label", `${label(row)} ${about(row)}`);
+      current = row;
+      setText(element, label(row));
+      setAttr(element, "aria-label", `${label(row)} ${about(row)}`);
     };
   },
 });
 
 class Table {
-  // id: of the element; key: of a row; columns: see above, the first one names the row.
+  // key returns a row's identity. The first column is the row header.
   constructor(id, key, columns) {
     const heads = columns.map(({ head, css }) =>
       make("th", { scope: "col", role: "columnheader", class: css }, head));
     this.key = key;
     this.columns = columns;
-    this.lines = new Map();
+    this.entries = new Map();
     this.body = make("tbody", { role: "rowgroup" });
-    // The roles are said once more, since on a phone rows are drawn as cards.
-    filled($(id), { role: "table" }, [
+    // The roles are explicit because the card layout on phones removes the implicit ones.
+    populate($(id), { role: "table" }, [
       make("thead", { role: "rowgroup" }, make("tr", { role: "row" }, ...heads)),
       this.body,
     ]);
@@ -74,9 +74,9 @@ class Table {
     const table = this.body.parentElement;
     const wanted = new Map(rows.map((row) => [this.key(row), row]));
     table.hidden = !rows.length && !table.contains(document.activeElement);
-    for (const [key, line] of this.lines) if (!wanted.has(key)) this.remove(key, line);
+    for (const [key, entry] of this.entries) if (!wanted.has(key)) this.remove(key, entry);
     table.hidden = !rows.length;
-    for (const [key, row] of wanted) (this.lines.get(key) ?? this.add(key)).show(row);
+    for (const [key, row] of wanted) (this.entries.get(key) ?? this.add(key)).show(row);
     if (!isInUse(table)) this.sort([...wanted.keys()]);
   }
 
@@ -90,27 +90,27 @@ class Table {
       row.append(cell);
       return fill(cell);
     });
-    const line = { row, show: (data) => shows.forEach((show) => show(data)) };
-    this.lines.set(key, line);
+    const entry = { row, show: (data) => shows.forEach((show) => show(data)) };
+    this.entries.set(key, entry);
     this.body.append(row);
-    return line;
+    return entry;
   }
 
   remove(key, { row }) {
     if (row.contains(document.activeElement)) {
-      // Who works with the keyboard stays in the list, or at least near it.
+      // Keep the keyboard focus in or near the table.
       const next = row.nextElementSibling ?? row.previousElementSibling;
       const title = this.body.parentElement.getAttribute("aria-labelledby");
       (next?.querySelector("button, a") ?? $(title)).focus({ preventScroll: true });
     }
     row.remove();
-    this.lines.delete(key);
+    this.entries.delete(key);
   }
 
   sort(keys) {
     let place = this.body.firstElementChild;
     for (const key of keys) {
-      const { row } = this.lines.get(key);
+      const { row } = this.entries.get(key);
       if (row === place) place = place.nextElementSibling;
       else this.body.insertBefore(row, place);
     }

@@ -1,8 +1,7 @@
-"""``vtrr_stats``: how many jobs wait, run and failed."""
+"""Show the job counts and state of each queue."""
 
 from __future__ import annotations
 
-import contextlib
 import json
 import time
 from collections.abc import Sequence
@@ -14,10 +13,11 @@ from django.core.management.base import CommandError, CommandParser
 from django.core.serializers.json import DjangoJSONEncoder
 from django.db import Error as DatabaseFailure
 
-from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.exceptions import VTRRError
+from vtrr_django.health.probe import Probe, ProbeSession
+from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
@@ -28,22 +28,22 @@ from vtrr_django.management.commands._table import table
 from vtrr_django.queues import orphans
 from vtrr_django.queues.queue import Queue
 
-DEFAULT_WATCH, LONGEST_WATCH = 2.0, 86_400
+DEFAULT_WATCH, MAX_WATCH = 2.0, 86_400
 CLEAR = "\x1b[H\x1b[2J"
 
-_AWAY = (VTRRError, DatabaseFailure)
+_OUTAGE_ERRORS = (VTRRError, DatabaseFailure)
 
-QUEUE_HEADS = (
+QUEUE_HEADERS = (
     *("queue", "ready", "scheduled", "running", "failed", "completed"),
     *("tenants waiting", "oldest wait", "state"),
 )
-PARTITION_HEADS = (
+TENANT_HEADERS = (
     *("tenant", "ready", "scheduled", "running", "share", "limit", "oldest wait", "state"),
 )
 
 
 class Command(QueueCommand):
-    """Print the counts of queues, and of their partitions."""
+    """Print the counts of queues and their tenants."""
 
     help = (
         'Shows the job counts of each queue. "Tenants waiting" counts tenants with ready jobs, and '
@@ -52,20 +52,19 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         add_queues_argument(parser)
         parser.add_argument(
             "--partitions",
             action="store_true",
             help="Also list up to 1,000 tenants per queue, most ready jobs first.",
         )
-        how = parser.add_mutually_exclusive_group()
-        how.add_argument(
+        output = parser.add_mutually_exclusive_group()
+        output.add_argument(
             "--json",
             action="store_true",
             help="Print JSON, including recently completed and failed jobs. Default: a table.",
         )
-        how.add_argument(
+        output.add_argument(
             "--watch",
             nargs="?",
             type=float,
@@ -77,36 +76,32 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Print them once, or until Ctrl-C."""
         queues = chosen_queues(options["queue"])
         partitions, watch = options["partitions"], options["watch"]
         if options["json"]:
-            known = _look(queues, partitions=partitions)
-            told = [one.everything() for one in known]
-            self.stdout.write(json.dumps(told, cls=DjangoJSONEncoder, indent=2))
-            _complain(known)
+            results = _load(queues, partitions=partitions)
+            data = [result.as_dict() for result in results]
+            self.stdout.write(json.dumps(data, cls=DjangoJSONEncoder, indent=2))
+            _raise_errors(results)
         elif watch is None:
-            known = _look(queues, partitions=partitions)
-            self.stdout.write(_report(known))
+            results = _load(queues, partitions=partitions)
+            self.stdout.write(_report(results))
             if options["queue"] is None:
-                for sentence in orphans.told(orphans.find(queues)):
+                for sentence in orphans.warnings(orphans.find(queues)):
                     self.stdout.write(f"\n{sentence}")
-            _complain(known)
-        elif not 0 < watch <= LONGEST_WATCH:
+            _raise_errors(results)
+        elif not 0 < watch <= MAX_WATCH:
             raise CommandError(
-                f"--watch must be greater than 0 and at most {LONGEST_WATCH:,} seconds, not "
-                f"{watch:g}."
+                f"--watch must be greater than 0 and at most {MAX_WATCH:,} seconds, not {watch:g}."
             )
         else:
             self._watch(queues, watch, partitions=partitions)
 
     def _watch(self, queues: Sequence[Queue], seconds: float, *, partitions: bool) -> None:
         clear = CLEAR if self.stdout.isatty() else ""
-        hooks = DjangoHooks()
         try:
             while True:
-                hooks.before_store()
-                report = _report(_look(queues, partitions=partitions))
+                report = _report(_load(queues, partitions=partitions))
                 self.stdout.write(f"{clear}{time.strftime('%X')}\n{report}\n")
                 self.stdout.flush()
                 time.sleep(seconds)
@@ -115,44 +110,41 @@ class Command(QueueCommand):
 
 
 @dataclass(slots=True)
-class _Known:
-    """What is known of a queue: its store, or that of its history, may not answer."""
+class _Result:
+    """The data that could be loaded for a queue."""
 
     name: str
+    state: str = ""
     stats: dict[str, Any] = field(default_factory=dict)
     partitions: list[PartitionStats] | None = None
-    problem: VTRRError | DatabaseFailure | None = None
+    error: VTRRError | DatabaseFailure | None = None
 
-    def everything(self) -> dict[str, Any]:
-        told = {"queue": self.name, **self.stats}
+    def as_dict(self) -> dict[str, Any]:
+        data = {"queue": self.name, **self.stats}
         if self.partitions is not None:
-            told["partitions"] = [asdict(one) for one in self.partitions]
-        if self.problem is not None:
-            told["error"] = str(self.problem).strip()
-        return told
+            data["partitions"] = [asdict(tenant) for tenant in self.partitions]
+        if self.error is not None:
+            data["error"] = str(self.error).strip()
+        return data
 
 
-def _look(queues: Sequence[Queue], *, partitions: bool) -> list[_Known]:
-    """Ask all queues.
-
-    Raises:
-        VTRRError, DatabaseError: none of them says anything.
-    """
-    found = [_look_at(queue, partitions=partitions) for queue in queues]
-    if not any(one.stats for one in found) and (problem := found[0].problem) is not None:
-        raise problem
+def _load(queues: Sequence[Queue], *, partitions: bool) -> list[_Result]:
+    """Load each queue. If all are unavailable, raise the first error."""
+    session = ProbeSession()  # This also replaces connections that broke during --watch.
+    found = [_load_queue(Probe(queue, session), partitions=partitions) for queue in queues]
+    if not any(result.stats for result in found) and (error := found[0].error) is not None:
+        raise error
     return found
 
 
-def _look_at(queue: Queue, *, partitions: bool) -> _Known:
-    known = _Known(queue.name)
+def _load_queue(probe: Probe, *, partitions: bool) -> _Result:
+    result = _Result(probe.queue.name)
     try:
-        known.stats = queue.stats()
-    except _AWAY as error:
-        known.problem = error
-        with contextlib.suppress(*_AWAY):  # then it is the history alone that does not answer
-            depth = queue.depth()
-            known.stats = {
+        result.stats = probe.queue.stats()
+    except _OUTAGE_ERRORS as error:
+        result.error = error
+        if (depth := probe.stats) is not None:  # Only the history is unavailable.
+            result.stats = {
                 "ready": depth.ready,
                 "scheduled": depth.scheduled,
                 "claimed": depth.leased,
@@ -160,60 +152,62 @@ def _look_at(queue: Queue, *, partitions: bool) -> _Known:
                 "oldest_wait_seconds": depth.oldest_wait_seconds,
                 "paused": depth.paused,
             }
-    if partitions and known.stats:
+    result.state = queue_state(probe)
+    if partitions and result.stats:
         try:
-            known.partitions = queue.partitions()
-        except _AWAY as error:  # it went away in the midst
-            known.problem = known.problem or error
-    return known
+            result.partitions = probe.queue.partitions()
+        except _OUTAGE_ERRORS as error:
+            result.error = result.error or error
+    return result
 
 
-def _complain(known: Sequence[_Known]) -> None:
-    told = [f"Queue {one.name}: {str(one.problem).strip()}" for one in known if one.problem]
-    if told:
-        raise CommandError("\n".join(told))
+def _raise_errors(results: Sequence[_Result]) -> None:
+    errors = [
+        f"Queue {result.name}: {str(result.error).strip()}" for result in results if result.error
+    ]
+    if errors:
+        raise CommandError("\n".join(errors))
 
 
-def _report(known: Sequence[_Known]) -> str:
-    parts = [table(QUEUE_HEADS, [_queue_row(one) for one in known])]
-    for one in known:
-        if one.partitions is not None:
-            parts.append(_partition_report(one.name, one.partitions))
+def _report(results: Sequence[_Result]) -> str:
+    parts = [table(QUEUE_HEADERS, [_queue_row(result) for result in results])]
+    for result in results:
+        if result.partitions is not None:
+            parts.append(_partition_report(result.name, result.partitions))
     return "\n\n".join(parts)
 
 
-def _queue_row(known: _Known) -> list[object]:
-    stats = known.stats
-    state = "paused" if stats.get("paused") else ""
-    if known.problem is not None:
-        away = "history unavailable" if stats else "unavailable"
-        state = f"{state}, {away}" if state else away
+def _queue_row(result: _Result) -> list[object]:
+    stats = result.stats
+    state = result.state.replace("_", " ")
+    if result.error is not None and stats:
+        state += ", history unavailable"
     return [
-        known.name,
+        result.name,
         *(stats.get(key, "-") for key in ("ready", "scheduled", "claimed", "failed", "completed")),
         stats.get("partitions_waiting", "-"),
         _wait(stats["oldest_wait_seconds"] if stats.get("ready") else None),
-        state or "active",
+        state,
     ]
 
 
 def _partition_report(name: str, found: Sequence[PartitionStats]) -> str:
     if not found:
         return f"Queue {name} has no tenants with jobs or settings."
-    return f"Queue {name}\n" + table(PARTITION_HEADS, [_partition_row(one) for one in found])
+    return f"Queue {name}\n" + table(TENANT_HEADERS, [_partition_row(tenant) for tenant in found])
 
 
-def _partition_row(one: PartitionStats) -> list[object]:
-    oldest = one.oldest_ready_at
+def _partition_row(tenant: PartitionStats) -> list[object]:
+    oldest = tenant.oldest_ready_at
     return [
-        shown(one.partition_key),
-        one.ready,
-        one.scheduled,
-        one.leased,
-        one.share,
-        "-" if one.limit is None else f"{one.limit:,}",
+        shown(tenant.partition_key),
+        tenant.ready,
+        tenant.scheduled,
+        tenant.leased,
+        tenant.share,
+        "-" if tenant.limit is None else f"{tenant.limit:,}",
         _wait(None if oldest is None else (datetime.now(UTC) - oldest).total_seconds()),
-        "paused" if one.paused else "active",
+        tenant_state(tenant).replace("_", " "),
     ]
 
 

@@ -1,9 +1,9 @@
-// One box that ticks all others of its form; without this script it is not there.
-// And no form is sent twice by a double click: the answer to the second would hide that to the first.
+// Add a "select all" checkbox, and prevent double submissions, whose second response
+// would hide the first one's message.
 "use strict";
 
-// A browser that comes back to a page fills in its forms by position, and ticks what has moved up
-// to where something was ticked before. It keeps nothing of those that say so when it leaves.
+// After Back, browsers restore checkboxes by position, which could select different jobs.
+// Turning autocomplete off prevents that.
 for (const form of document.querySelectorAll(".vtrr form[method=post], #changelist-form")) {
   form.autocomplete = "off";
 }
@@ -14,7 +14,7 @@ for (const form of document.querySelectorAll(".vtrr form[method=post]:not(#vtrr-
     form.dataset.vtrrSent = "1";
   });
 }
-// A page that comes back from the browser's memory may be used again.
+// A page restored from the back/forward cache can be submitted again.
 window.addEventListener("pageshow", () => {
   for (const form of document.querySelectorAll("form[data-vtrr-sent]")) delete form.dataset.vtrrSent;
 });
@@ -23,10 +23,10 @@ for (const all of document.querySelectorAll("input[data-vtrr-all]")) {
   const others = [...all.form.querySelectorAll(`input[name="${all.dataset.vtrrAll}"]`)];
   all.hidden = false;
   all.addEventListener("change", () => {
-    for (const one of others) one.checked = all.checked;
+    for (const checkbox of others) checkbox.checked = all.checked;
   });
-  for (const one of others) {
-    one.addEventListener("change", () => {
+  for (const checkbox of others) {
+    checkbox.addEventListener("change", () => {
       all.checked = others.every((other) => other.checked);
     });
   }

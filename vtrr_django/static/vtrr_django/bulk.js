@@ -1,31 +1,31 @@
-// Sends the form of a long run again and again until the run has ended. Without this script
-// the button "Continue" does that.
+// Submit a bulk action's form repeatedly until the action ends. Without JavaScript, the user
+// clicks Continue for each batch.
 "use strict";
 
 {
   const form = document.getElementById("vtrr-run");
-  const [on, stop, bar, text, trouble] = ["on", "stop", "bar", "text", "trouble"].map(
+  const [resume, stop, bar, text, trouble] = ["on", "stop", "bar", "text", "trouble"].map(
     (name) => document.getElementById(`vtrr-run-${name}`)
   );
-  const address = form.getAttribute("action");
+  const url = form.getAttribute("action");
   let stopping = false;
 
   class LoggedOut extends Error {}
 
-  // Where a session has ended, the answer leads to some log-in page, or is one.
-  const isLogIn = (answer, type) =>
-    answer.type === "opaqueredirect" ||
-    answer.status === 401 ||
-    (answer.ok && !(answer.headers.get("Content-Type") ?? "").includes(type));
+  // If the session has expired, the response is a login page or a redirect to one.
+  const isLogIn = (response, type) =>
+    response.type === "opaqueredirect" ||
+    response.status === 401 ||
+    (response.ok && !(response.headers.get("Content-Type") ?? "").includes(type));
 
-  // After another log-in the token of the form is no good any more: take that of the page anew.
-  const renew = async () => {
-    const answer = await fetch(address, { redirect: "manual", cache: "no-store" });
-    if (isLogIn(answer, "html")) throw new LoggedOut();
-    if (!answer.ok) throw new Error(`HTTP ${answer.status}`);
-    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+  // Logging in again rotates the CSRF token, so fetch the current one.
+  const refreshToken = async () => {
+    const response = await fetch(url, { redirect: "manual", cache: "no-store" });
+    if (isLogIn(response, "html")) throw new LoggedOut();
+    if (!response.ok) throw new Error(`HTTP ${response.status}`);
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
     const token = page.querySelector("#vtrr-run [name=csrfmiddlewaretoken]");
-    if (!token) return false; // ended, or somebody else has logged in: the page says so
+    if (!token) return false; // The action has ended, or another user is logged in.
     form.elements.csrfmiddlewaretoken.value = token.value;
     return true;
   };
@@ -34,39 +34,39 @@
     const body = new FormData(form);
     if (stopping) body.set("stop", "1");
     const headers = { Accept: "application/json" };
-    return fetch(address, { method: "POST", body, headers, redirect: "manual" });
+    return fetch(url, { method: "POST", body, headers, redirect: "manual" });
   };
 
   const send = async () => {
-    let answer = await post();
-    if (isLogIn(answer, "json") || answer.status === 403) {
-      if (!(await renew())) return { location: address };
-      answer = await post();
+    let response = await post();
+    if (isLogIn(response, "json") || response.status === 403) {
+      if (!(await refreshToken())) return { location: url };
+      response = await post();
     }
-    if (isLogIn(answer, "json")) throw new LoggedOut();
-    if (!answer.ok) throw new Error(`HTTP ${answer.status}`);
-    return answer.json();
+    if (isLogIn(response, "json")) throw new LoggedOut();
+    if (!response.ok) throw new Error(`HTTP ${response.status}`);
+    return response.json();
   };
 
   const fail = (reason) => {
     trouble.textContent = reason;
-    trouble.hidden = on.hidden = false;
+    trouble.hidden = resume.hidden = false;
     stopping = stop.disabled = false;
   };
 
   const work = async () => {
-    trouble.hidden = on.hidden = true;
+    trouble.hidden = resume.hidden = true;
     try {
       for (;;) {
-        const news = await send();
-        if (news.location) {
-          window.location.assign(news.location);
+        const data = await send();
+        if (data.location) {
+          window.location.assign(data.location);
           return;
         }
-        bar.value = news.percent;
-        if (!stopping) text.textContent = news.text;
-        if (news.trouble) {
-          fail(news.trouble);
+        bar.value = data.percent ?? bar.value; // The progress is unknown during an outage.
+        if (!stopping && data.text) text.textContent = data.text;
+        if (data.trouble) {
+          fail(data.trouble);
           return;
         }
       }
@@ -84,10 +84,10 @@
     if (event.submitter === stop) {
       stopping = stop.disabled = true;
       text.textContent = form.dataset.stopping;
-      if (on.hidden) return; // the batch that runs is the last one
+      if (resume.hidden) return; // The running loop will send the stop request.
     }
     work();
   });
 
-  if ("goes" in form.dataset) work();
+  if ("autostart" in form.dataset) work();
 }

@@ -1,0 +1,57 @@
+"""Every display shows the state that ``health.status`` decides."""
+
+import io
+
+import pytest
+from django.contrib import admin
+from django.core.management import call_command
+from django.urls import include, path
+
+from tests import services
+from tests.admin.helpers import QUEUES, add_worker, get_page, queue_url
+from tests.contract.jobs import put
+from tests.health.conftest import findings
+
+urlpatterns = [path("admin/", admin.site.urls), path("api/", include("vtrr_django.api.urls"))]
+
+
+@pytest.mark.stores("sqlite", "redis")
+def test_displays_agree(make_queue, admin_client, settings):
+    services.need_package("prometheus_client")
+    settings.ROOT_URLCONF = __name__
+    queue = make_queue()
+    settings.VTRR = settings.VTRR | {"SECRET": "0123456789abcdef" * 2}
+
+    def assert_shown(state, tenant_state):
+        label, tenant_label = state.replace("_", " "), tenant_state.replace("_", " ")
+        [data] = admin_client.get("/api/queues").json()["queues"]
+        [tenant] = admin_client.get(f"/api/{queue.name}/partitions").json()["partitions"]
+        assert (data["state"], tenant["state"]) == (state, tenant_state)
+
+        row = get_page(admin_client, QUEUES).one(".vtrr-queues")
+        assert row.one(".vtrr-state").text.lower() == label
+        assert bool(row.texts(".vtrr-note")) == bool(data["note"]) == (state != "active")
+        badges = get_page(admin_client, queue_url(queue)).texts(".vtrr-state")
+        assert [badge.lower() for badge in badges[:2]] == [label, tenant_label]
+
+        call_command("vtrr_stats", partitions=True, queue=queue.name, stdout=(out := io.StringIO()))
+        lines = out.getvalue().splitlines()
+        assert lines[1].endswith(label)
+        assert lines[-1].endswith(tenant_label)
+
+        metric = f'vtrr_queue_state{{queue="{queue.name}",state="{state}"}} 1.0'
+        assert metric in admin_client.get("/api/metrics").text
+        assert (findings(queue)["workers"].status != "ok") == (state == "no_workers")
+
+    put(queue.engine, "acme", "acme")
+    assert_shown("no_workers", "waiting")
+    queue.pause("acme")
+    assert_shown("blocked", "paused")
+    queue.resume("acme")
+    add_worker(queue, "worker")
+    assert_shown("active", "waiting")
+    queue.set_partition("acme", limit=1)
+    queue.lease()
+    assert_shown("blocked", "at_limit")
+    queue.pause()
+    assert_shown("paused", "at_limit")

@@ -1,0 +1,97 @@
+"""The bulk actions that are available for failed jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from django.contrib.admin.models import CHANGE, DELETION
+from django.utils.translation import gettext, gettext_lazy, ngettext
+
+from vtrr_django.admin.markup import number
+from vtrr_django.conf import get_settings
+from vtrr_django.queues.queue import Queue
+
+if TYPE_CHECKING:
+    from django.utils.functional import _StrOrPromise
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Action:
+    """A kind of bulk action.
+
+    Attributes:
+        confirm: Returns the confirmation button's label for a number of jobs.
+        result: Returns the success message for a number of jobs.
+        apply: Takes a queue, job IDs and an idempotency key, and returns an ID for each affected
+            job. It must be safe to repeat.
+        keeps_jobs: Whether the failed jobs remain afterwards.
+    """
+
+    name: str
+    label: _StrOrPromise
+    confirm: Callable[[int], str]
+    result: Callable[[int], str]
+    help_text: _StrOrPromise
+    apply: Callable[[Queue, Sequence[str], str], list[str]]
+    keeps_jobs: bool = False
+    log_flag: int = CHANGE
+    css: str = ""
+
+
+REQUEUE: Final = Action(
+    name="requeue",
+    label=gettext_lazy("Requeue"),
+    confirm=lambda n: ngettext("Requeue %s failed job", "Requeue %s failed jobs", n) % number(n),
+    result=lambda n: ngettext("Requeued %s failed job.", "Requeued %s failed jobs.", n) % number(n),
+    help_text=gettext_lazy(
+        "Each job will run again with its retry count reset. It goes to the end of its "
+        "tenant's backlog."
+    ),
+    apply=lambda queue, ids, key: queue.requeue(ids),
+)
+COPY: Final = Action(
+    name="copy",
+    label=gettext_lazy("Requeue as a copy"),
+    confirm=lambda n: ngettext("Copy %s failed job", "Copy %s failed jobs", n) % number(n),
+    result=lambda n: ngettext("Copied %s failed job.", "Copied %s failed jobs.", n) % number(n),
+    help_text=gettext_lazy(
+        "A copy of each job will be enqueued. The original stays in the list of failed jobs."
+    ),
+    apply=lambda queue, ids, key: queue.copy(ids, once=key),
+    keeps_jobs=True,
+)
+DISCARD: Final = Action(
+    name="discard",
+    label=gettext_lazy("Discard"),
+    confirm=lambda n: ngettext("Discard %s failed job", "Discard %s failed jobs", n) % number(n),
+    result=lambda n: (
+        ngettext("Discarded %s failed job.", "Discarded %s failed jobs.", n) % number(n)
+    ),
+    help_text=gettext_lazy("Each job will be deleted. This cannot be undone."),
+    apply=lambda queue, ids, key: queue.discard(ids),
+    log_flag=DELETION,
+    css="vtrr-danger",
+)
+ACTIONS: Final = {action.name: action for action in (REQUEUE, COPY, DISCARD)}
+
+
+def skip_reason(queue: str, alias: str) -> str | None:
+    """Return why a queue's failed jobs in a database must be skipped, or None."""
+    config = get_settings().queues.get(queue)
+    if config is None:
+        return gettext(
+            "Queue %(queue)s is no longer configured. Add it to VTRR['QUEUES'] and try again."
+        ) % {"queue": queue}
+    if config.database != alias:
+        return gettext(
+            "Queue %(queue)s now uses database %(current)s, but these jobs are in %(old)s. "
+            "Move the rows, or set the queue's DATABASE to %(old)s."
+        ) % {"queue": queue, "current": repr(config.database), "old": repr(alias)}
+    return None
+
+
+def skipped_message(n: int) -> str:
+    """Return the message for jobs that an action left unchanged."""
+    return ngettext("Skipped %s failed job.", "Skipped %s failed jobs.", n) % number(n)

@@ -1,0 +1,104 @@
+"""Save the progress of bulk actions.
+
+A ``BulkAction`` row is stored beside the failed jobs that it affects, because the default database
+may not have this app's tables.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Final
+
+from django.contrib.admin.models import LogEntry
+from django.db import router
+from django.forms import model_to_dict
+
+from vtrr_django.admin.bulk import audit_log, legacy
+from vtrr_django.admin.history_queries import history_database
+from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.models import BulkAction
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.routers import queue_databases
+
+RETENTION: Final = timedelta(days=90)
+"""How long an unused row is kept. It must outlast its confirmation, which could recreate it."""
+
+
+def store_of(run: BulkAction) -> Store:
+    """Return the database of an action and its jobs."""
+    return Store(history_database(run.selection.get("queue")))
+
+
+def start(run: BulkAction) -> BulkAction:
+    """Save and log a new action. If its key is already saved, return that action instead."""
+    store = store_of(run)
+    rows = BulkAction.objects.using(store.alias)
+    if existing := store.persist(rows.filter(key=run.key).first):
+        return existing
+
+    def insert(cursor: object) -> BulkAction:
+        run.updated_at = from_microseconds(store.now())
+        rows.filter(updated_at__lt=run.updated_at - RETENTION).delete()
+        rows.bulk_create([run], ignore_conflicts=True)
+        return rows.get(key=run.key)
+
+    if run.log_entry:  # An earlier version started and logged it.
+        return store.transact(insert)
+    # The log may be in another database, so it can't share the transaction. It is written
+    # first, so that no action can run without an entry.
+    Store(router.db_for_write(LogEntry)).transact(lambda cursor: audit_log.create(run))
+    saved = store.transact(insert)
+    if saved.log_entry != run.log_entry:  # A simultaneous request saved it first.
+        audit_log.delete(run)
+    return saved
+
+
+def find(log_entry: int) -> BulkAction:
+    """Return the action with a log entry's ID. An outage only matters if it isn't found."""
+    outage = None
+    for alias in sorted(queue_databases()):
+        rows = BulkAction.objects.using(alias).filter(log_entry=log_entry).order_by("updated_at")
+        try:
+            run = Store(alias).persist(rows.last)
+        except OUTAGE_ERRORS as error:
+            outage = error
+            continue
+        # If the queue has moved, the cursor has no meaning in its new database.
+        if run is not None and store_of(run).alias == alias:
+            return run
+    if outage is not None:
+        raise outage
+    return legacy.load(log_entry)
+
+
+def update(run: BulkAction, change: Callable[[], None]) -> None:
+    """Lock and reload ``run``, call ``change()`` to modify it, and save it."""
+    store = store_of(run)
+
+    def save(cursor: object) -> None:
+        run.refresh_from_db(from_queryset=BulkAction.objects.using(store.alias).select_for_update())
+        before = model_to_dict(run)
+        change()
+        if model_to_dict(run) != before:  # Only real progress may extend the lock.
+            run.updated_at = from_microseconds(store.now())
+            run.save(using=store.alias)
+
+    store.transact(save)
+
+
+def reload(run: BulkAction) -> None:
+    """Reload ``run`` from its database."""
+    store = store_of(run)
+    store.persist(lambda: run.refresh_from_db(using=store.alias))
+
+
+def log(run: BulkAction) -> None:
+    """Copy the progress to the audit log. Repeat if that may have overwritten newer progress."""
+    logged_at = None
+    reload(run)
+    while logged_at != run.updated_at:
+        logged_at = run.updated_at
+        audit_log.update(run)
+        reload(run)

@@ -1,0 +1,125 @@
+"""The change list for completed and failed jobs, which never counts or scans the whole table."""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import Any, Final
+
+from django.contrib import messages
+from django.contrib.admin.options import IncorrectLookupParameters
+from django.contrib.admin.utils import quote
+from django.contrib.admin.views.main import ERROR_FLAG, PAGE_VAR, ChangeList
+from django.core.paginator import InvalidPage, Paginator
+from django.db.models.functions import Left
+from django.http import HttpRequest
+from django.utils.translation import gettext_lazy
+
+from vtrr_django.admin.history.date_hierarchy import DateRange
+from vtrr_django.admin.history.pagination import Position, newest_window
+from vtrr_django.admin.history_queries import HistoryModel, all_rows, queue_spans, recent_names
+from vtrr_django.admin.links import admin_url, job_key
+from vtrr_django.admin.markup import number
+from vtrr_django.admin.search import Selection
+from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.conf import get_settings
+from vtrr_django.models import FailedJob
+
+REASON_LENGTH: Final = 200
+BEFORE_VAR: Final = "before"
+INVALID_FILTER: Final = gettext_lazy(
+    "The URL contained an invalid filter, so the list is not filtered."
+)
+
+
+def parse_query(model: HistoryModel, request: HttpRequest) -> tuple[Selection, Position | None]:
+    """Return a list's filters and its starting position, or raise ValueError."""
+    params = request.GET.dict()
+    selection = Selection.from_params(model, params)
+    before = Position.parse(params[BEFORE_VAR]) if BEFORE_VAR in params else None
+    if before is not None and before.at is None and selection.sorted_by_time:
+        raise ValueError("The 'before' parameter must include a timestamp.")
+    return selection, before
+
+
+class HistoryChangeList(ChangeList):
+    """A page of finished jobs, newest first."""
+
+    model: Any
+
+    def __init__(self, request: HttpRequest, model: Any, *args: Any, **kwargs: Any) -> None:
+        try:
+            selection, self.before = parse_query(model, request)
+        except ValueError as error:
+            raise IncorrectLookupParameters(str(error)) from error
+        if ERROR_FLAG in request.GET and request.method == "GET":
+            messages.warning(request, INVALID_FILTER)
+        alias, configured = selection.database, get_settings().queues
+        self.other_queues = [name for name in configured if configured[name].database != alias]
+        self.spans = queue_spans(model, alias)
+        tasks, error_classes = recent_names(model, alias, selection.queue)
+        self.selection = selection.resolve_search(model, tasks, list(self.spans))
+        queues = {*configured, *self.spans}
+        self.filter_choices = {"queue": queues, "task": tasks, "error_class": error_classes}
+        # With a tenant filter, every row has this key and needs no second lookup.
+        self.tenant_names = TenantNames([selection.partition])
+        request.vtrr_changelist = self  # type: ignore[attr-defined]
+        super().__init__(request, model, *args, **kwargs)
+
+    def get_filters_params(self, params: Any = None) -> Any:
+        params = super().get_filters_params(params)
+        params.pop(BEFORE_VAR, None)
+        return params
+
+    def get_query_string(self, new_params: Any = None, remove: Any = None) -> str:
+        if PAGE_VAR not in (new_params or ()):  # The position doesn't apply to other filters.
+            remove = [*(remove or ()), BEFORE_VAR]
+        return super().get_query_string(new_params, remove)
+
+    def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> Any:
+        self.params.pop(BEFORE_VAR, None)
+        filters = self.get_filters(request)
+        self.filter_specs, self.has_filters, _, _, self.has_active_filters = filters
+        self.clear_all_filters_qs = self.get_query_string(remove=self.get_filters_params())
+        return self.selection.rows(self.model, list(self.spans)).order_by("-seq")
+
+    def get_results(self, request: HttpRequest) -> None:
+        rows = self.queryset.order_by()
+        seqs, older, scanned = newest_window(self.selection, rows, self.before, list(self.spans))
+        self.paginator = Paginator(seqs, self.list_per_page)
+        try:
+            self.result_list = self._load_rows(list(self.paginator.page(self.page_num)))
+        except InvalidPage as error:
+            raise IncorrectLookupParameters(str(error)) from error
+        # Equal counts hide the search form's total, which would be incomplete.
+        self.result_count = self.full_result_count = len(seqs)
+        self.show_full_result_count = self.show_all = self.can_show_all = False
+        self.show_admin_actions = True
+        self.multi_page = self.result_count > self.list_per_page
+        self.listed = number(len(seqs))
+        self.scanned = number(scanned) if scanned else ""
+        self.older_url = self.get_query_string({BEFORE_VAR: str(older)}) if older else ""
+
+    def _load_rows(self, seqs: list[int]) -> list[Any]:
+        rows = all_rows(self.model, self.selection.database).defer("payload")
+        if self.model is FailedJob:
+            rows = rows.annotate(reason_start=Left("reason", REASON_LENGTH + 1))
+            rows = rows.defer("reason", "traceback")
+        by_seq = rows.in_bulk(seqs)
+        self.tenant_names.load(row.partition_key for row in by_seq.values())
+        for row in by_seq.values():
+            row.tenant_names = self.tenant_names
+        return [by_seq[seq] for seq in seqs if seq in by_seq]
+
+    def for_date_hierarchy(self) -> ChangeList | None:
+        """Return a copy for the ``date_hierarchy`` tag, or None if there are no dates."""
+        queue = self.selection.queue
+        times = [at for name, span in self.spans.items() if queue in (None, name) for at in span]
+        if not times or not self.date_hierarchy:
+            return None
+        changelist = copy(self)
+        changelist.queryset = DateRange(min(times), max(times), self.params)
+        return changelist
+
+    def url_for_result(self, result: Any) -> str:
+        key = quote(job_key(result.queue, result.id))
+        return admin_url(self.model_admin.admin_site, f"{self.opts.model_name}_change", key)

@@ -1,0 +1,128 @@
+"""The page of a completed or failed job."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from typing import Any, Final
+
+from django.contrib import messages
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.translation import gettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.history.lineage import Lineage
+from vtrr_django.admin.history_queries import (
+    FinishedJob,
+    HistoryModel,
+    all_rows,
+    finished_field,
+    history_database,
+)
+from vtrr_django.admin.links import Links
+from vtrr_django.admin.markup import duration, number
+from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
+from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.conf import get_settings
+from vtrr_django.domain.job import JobInfo
+from vtrr_django.exceptions import VTRRError
+from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues.registry import get_queue
+from vtrr_django.redact import arguments_for_people
+
+MAX_TEXT_LENGTH: Final = 200_000
+
+
+def find_job(model: HistoryModel, key: str) -> Any:
+    """Return the job with a ``job_key()`` or primary key, or None."""
+    queue, colon, job_id = key.partition(":")
+    if colon and "\0" not in key:
+        return all_rows(model, history_database(queue)).filter(queue=queue, id=job_id).first()
+    if re.fullmatch(r"[0-9]{1,18}", key):
+        return all_rows(model, history_database(None)).filter(seq=int(key)).first()
+    return None
+
+
+def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[str, Any]:
+    """Return the template context."""
+    see_payloads, texts = has_perm(request, SEE_PAYLOADS), []
+    if see_payloads:
+        if isinstance(job, FailedJob):
+            texts = [(gettext("Reason"), job.reason), (gettext("Traceback"), job.traceback)]
+        texts.append((gettext("Arguments"), arguments_for_people(job.task_name, job.payload)))
+    failed, configured = isinstance(job, FailedJob), job.queue in get_settings().queues
+    title = gettext("Failed job {id}") if failed else gettext("Completed job {id}")
+    lineage = Lineage(job.queue, str(job._state.db), links, links.finished_job)
+    key = job.partition_key
+    return {
+        **lineage.context(job.id, job.parent_id),
+        "title": title.format(id=markup.truncate_middle(job.id)),
+        "original": job,
+        "configured": configured,
+        "see_payloads": see_payloads,
+        "queue_name": markup.name(job.queue),
+        "queue_url": links.queue(job.queue) if configured else "",
+        "task": markup.name(job.task_name),
+        "tenant": TenantNames([key]).html(key),
+        "tenant_url": links.url(type(job), "changelist", queue=job.queue, partition=key),
+        "fields": [*option_fields(job), *outcome_fields(job)],
+        "texts": [(label, markup.truncate(text, MAX_TEXT_LENGTH)) for label, text in texts if text],
+    }
+
+
+def option_fields(job: JobInfo | FinishedJob) -> list[tuple[str, str]]:
+    """Return the labels and values that a job has in any state."""
+    return [
+        ("msg_id", markup.name(job.msg_id)),
+        (gettext("Weight"), number(job.weight)),
+        (gettext("Priority"), number(job.priority)),
+        (gettext("Retries used"), number(job.delivery_count)),
+        (gettext("Expired leases"), number(job.timeouts)),
+    ]
+
+
+def outcome_fields(job: FinishedJob, now: datetime | None = None) -> list[tuple[str, str]]:
+    """Return the labels and values of a job's last attempt."""
+    finished = gettext("Failed at") if isinstance(job, FailedJob) else gettext("Completed at")
+    times = [
+        (gettext("Enqueued at"), job.created_at),
+        (gettext("Ready at"), job.ready_at),
+        (gettext("Started at"), job.claimed_at),
+        (finished, getattr(job, finished_field(type(job)))),
+    ]
+    fields = [
+        (gettext("Worker"), markup.name(job.worker_id)),
+        *((label, markup.absolute_time(markup.aware(at), now)) for label, at in times),
+        (gettext("Run time"), duration(job.runtime)),
+    ]
+    if isinstance(job, FailedJob):
+        fields.append((gettext("Error class"), markup.name(job.error_class)))
+    return fields
+
+
+def redirect_missing(
+    request: HttpRequest, links: Links, model: HistoryModel, key: str
+) -> HttpResponse:
+    """Redirect to the current page of a job that is not in this table, or to the list."""
+    queue, _, job_id = key.partition(":")
+    other: HistoryModel = CompletedJob if model is FailedJob else FailedJob
+    if (url := links.finished_job(other, queue, job_id)) and find_job(other, key):
+        failed = other is FailedJob
+        text = gettext("Job {id} has failed.") if failed else gettext("Job {id} has completed.")
+    elif queue in get_settings().queues and _is_unfinished(queue, job_id):
+        url = links.job(queue, job_id)
+        text = gettext("Job {id} is now waiting or running.")
+    else:
+        url = ""
+        text = gettext(
+            "Job {id} was not found. It may have been discarded or removed from the history."
+        )
+    messages.info(request, text.format(id=markup.plain_name(job_id or key)))
+    return HttpResponseRedirect(url or links.url(model, "changelist"))
+
+
+def _is_unfinished(queue: str, job_id: str) -> bool:
+    try:
+        return get_queue(queue).job(job_id) is not None
+    except VTRRError:
+        return False

@@ -1,0 +1,243 @@
+"""Handle the buttons on the queue pages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from time import monotonic
+from typing import Any, Final, TypeVar
+
+from django.contrib import messages
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.formats import get_format
+from django.utils.http import url_has_allowed_host_and_scheme
+from django.utils.text import get_text_list
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.bulk.actions import ACTIONS
+from vtrr_django.admin.markup import capped_count, number
+from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.rendering import report_unchanged
+from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.exceptions import ValidationError, VTRRError, so_far
+from vtrr_django.models import QueueState
+from vtrr_django.queues.overview import OUTAGE_ERRORS, count_history
+from vtrr_django.queues.queue import Queue
+
+T = TypeVar("T")
+
+ACTION_PERMISSIONS: Final = {
+    "pause": STEER,
+    "resume": STEER,
+    "reclaim": STEER,
+    "share": STEER,
+    "limit": STEER,
+    "requeue": REQUEUE,
+    "cancel": PURGE,
+}
+"""The methods of ``ActionView`` that a URL can name, and their permissions."""
+
+REQUEUE_SECONDS: Final = 5.0
+REQUEUE_BATCH: Final = 1000
+MAX_LOGGED_IDS: Final = 20
+MAX_URL_LENGTH: Final = 2000
+
+
+class BaseActionView(QueueView):
+    """A view that changes a queue or tenant, then reports and logs the change."""
+
+    interrupted_by: VTRRError | None = None
+
+    @property
+    def key(self) -> str | None:
+        """The tenant in the form, or None for the whole queue."""
+        return self.request.POST.get("partition")
+
+    def attempt(self, operation: Callable[[], T]) -> T | int:
+        """Return an operation's result or, if it fails partway, the number of changes it made."""
+        try:
+            return operation()
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            if not error.done:
+                raise
+            self.interrupted_by = error
+            return error.done
+
+    def changed(self, message: str, detail: str = "", ids: list[str] | int = 0) -> None:
+        """Report and log a change. ``detail`` is only displayed, and ``ids`` are only logged."""
+        shown, logged, level = f"{message} {detail}".strip(), message, messages.SUCCESS
+        if isinstance(ids, list):
+            text = ngettext("Job ID: %s.", "Job IDs: %s.", len(ids))
+            logged += " " + text % markup.listing(ids[:MAX_LOGGED_IDS], len(ids))
+        if self.interrupted_by is not None:
+            text = gettext("An error then interrupted the action.")
+            shown, logged = f"{shown} {text} {self.interrupted_by}", f"{logged} {text}"
+            level = messages.ERROR
+        logged = logged if self.key is None else self._with_subject(logged)
+        self.model_admin.log_change(self.request, QueueState(queue=self.queue.name), logged)
+        self.notify(shown, level)
+
+    def notify(self, message: str, level: int = messages.INFO) -> None:
+        messages.add_message(self.request, level, self._with_subject(message))
+
+    def _with_subject(self, message: str) -> str:
+        if self.key is None:
+            return gettext("Queue {name}: {message}").format(name=self.queue.name, message=message)
+        self.names.load([self.key])
+        name = self.names.text(self.key)
+        return gettext("Tenant {name}: {message}").format(name=name, message=message)
+
+    def redirect_back(self) -> HttpResponse:
+        request, url = self.request, self.request.POST.get("next", "")
+        safe = url_has_allowed_host_and_scheme(url, request.get_host(), request.is_secure())
+        if not safe or len(url) > MAX_URL_LENGTH:
+            url = self.links.queue(self.queue.name)
+        return HttpResponseRedirect(url)
+
+
+class ActionView(BaseActionView):
+    """Run an action that needs no confirmation."""
+
+    def has_permission(self) -> bool:
+        verb = self.kwargs["verb"]
+        if verb not in ACTION_PERMISSIONS:
+            raise Http404(gettext("Unknown action: %(action)s") % {"action": verb})
+        return super().has_permission() and has_perm(self.request, ACTION_PERMISSIONS[verb])
+
+    def get(self, request: HttpRequest, verb: str) -> HttpResponse:
+        # The login page redirects here if the session had expired.
+        messages.info(request, gettext("Nothing was changed. Click the button again."))
+        return self.redirect_back()
+
+    def post(self, request: HttpRequest, verb: str) -> HttpResponse:
+        try:
+            getattr(self, verb)()
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            report_unchanged(request, error)
+        return self.redirect_back()
+
+    def pause(self) -> None:
+        if self._is_paused():
+            self.notify(gettext("Already paused."))
+            return
+        self.attempt(lambda: self.queue.pause(self.key))
+        detail = gettext("Running jobs will finish. No new jobs will start.")
+        self.changed(gettext("Paused."), detail)
+
+    def resume(self) -> None:
+        if not self._is_paused():
+            self.notify(gettext("Not paused, so there is nothing to resume."))
+            return
+        self.attempt(lambda: self.queue.resume(self.key))
+        self.changed(gettext("Resumed."))
+
+    def _is_paused(self) -> bool:
+        if self.key is None:
+            return self.queue.depth().paused
+        return any(tenant.paused for tenant in self.queue.partitions(self.key))
+
+    def reclaim(self) -> None:
+        n = self.attempt(self.queue.reclaim_and_dispatch)
+        with suppress(*OUTAGE_ERRORS):  # Unsaved statistics are kept for the next call.
+            self.queue.measure()
+        if n:
+            text = ngettext("Reclaimed %s expired lease.", "Reclaimed %s expired leases.", n)
+            self.changed(text % number(n))
+        else:
+            self.notify(gettext("There are no expired leases to reclaim."))
+
+    def share(self) -> None:
+        reset = gettext("Reset the share to the default.")
+        self._configure("share", float, gettext("Set the share to {value}."), reset)
+
+    def limit(self) -> None:
+        reset = gettext("Reset the concurrency limit to the default.")
+        self._configure("limit", int, gettext("Set the concurrency limit to {value}."), reset)
+
+    def _configure(self, name: str, kind: type[Any], changed: str, reset: str) -> None:
+        key, text = self.key, self.request.POST.get(name, "").strip()
+        if key is None:
+            raise ValidationError("partition", gettext("A tenant key is required."))
+        value = _parse(text, kind, name) if text and "default" not in self.request.POST else None
+        before = [(tenant.share, tenant.limit) for tenant in self.queue.partitions(key)]
+        self.attempt(lambda: self.queue.set_partition(key, **{name: value}))
+        with suppress(*OUTAGE_ERRORS):  # The value is saved even if it can't be read back.
+            if before == [(tenant.share, tenant.limit) for tenant in self.queue.partitions(key)]:
+                self.notify(gettext("The setting already has this value."))
+                return
+        self.changed(reset if value is None else changed.format(value=number(value)))
+
+    def requeue(self) -> None:
+        ids = self.request.POST.getlist("id")
+        if not ids:
+            self._requeue_all()
+        elif result := self.attempt(lambda: self.queue.requeue(ids)):
+            n = result if isinstance(result, int) else len(result)
+            self.changed(ACTIONS["requeue"].result(n), ids=result)
+        else:
+            self.notify(gettext("The job has already been requeued or discarded."))
+
+    def _requeue_all(self) -> None:
+        self.queue.archive()  # Include the failed jobs that are still in Redis.
+        requeued, detail = self.attempt(self._requeue_until_timeout), ""
+        if not requeued:
+            self.notify(gettext("There are no failed jobs to requeue."))
+            return
+        with suppress(*OUTAGE_ERRORS):  # They are requeued even if the rest can't be counted.
+            if n := _count_failed(self.queue):
+                detail = ngettext("%s failed job remains.", "%s failed jobs remain.", n)
+                detail %= capped_count(n)
+        self.changed(ACTIONS["requeue"].result(requeued), detail)
+
+    def _requeue_until_timeout(self) -> int:
+        total = _count_failed(self.queue)  # Without this limit, jobs that fail again would loop.
+        deadline, requeued = monotonic() + REQUEUE_SECONDS, 0
+        with so_far(lambda: requeued):
+            while requeued < total and monotonic() < deadline:
+                batch = self.queue.requeue(limit=min(REQUEUE_BATCH, total - requeued))
+                if not batch:
+                    break
+                requeued += len(batch)
+        return requeued
+
+    def cancel(self) -> None:
+        ids, detail = self.request.POST.getlist("id"), ""
+        if not ids:
+            self.notify(gettext("Select the jobs to cancel first."), messages.WARNING)
+            return
+        result = self.attempt(lambda: self.queue.cancel(ids))
+        n = result if isinstance(result, int) else len(result)
+        if not self.interrupted_by and (missed := len(set(ids)) - n):
+            detail = ngettext(
+                "%s job was already running, finished or cancelled.",
+                "%s jobs were already running, finished or cancelled.",
+                missed,
+            ) % number(missed)
+        if n:
+            text = ngettext("Cancelled %s job.", "Cancelled %s jobs.", n)
+            self.changed(text % number(n), detail, result)
+        else:
+            self.notify(gettext("No jobs were cancelled.") + f" {detail}")
+
+
+def _count_failed(queue: Queue) -> int:
+    return count_history(Store(queue.config.database), [queue.name])[queue.name].failed
+
+
+def _parse(text: str, kind: type[Number], name: str) -> Number:
+    """Parse a number from a form. The queue checks its range."""
+    try:
+        return parse_number(text, kind, thousand_separator=get_format("THOUSAND_SEPARATOR"))
+    except ValueError as error:
+        spellings: list[Any] = error.spellings if isinstance(error, AmbiguousNumberError) else []
+        if spellings:
+            message = gettext("{value} is ambiguous. Write {spellings}.")
+        elif kind is int:
+            message = gettext("Must be an integer, not {value}.")
+        else:
+            message = gettext("Must be a number, not {value}.")
+        message = message.format(value=markup.plain_name(text), spellings=get_text_list(spellings))
+        raise ValidationError(name, message) from error

@@ -1,0 +1,62 @@
+"""The base class of the views that are about one queue."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.core.exceptions import PermissionDenied
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseBase
+from django.utils.translation import gettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.links import Links
+from vtrr_django.admin.rendering import AdminView, render
+from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.conf import get_settings
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.tenant_lookup import check_tenant
+
+
+def configured_queue(name: str) -> Queue:
+    """Return a queue, or raise Http404 if it is not configured."""
+    try:
+        if name in get_settings().queues:
+            return get_queue(name)
+    except ConfigurationError as error:
+        raise Http404(str(error)) from error
+    raise Http404(gettext("Queue %(queue)s is not configured.") % {"queue": name})
+
+
+class QueueView(AdminView):
+    """A view that requires a configured queue and the model admin's view permission."""
+
+    def dispatch(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
+        if not self.has_permission():
+            raise PermissionDenied
+        self.queue = configured_queue(kwargs.pop("name"))
+        self.links = Links(request, self.model_admin.admin_site)
+        self.names = TenantNames()
+        return super().dispatch(request, *args, **kwargs)
+
+    def has_permission(self) -> bool:
+        return bool(self.model_admin.has_view_permission(self.request))
+
+    def render(self, template: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
+        context |= {"queue": self.queue, "queue_url": self.links.queue(self.queue.name)}
+        template = f"admin/vtrr_django/queuestate/{template}"
+        return render(self.model_admin, self.request, template, context, status)
+
+    def unknown_tenant_notes(self, key: str) -> list[str]:
+        """Return a warning if a tenant key seems to be mistyped."""
+        try:
+            unknown = check_tenant(self.queue, key)
+        except OUTAGE_ERRORS as error:
+            return [gettext("Could not look up the tenant. %(error)s") % {"error": error}]
+        if unknown is None:
+            return []
+        warning = gettext("Tenant “%(key)s” is unknown. It has no jobs in this queue.")
+        warning %= {"key": markup.plain_name(key)}
+        return [f"{warning} {markup.did_you_mean(unknown.suggestion)}".rstrip()]

@@ -1,0 +1,102 @@
+"""The page that follows one job of a queue through all of its states."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
+
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.history.job_detail import find_job, option_fields, outcome_fields
+from vtrr_django.admin.history.lineage import Lineage
+from vtrr_django.admin.history_queries import FinishedJob, HistoryModel
+from vtrr_django.admin.links import job_key, unquote_job_id
+from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.conf import get_settings
+from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.states import State
+from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.redact import arguments_for_people
+
+MAX_TEXT_LENGTH: Final = 100_000
+
+
+class JobDetailView(QueueView):
+    """Show a job from the queue's store or, failing that, from its history."""
+
+    def get(self, request: HttpRequest, quoted_id: str) -> HttpResponse:
+        name, job_id = self.queue.name, unquote_job_id(quoted_id)
+        title = gettext("Job %(id)s") % {"id": markup.truncate_middle(job_id)}
+        context: dict[str, Any] = {"title": title, "job_id": job_id}
+        job = now = None
+        try:
+            job = self.queue.job(job_id)
+        except OUTAGE_ERRORS as error:
+            context["error"] = str(error)
+        except ValidationError as error:
+            raise Http404(str(error)) from error
+        store = Store(self.queue.config.database)
+        try:
+            now = from_microseconds(store.now())
+            for model in (FailedJob, CompletedJob):
+                job = job or store.persist(partial(find_job, model, job_key(name, job_id)))
+            lineage = Lineage(name, store.alias, self.links, self._relative_url)
+            context |= lineage.context(job_id, job.parent_id if job else None, now)
+        except OUTAGE_ERRORS as error:
+            context.setdefault("error", str(error))
+        if job is not None:
+            context |= self._job_context(job, now)
+        return self.render("job.html", context, 200 if job or "error" in context else 404)
+
+    def _relative_url(self, model: HistoryModel, queue: str, job_id: str) -> str:
+        if queue in get_settings().queues:
+            return self.links.job(queue, job_id)
+        return self.links.finished_job(model, queue, job_id)
+
+    def _job_context(self, job: JobInfo | FinishedJob, now: datetime | None) -> dict[str, Any]:
+        name, key = self.queue.name, job.partition_key
+        context: dict[str, Any] = {"see_payloads": has_perm(self.request, SEE_PAYLOADS)}
+        if context["see_payloads"]:
+            arguments = arguments_for_people(job.task_name, job.payload)
+            context["arguments"] = markup.truncate(arguments, MAX_TEXT_LENGTH)
+            context["reason"] = markup.truncate(getattr(job, "reason", ""), MAX_TEXT_LENGTH)
+        if isinstance(job, JobInfo):
+            state, fields = job.state.name.lower(), _unfinished_fields(job, now)
+            context["list_url"] = self.links.jobs(name, state, key)
+        else:
+            state = "failed" if isinstance(job, FailedJob) else "completed"
+            fields = outcome_fields(job, now)
+            context["history_url"] = self.links.finished_job(type(job), name, job.id)
+        return context | {
+            "state": state,
+            "badge": markup.state_badge(state),
+            "task": markup.name(job.task_name),
+            "tenant": TenantNames([key]).html(key),
+            "tenant_url": self.links.tenant(name, key),
+            "parent": job.parent_id and markup.name(job.parent_id),
+            "fields": [*fields, *option_fields(job)],
+        }
+
+
+def _unfinished_fields(job: JobInfo, now: datetime | None) -> list[tuple[str, str]]:
+    ready = gettext("Due at") if job.state is State.SCHEDULED else gettext("Ready at")
+    fields = [
+        (gettext("Enqueued at"), markup.absolute_time(job.enqueued_at, now)),
+        (ready, markup.absolute_time(job.ready_at, now)),
+    ]
+    if job.state is State.LEASED:
+        fields += [
+            (gettext("Worker"), markup.name(job.worker_id)),
+            (gettext("Started at"), markup.absolute_time(job.leased_at, now)),
+            (gettext("Lease expires"), markup.absolute_time(job.lease_expires_at, now)),
+        ]
+    return fields

@@ -1,0 +1,88 @@
+"""The lists of a queue's ready, scheduled and running jobs."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
+
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext, gettext_lazy
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.markup import number, state_label
+from vtrr_django.admin.permissions import PURGE, has_perm
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.domain.job import JobInfo, JobPage
+from vtrr_django.domain.states import State
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.queues.tenant_lookup import strip_key
+
+PER_PAGE: Final = 50
+
+_TITLES: Final = {
+    "ready": gettext_lazy("Ready jobs"),
+    "scheduled": gettext_lazy("Scheduled jobs"),
+    "leased": gettext_lazy("Running jobs"),
+}
+
+
+class JobListView(QueueView):
+    """Show one page of jobs, using the engine's cursor."""
+
+    def get(self, request: HttpRequest, state: str) -> HttpResponse:
+        if state not in _TITLES:
+            raise Http404(gettext("Unknown job state: %(state)s") % {"state": state})
+        key = typed = "" if "none" in request.GET else request.GET.get("partition") or None
+        queue, after = self.queue, request.GET.get("after") or None
+        try:
+            if typed:
+                key = strip_key(queue, typed) or None
+            page = queue.jobs(state, partition_key=key, after=after, limit=PER_PAGE)
+            now, message = queue.depth().now, ""
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            page, now, message = JobPage(jobs=[]), None, str(error)
+        notes = [] if key == typed else [gettext("The spaces around the tenant key were ignored.")]
+        if key and not page.jobs and not message:
+            notes += self.unknown_tenant_notes(key)
+        self.names.load([key, *(job.partition_key for job in page.jobs)])
+        url = partial(self.links.jobs, queue.name)
+        context = {
+            "title": _TITLES[state],
+            "state": state,
+            "tabs": [(tab, state_label(tab), url(tab, key)) for tab in _TITLES],
+            "key": key,
+            "key_name": None if key is None else self.names.html(key),
+            "key_url": None if key is None else self.links.tenant(queue.name, key),
+            "all_url": url(state),
+            "first_url": url(state, key) if "after" in request.GET else "",
+            "next_url": page.next and url(state, key, after=page.next),
+            "error": message,
+            "notes": notes,
+            "jobs": [self._row(job, now) for job in page.jobs],
+            "may_cancel": state != "leased" and has_perm(request, PURGE),
+        }
+        return self.render("jobs.html", context)
+
+    def _row(self, job: JobInfo, now: datetime | None) -> dict[str, Any]:
+        cells = {gettext("Priority"): number(job.priority), gettext("Weight"): number(job.weight)}
+        if job.state is State.LEASED:
+            cells[gettext("Run time")] = markup.elapsed_time(job.leased_at, now)
+            cells[gettext("Lease expires")] = markup.relative_time(job.lease_expires_at, now)
+            cells[gettext("Worker")] = markup.name(job.worker_id)
+        elif job.state is State.SCHEDULED:
+            cells[gettext("Due")] = markup.relative_time(job.ready_at, now)
+        else:
+            cells[gettext("Wait time")] = markup.elapsed_time(job.ready_at, now)
+        cells[gettext("Retries used")] = number(job.delivery_count)
+        cells[gettext("Expired leases")] = number(job.timeouts)
+        return {
+            "id": job.id,
+            "name": markup.name(job.id),
+            "url": self.links.job(self.queue.name, job.id),
+            "task": markup.name(job.task_name),
+            "tenant": self.names.html(job.partition_key),
+            "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
+            "cells": cells,
+        }

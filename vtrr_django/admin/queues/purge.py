@@ -1,0 +1,86 @@
+"""Confirm and purge the waiting jobs of a queue or tenant."""
+
+from __future__ import annotations
+
+from django.contrib import messages
+from django.http import HttpRequest, HttpResponse
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin.markup import number
+from vtrr_django.admin.permissions import PURGE, has_perm
+from vtrr_django.admin.queues.actions import BaseActionView
+from vtrr_django.admin.rendering import report_unchanged
+from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+
+
+class PurgeView(BaseActionView):
+    """Purge after the user has confirmed the number of jobs.
+
+    If more have arrived, the page asks again and offers to include new jobs. Otherwise a growing
+    queue could never be purged.
+    """
+
+    def has_permission(self) -> bool:
+        return super().has_permission() and has_perm(self.request, PURGE)
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        return self._confirm(request.GET.get("key"))
+
+    def post(self, request: HttpRequest) -> HttpResponse:
+        text = request.POST.get("seen", "")
+        confirmed = text.isascii() and text.isdecimal()
+        seen = int(text[:18]) if confirmed else 0
+        try:
+            if sum(self._count(self.key)) <= seen or (confirmed and "since" in request.POST):
+                self._purge(seen)
+                return self.redirect_back()
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            report_unchanged(request, error)
+            return self.redirect_back()
+        if confirmed:
+            warning = gettext(
+                "Nothing was purged because more jobs have arrived. Confirm the new number."
+            )
+        else:
+            warning = gettext("Nothing was purged. Confirm the purge first.")
+        messages.warning(request, warning)
+        return self._confirm(self.key, grew=confirmed)
+
+    def _count(self, key: str | None) -> tuple[int, int]:
+        stats = [self.queue.depth()] if key is None else self.queue.partitions(key)
+        return (stats[0].ready, stats[0].scheduled) if stats else (0, 0)
+
+    def _confirm(self, key: str | None, *, grew: bool = False) -> HttpResponse:
+        name, title = self.queue.name, gettext("Purge waiting jobs")
+        try:
+            ready, scheduled = self._count(key)
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            return self.render("purge.html", {"title": title, "error": str(error)})
+        context = {
+            "title": title,
+            "grew": grew,
+            "key": key,
+            "key_name": None if key is None else TenantNames([key]).html(key),
+            "waiting": ready + scheduled,
+            "jobs": number(ready + scheduled),
+            "ready": number(ready),
+            "scheduled": number(scheduled),
+            "cancel_url": self.links.queue(name) if key is None else self.links.tenant(name, key),
+        }
+        return self.render("purge.html", context)
+
+    def _purge(self, seen: int) -> None:
+        n, detail = self.attempt(lambda: self.queue.purge(self.key)), ""
+        if not n:
+            self.notify(gettext("There are no waiting jobs to purge."))
+            return
+        if n > seen:
+            detail = ngettext(
+                "That is %s more than the confirmation page showed.",
+                "That is %s more than the confirmation page showed.",
+                n - seen,
+            ) % number(n - seen)
+        text = ngettext("Purged %s waiting job.", "Purged %s waiting jobs.", n)
+        self.changed(text % number(n), detail)

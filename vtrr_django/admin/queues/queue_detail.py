@@ -1,0 +1,154 @@
+"""The page of one queue, with its tenants, charts and workers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final
+
+from django.contrib.admin.utils import quote
+from django.http import HttpRequest, HttpResponse
+from django.utils.html import format_html, format_html_join
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.markup import EMPTY, number
+from vtrr_django.admin.queues import charts
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.queue_list import Stat, summarize
+from vtrr_django.admin.queues.tenant_rows import tenant_rows
+from vtrr_django.admin.queues.tenant_table import TenantTable
+from vtrr_django.domain.job import PartitionStats
+from vtrr_django.engines.sql.fields import to_microseconds
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.health.probe import MAX_TENANTS, is_active
+from vtrr_django.health.status import infer_due, stall_notes
+from vtrr_django.models import CompletedJob, FailedJob, QueueState
+from vtrr_django.queues.overview import OUTAGE_ERRORS, Overview, count_history
+from vtrr_django.stats.reader import Minute, Reader, SeenWorker, Tenant
+
+MAX_WORKERS: Final = 50
+MAX_PAUSED_NAMES: Final = 3
+
+
+class _FrozenClockStore(Store):
+    """A store that reads the clock once, which saves queries and keeps the page consistent."""
+
+    frozen_at: int | None = None
+
+    def now(self) -> int:
+        if self.frozen_at is None:
+            self.frozen_at = super().now()
+        return self.frozen_at
+
+
+class QueueDetailView(QueueView):
+    """Show as much of a queue as its store and its database can provide."""
+
+    tenants: Sequence[PartitionStats] = ()
+    truncated = False
+    minutes: Sequence[Minute] = ()
+    last_hour: Mapping[str, Tenant] = {}
+    workers: Sequence[SeenWorker] = ()
+    active_workers: Sequence[SeenWorker] = ()
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        name, names = self.queue.name, self.names
+        store = _FrozenClockStore(self.queue.config.database)
+        overview = self._load(store)
+        stats, activity = overview.stats, overview.activity
+        rows = tenant_rows(self.queue, self.tenants, self.last_hour, stats.now if stats else None)
+        table = TenantTable(self, rows)
+        paused = [tenant for tenant in self.tenants if tenant.paused and tenant.ready]
+        named = [tenant.partition_key for tenant in paused[:MAX_PAUSED_NAMES]]
+        charted = charts.tenant_keys(self.minutes, rows, self.last_hour)
+        names.load([*table.tenant_keys, *charted, *named])
+
+        context = summarize(overview, self.links)
+        context["facts"].append(Stat(gettext("Active workers"), context["worker_count"]))
+        if paused and stats and not (stats.paused or overview.due.held):
+            context["notes"].append(self._paused_note(paused, named))
+        reader = Reader(name, store)
+        context["notes"] += stall_notes(overview, reader, self.active_workers, self.tenants)
+        context |= {
+            "title": gettext("Queue %(queue)s") % {"queue": name},
+            "failed_url": self.links.url(FailedJob, "changelist", queue=name),
+            "completed_url": self.links.url(CompletedJob, "changelist", queue=name),
+            "log_url": self.links.url(QueueState, "history", quote(name)),
+            "plots": [
+                charts.backlog(self.minutes, names),
+                charts.throughput(self.minutes),
+                charts.wait_time(self.last_hour, names),
+                charts.worker_time(rows, self.last_hour, names),
+            ],
+            "table": table,
+            "max_tenants": number(MAX_TENANTS) if self.truncated else "",
+            "workers": activity
+            and [_worker_row(w, activity.now) for w in self.workers[:MAX_WORKERS]],
+            "more_workers": max(0, len(self.workers) - MAX_WORKERS),
+        }
+        return self.render("queue.html", context)
+
+    def _load(self, store: _FrozenClockStore) -> Overview:
+        overview = Overview(self.queue)
+        try:
+            overview.stats = stats = self.queue.depth()
+            if stats.now and self.queue.engine.transaction_alias == store.alias:
+                store.frozen_at = to_microseconds(stats.now)
+            self._load_tenants()
+        except OUTAGE_ERRORS as error:
+            overview.error = str(error)
+        try:
+            self._load_activity(overview, store)
+        except OUTAGE_ERRORS as error:
+            overview.history_error = str(error)
+        try:
+            overview.due = infer_due(overview, self.tenants, complete=not self.truncated)
+        except OUTAGE_ERRORS as error:
+            overview.error = str(error)
+        return overview
+
+    def _load_tenants(self) -> None:
+        tenants = self.queue.partitions(limit=MAX_TENANTS + 1)
+        self.tenants, self.truncated = tenants[:MAX_TENANTS], len(tenants) > MAX_TENANTS
+        if self.truncated and (term := self.request.GET.get("q")):
+            for key in {term, term.strip()} - {tenant.partition_key for tenant in self.tenants}:
+                with suppress(ValidationError):  # An invalid key matches no tenant.
+                    self.tenants = [*self.tenants, *self.queue.partitions(key)]
+
+    def _load_activity(self, overview: Overview, store: Store) -> None:
+        [activity] = count_history(store, [self.queue.name]).values()
+        reader = Reader(self.queue.name, store)
+        self.minutes = reader.minutes()
+        self.last_hour = reader.tenants()
+        self.workers = reader.workers()
+        self.active_workers = [worker for worker in self.workers if is_active(worker, activity.now)]
+        activity.workers = len(self.active_workers)
+        activity.worker_seen_at = self.workers[0].seen_at if self.workers else None
+        overview.activity = activity
+
+    def _paused_note(self, paused: Sequence[PartitionStats], named: Sequence[str]) -> str:
+        tenants = format_html_join(", ", "{}", ((self.names.html(key),) for key in named))
+        if more := len(paused) - len(named):
+            text = ngettext("{tenants} and {count} more", "{tenants} and {count} more", more)
+            tenants = format_html(text, tenants=tenants, count=number(more))
+        text = ngettext("Paused tenant: {tenants}.", "Paused tenants: {tenants}.", len(paused))
+        n = sum(tenant.ready for tenant in paused)
+        jobs = ngettext("%s ready job is on hold.", "%s ready jobs are on hold.", n) % number(n)
+        return format_html("{} {}", format_html(text, tenants=tenants), jobs)
+
+
+def _worker_row(worker: SeenWorker, now: datetime) -> dict[str, Any]:
+    return {
+        "name": markup.name(worker.worker_id),
+        "active": is_active(worker, now),
+        "cells": [
+            markup.relative_time(worker.seen_at, now),
+            markup.relative_time(worker.leased_at, now),
+            number(worker.holding) if is_active(worker, now) else EMPTY,
+            number(worker.jobs),
+            markup.relative_time(worker.started_at, now),
+        ],
+    }

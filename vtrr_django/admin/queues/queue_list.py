@@ -1,0 +1,76 @@
+"""The list of all queues, and the summary that it shares with each queue's page."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from django.utils.translation import gettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.links import Links
+from vtrr_django.admin.markup import EMPTY, capped_count, duration, number, state_label
+from vtrr_django.admin.queues import charts
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.health.status import queue_notes, queue_state
+from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues import orphans
+from vtrr_django.queues.overview import Overview, overviews
+from vtrr_django.queues.registry import all_queues
+
+
+class Stat(NamedTuple):
+    """A labelled number with an optional link."""
+
+    label: str
+    value: str
+    url: str = ""
+    hint: str = ""
+
+
+def queue_list_context(links: Links) -> dict[str, Any]:
+    """Return the template context."""
+    try:
+        results = overviews(all_queues())
+        available = [item.queue for item in results if not (item.error or item.history_error)]
+        warnings = orphans.warnings(orphans.find(available))
+    except ConfigurationError as error:
+        return {"title": gettext("Queues"), "error": str(error)}
+    rows = []
+    for index, overview in enumerate(results):
+        row = summarize(overview, links) | {"plot": "", "last_hour": EMPTY}
+        if activity := overview.activity:
+            row["plot"] = charts.throughput_sparkline(f"throughput-{index}", activity.minutes)
+            row["last_hour"] = number(sum(minute.completed for minute in activity.minutes))
+        rows.append(row)
+    return {"title": gettext("Queues"), "warnings": warnings, "rows": rows}
+
+
+def summarize(overview: Overview, links: Links) -> dict[str, Any]:
+    """Return a queue's state and counts."""
+    name, stats, activity = overview.queue.name, overview.stats, overview.activity
+    facts = job_counts(links, name, stats)
+    for state, model in (("failed", FailedJob), ("completed", CompletedJob)):
+        count = capped_count(getattr(activity, state, None))
+        facts.append(Stat(state_label(state), count, links.url(model, "changelist", queue=name)))
+    oldest = stats.oldest_wait_seconds if stats and stats.oldest_ready_at else None
+    return {
+        "queue": overview.queue,
+        "stats": stats,
+        "state": markup.state_badge(queue_state(overview)),
+        "notes": queue_notes(overview),
+        "error": overview.error,
+        "history_error": overview.history_error,
+        "facts": [*facts, Stat(gettext("Oldest ready job"), duration(oldest))],
+        "worker_count": number(overview.worker_count),
+        "failed": activity and activity.failed and capped_count(activity.failed),
+        "waiting": stats and number(stats.ready + stats.scheduled),
+    }
+
+
+def job_counts(links: Links, queue: str, stats: object, key: str | None = None) -> list[Stat]:
+    """Return the ready, scheduled and running jobs of a queue or tenant."""
+    counts = {state: getattr(stats, state, None) for state in ("ready", "scheduled", "leased")}
+    return [
+        Stat(state_label(state), number(n), links.jobs(queue, state, key) if n else "")
+        for state, n in counts.items()
+    ]

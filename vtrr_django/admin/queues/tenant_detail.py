@@ -1,0 +1,107 @@
+"""The page of one tenant, with its statistics and settings."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.markup import duration, number
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.queue_list import Stat, job_counts
+from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.values import check_partition_key
+from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.health.status import tenant_state
+from vtrr_django.models import CompletedJob, FailedJob, QueueState
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.stats.reader import Tenant
+from vtrr_django.tasks.validation import declared_shares
+
+
+class TenantDetailView(QueueView):
+    """Show the tenant in the ``key`` query parameter."""
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        key = request.GET.get("key", "")
+        try:
+            check_partition_key(key, "key", required=False)
+        except ValidationError as error:
+            raise Http404(str(error)) from error
+        self.names.load([key])
+        self.notes: list[str] = []
+        context: dict[str, Any] = {
+            "title": gettext("Tenant %(tenant)s") % {"tenant": self.names.text(key)},
+            "key": key,
+            "key_name": self.names.html(key),
+            "key_is_long": len(key) > markup.MAX_NAME_LENGTH,
+            "facts": [],
+        }
+        stats = last_hour = None
+        try:
+            now = self.queue.depth().now
+            [stats] = self.queue.partitions(key) or [self._default_stats(key)]
+            context |= self._current_context(stats, now)
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            context["error"] = str(error)
+        try:
+            last_hour = self.queue.figures.tenants([key]).get(key, Tenant())
+        except OUTAGE_ERRORS as error:
+            context["history_error"] = str(error)
+        context["facts"] += self._last_hour_stats(key, last_hour)
+        if stats and last_hour and not (stats.ready or stats.scheduled or stats.leased):
+            self.notes += self.unknown_tenant_notes(key)
+        return self.render("partition.html", context | {"notes": self.notes})
+
+    def _default_stats(self, key: str) -> PartitionStats:
+        """Describe a tenant that has no jobs and no settings of its own."""
+        try:
+            share = declared_shares(self.queue.config.shares, [key]).get(key, 1.0)
+        except (ConfigurationError, ValidationError):  # The message may contain sensitive data.
+            share = 1.0
+            self.notes.append(
+                gettext(
+                    "The SHARES setting failed for this tenant, so its share is shown as 1. You "
+                    "can still pause the tenant or change its settings."
+                )
+            )
+        return PartitionStats(partition_key=key, share=share, limit=self.queue.config.default_limit)
+
+    def _current_context(self, stats: PartitionStats, now: datetime | None) -> dict[str, Any]:
+        limit = gettext("No limit") if stats.limit is None else number(stats.limit)
+        oldest = markup.seconds_between(stats.oldest_ready_at, now)
+        return {
+            "stats": stats,
+            "state": markup.state_badge(tenant_state(stats)),
+            "waiting": number(stats.ready + stats.scheduled),
+            "purge_url": self.links.url(
+                QueueState, "purge", self.queue.name, key=stats.partition_key
+            ),
+            "share": repr(stats.share).removesuffix(".0"),
+            "limit": "" if stats.limit is None else str(stats.limit),
+            "facts": [
+                *job_counts(self.links, self.queue.name, stats, stats.partition_key),
+                Stat(gettext("Share"), number(stats.share)),
+                Stat(gettext("Concurrency limit"), limit),
+                Stat(gettext("Oldest ready job"), duration(oldest)),
+                Stat(gettext("Virtual time lead"), number(round(stats.lag, 2))),
+            ],
+        }
+
+    def _last_hour_stats(self, key: str, tenant: Tenant | None) -> list[Stat]:
+        url = partial(self.links.url, page="changelist", queue=self.queue.name, partition=key)
+        stat = partial(Stat, hint=gettext("in the last hour"))
+        waits = (tenant or Tenant()).waits
+        seconds = tenant.worker_seconds if tenant and tenant.leases else None
+        failed, completed = (tenant.failed, tenant.completed) if tenant else (None, None)
+        return [
+            stat(gettext("Median wait"), duration(waits.quantile(0.5))),
+            stat(gettext("95th percentile wait"), duration(waits.quantile(0.95))),
+            stat(gettext("Worker time"), duration(seconds)),
+            stat(gettext("Failures"), number(failed), url(FailedJob)),
+            stat(gettext("Completions"), number(completed), url(CompletedJob)),
+        ]

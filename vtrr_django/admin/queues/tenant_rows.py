@@ -1,0 +1,71 @@
+"""Combine each tenant's current counts with its statistics for the last hour."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+
+from vtrr_django.admin import markup
+from vtrr_django.domain.job import PartitionStats
+from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.reader import REST, Tenant
+from vtrr_django.tasks.validation import declared_shares
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TenantRow:
+    """One tenant of a queue.
+
+    Attributes:
+        now: The store's time.
+        used: Its fraction of the last hour's worker time, or None if it used none.
+        fair_share: Its fraction of the shares of all tenants that used worker time.
+    """
+
+    stats: PartitionStats
+    last_hour: Tenant
+    now: datetime | None
+    used: float | None = None
+    fair_share: float | None = None
+
+    @property
+    def key(self) -> str:
+        return self.stats.partition_key
+
+    @property
+    def oldest_wait(self) -> float | None:
+        return markup.seconds_between(self.stats.oldest_ready_at, self.now)
+
+    def wait(self, quantile: float) -> float | None:
+        return self.last_hour.waits.quantile(quantile)
+
+
+def tenant_rows(
+    queue: Queue,
+    tenants: Iterable[PartitionStats],
+    last_hour: Mapping[str, Tenant],
+    now: datetime | None,
+) -> list[TenantRow]:
+    """Return a row for each tenant that has jobs or settings, or was active in the last hour."""
+    by_key = {tenant.partition_key: tenant for tenant in tenants}
+    idle = [key for key in last_hour if key not in by_key and key != REST]
+    # A callable could run a query for each of a thousand tenants.
+    shares = {} if callable(queue.config.shares) else declared_shares(queue.config.shares, idle)
+    limit = queue.config.default_limit
+    for key in idle:
+        by_key[key] = PartitionStats(partition_key=key, share=shares.get(key, 1.0), limit=limit)
+    total_seconds = sum(tenant.worker_seconds for tenant in last_hour.values())
+    active = {key for key, tenant in last_hour.items() if key != REST and tenant.worker_seconds > 0}
+    total_shares = sum(by_key[key].share for key in active)
+    empty = Tenant()
+    return [
+        TenantRow(
+            stats=stats,
+            last_hour=last_hour.get(key, empty),
+            now=now,
+            used=last_hour[key].worker_seconds / total_seconds if key in active else None,
+            fair_share=stats.share / total_shares if key in active else None,
+        )
+        for key, stats in by_key.items()
+    ]

@@ -1,0 +1,108 @@
+"""Search, sort and paginate a queue's tenants. They may come from Redis, so this uses lists."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any, Final
+
+from django.core.paginator import Page, Paginator
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.markup import EMPTY, duration, number, percent
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.tenant_rows import TenantRow
+from vtrr_django.health.status import tenant_state
+from vtrr_django.queues.tenant_lookup import closest_key
+
+PER_PAGE: Final = 50
+DEFAULT_ORDER: Final = "-ready"
+SORT_KEYS: Final[Mapping[str, Callable[[TenantRow], Any]]] = {
+    "key": lambda row: row.key,
+    "ready": lambda row: row.stats.ready,
+    "leased": lambda row: row.stats.leased,
+    "share": lambda row: row.stats.share,
+    "oldest": lambda row: row.oldest_wait,
+    "p95": lambda row: row.wait(0.95),
+    "lag": lambda row: row.stats.lag,
+    "seconds": lambda row: row.last_hour.worker_seconds,
+}
+
+
+def sort_rows(rows: Iterable[TenantRow], order: str) -> list[TenantRow]:
+    """Sort by a name in ``SORT_KEYS``, descending with "-". Missing values always come last."""
+    get_value = SORT_KEYS[order.removeprefix("-")]
+    pairs = [(get_value(row), row) for row in rows]
+    known = sorted((pair for pair in pairs if pair[0] is not None), key=lambda pair: pair[1].key)
+    known.sort(key=lambda pair: pair[0], reverse=order.startswith("-"))
+    return [row for _, row in known] + [row for value, row in pairs if value is None]
+
+
+class TenantTable:
+    """The table for the query parameters ``q`` (search), ``o`` (order) and ``p`` (page)."""
+
+    def __init__(self, view: QueueView, rows: Sequence[TenantRow]) -> None:
+        self._view = view
+        self.query = view.request.GET.get("q", "")
+        order = view.request.GET.get("o", "")
+        self.order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
+        self._rows = sort_rows(rows, self.order)
+
+    @property
+    def tenant_keys(self) -> list[str]:
+        """The keys whose names must be loaded first. A search needs all of them."""
+        return [row.key for row in (self._rows if self.query else self.page)]
+
+    @cached_property
+    def page(self) -> Page[TenantRow]:
+        """The tenants that match by key prefix or by part of the name, an exact key first."""
+        rows, query, name = self._rows, self.query, self._view.names.name
+        if query:
+            term = query.strip() or query
+            rows = [
+                row
+                for row in rows
+                if row.key.startswith((query, term)) or term.casefold() in name(row.key).casefold()
+            ]
+            rows.sort(key=lambda row: (row.key != query, row.key != term))
+        return Paginator(rows, PER_PAGE).get_page(self._view.request.GET.get("p"))
+
+    def suggestion(self) -> str:
+        return markup.did_you_mean(closest_key(self.query, self.tenant_keys))
+
+    def summary(self) -> str:
+        count = self.page.paginator.count
+        return ngettext("%s tenant", "%s tenants", count) % number(count)
+
+    def page_range(self) -> Iterable[int | str]:
+        return self.page.paginator.get_elided_page_range(
+            self.page.number, on_each_side=2, on_ends=1
+        )
+
+    def rows(self) -> Iterator[dict[str, Any]]:
+        view = self._view
+        for row in self.page:
+            stats = row.stats
+            limit = "∞" if stats.limit is None else number(stats.limit)
+            yield {
+                "stats": stats,
+                "name": view.names.html(row.key),
+                "label": gettext("Tenant %(tenant)s") % {"tenant": view.names.text(row.key)},
+                "url": view.links.tenant(view.queue.name, row.key),
+                "state": markup.state_badge(tenant_state(stats)),
+                "cells": [
+                    number(stats.ready),
+                    number(stats.scheduled),
+                    f"{number(stats.leased)} / {limit}",
+                    number(stats.share),
+                    duration(row.oldest_wait),
+                    _pair(duration(row.wait(0.5)), duration(row.wait(0.95))),
+                    number(round(stats.lag, 2)),
+                    _pair(percent(row.used), percent(row.fair_share)),
+                ],
+            }
+
+
+def _pair(first: str, second: str) -> str:
+    return first if second == EMPTY else f"{first} / {second}"

@@ -1,0 +1,273 @@
+"""Filter and search finished jobs, for the history lists and for bulk actions.
+
+Django's ``search_fields`` would scan the whole table. This uses an index wherever there is one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from django.conf import settings
+from django.contrib.admin.views.main import SEARCH_VAR
+from django.db.models import Exists, Q
+from django.db.models.functions import Coalesce, Lower
+from django.db.models.lookups import Contains
+from django.utils import dateparse, timezone
+from django.utils.translation import gettext
+
+from vtrr_django.admin.history_queries import (
+    MAX_QUEUES,
+    HistoryModel,
+    all_rows,
+    finished_field,
+    history_database,
+    queue_names,
+)
+from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.models import FailedJob
+
+FILTERS: Final[Mapping[str, str]] = {
+    "queue": "queue",
+    "task": "task_name",
+    "error_class": "error_class",
+    "partition": "partition_key",
+    "parent": "parent_id",
+}
+"""Query parameters and their model fields."""
+
+MAX_ID_MATCHES: Final = 1000
+_DATE_LOOKUPS: Final = ("gte", "lt", "year", "month", "day")
+MAX_KEY_LENGTH: Final = 255
+
+
+def allowed_lookups(model: HistoryModel) -> set[str]:
+    """Return the allowed filters. Others, such as ``payload__contains``, could leak payloads."""
+    return {*FILTERS, *(f"{finished_field(model)}__{part}" for part in _DATE_LOOKUPS)}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Selection:
+    """A serializable set of filters. None means that a filter is not applied.
+
+    Attributes:
+        term: The search term.
+        tasks: The task names that contain ``term``.
+        search_errors: Whether ``term`` is matched against error classes instead of keys.
+        seqs: The primary keys of individually selected rows.
+    """
+
+    queue: str | None = None
+    task: str | None = None
+    error_class: str | None = None
+    partition: str | None = None
+    parent: str | None = None
+    since: datetime | None = None
+    until: datetime | None = None
+    term: str = ""
+    tasks: tuple[str, ...] = ()
+    search_errors: bool = False
+    seqs: tuple[int, ...] | None = None
+
+    @classmethod
+    def from_params(cls, model: HistoryModel, params: Mapping[str, str]) -> Selection:
+        """Parse query parameters, or raise ValueError."""
+        filters: dict[str, Any] = {name: params[name] for name in FILTERS if name in params}
+        if model is not FailedJob:
+            filters.pop("error_class", None)
+        if any("\0" in value for value in filters.values()):
+            raise ValueError("Filters must not contain null characters.")
+        since, until = _period(finished_field(model), params)
+        term = params.get(SEARCH_VAR, "")
+        if "\0" in term:
+            term = ""  # Django's search form reports this.
+        return cls(**filters, since=since, until=until, term=term)
+
+    def resolve_search(
+        self, model: HistoryModel, tasks: Iterable[str], queues: Sequence[str]
+    ) -> Selection:
+        """Decide which tasks the search term matches, and whether to search error classes.
+
+        Error classes need a scan, so they are skipped if the term is a job ID, msg_id or tenant
+        key. A number is always a key: tenant "3" must not match s3_upload or urllib3 errors.
+        """
+        term = self.term.strip()
+        if not term or term.isdecimal():
+            return self
+        matches = tuple(sorted(task for task in tasks if term.lower() in task.lower()))
+        if model is not FailedJob or len(term) > MAX_KEY_LENGTH:
+            return replace(self, tasks=matches)
+        table = all_rows(model, self.database)
+        rows = table.filter(_any_queue(queues if self.queue is None else [self.queue]))
+        exact = [
+            Exists(rows.filter(**{f"{column}__in": {self.term, term}}))
+            for column in ("id", "msg_id", "partition_key")
+        ]
+        is_key = any(table.values_list(*exact).first() or ())
+        return replace(self, tasks=matches, search_errors=not is_key)
+
+    @property
+    def database(self) -> str:
+        return history_database(self.queue)
+
+    @property
+    def narrow(self) -> bool:
+        """Whether this is limited to one tenant, one parent or selected rows."""
+        return any(value is not None for value in (self.partition, self.parent, self.seqs))
+
+    @property
+    def uses_lookup(self) -> bool:
+        """Whether an index finds the rows, wherever they are in the table."""
+        return self.narrow or (bool(self.term) and not self.tasks and not self.search_errors)
+
+    @property
+    def sorted_by_time(self) -> bool:
+        """Whether the index on queue and finish time is used."""
+        timed = any(value is not None for value in (self.queue, self.since, self.until))
+        return timed and not self.uses_lookup
+
+    @property
+    def needs_scan(self) -> bool:
+        """Whether some filters can't use an index."""
+        return self != self.indexed()
+
+    def indexed(self) -> Selection:
+        """Return a selection with only the filters that use an index."""
+        if not self.uses_lookup:
+            return replace(self, task=None, error_class=None, term="", tasks=())
+        known = replace(self, task=None, error_class=None, since=None, until=None)
+        return replace(known, term="", tasks=()) if self.narrow else known
+
+    def rows(self, model: HistoryModel, queues: Sequence[str] | None = None) -> Any:
+        """Return an unordered queryset. Passing the table's ``queue_names()`` saves a query."""
+        alias = self.database
+        rows = all_rows(model, alias)
+        for name, column in FILTERS.items():
+            value = getattr(self, name)
+            if value is not None:
+                rows = rows.filter(**{column: value})
+        rows = self._in_period(rows, finished_field(model))
+        if self.seqs is not None:
+            return rows.filter(seq__in=self.seqs)
+        if self.queue is None and (self.narrow or self.sorted_by_time or self.term):
+            in_queues = _any_queue(queue_names(model, alias) if queues is None else queues)
+        else:
+            in_queues = Q(queue=self.queue) if self.queue is not None else Q()
+        return rows.filter(self._search(model, alias, in_queues) if self.term else in_queues)
+
+    def _in_period(self, rows: Any, column: str) -> Any:
+        if not self.sorted_by_time and (self.since or self.until):
+            # Another index is more selective. Coalesce stops SQLite from using the time index.
+            rows, column = rows.alias(ended=Coalesce(column, "created_at")), "ended"
+        if self.since is not None:
+            rows = rows.filter(**{f"{column}__gte": self.since})
+        if self.until is not None:
+            rows = rows.filter(**{f"{column}__lt": self.until})
+        return rows
+
+    def _search(self, model: HistoryModel, alias: str, in_queues: Q) -> Q:
+        """Return the condition for the search term.
+
+        IDs are looked up first, because databases don't reliably use an index on each side of OR.
+        """
+        if self.search_errors:
+            return _error_class_contains(self.term) | Q(task_name__in=self.tasks)
+        terms = [value for value in {self.term, self.term.strip()} if len(value) <= MAX_KEY_LENGTH]
+        indexed = all_rows(model, alias).filter(in_queues)
+        seqs = indexed.values_list("seq", flat=True)
+        named = seqs.filter(id__in=terms).union(seqs.filter(msg_id__in=terms), all=True)
+        found = Q(seq__in=set(named[:MAX_ID_MATCHES]))
+        if indexed.filter(partition_key__in=terms).exists():
+            found |= in_queues & Q(partition_key__in=terms)
+        if self.tasks:
+            found |= Q(task_name__in=self.tasks)
+        return found
+
+    def describe(self) -> list[str]:
+        """Return a label for each filter."""
+        key = self.partition
+        search = (
+            gettext("error class or task contains")
+            if self.search_errors
+            else gettext("search term")
+        )
+        filters = [
+            (gettext("queue"), self.queue),
+            (gettext("task"), self.task),
+            (gettext("error class"), self.error_class),
+            (gettext("tenant"), None if key is None else TenantNames([key]).label(key)),
+            (gettext("parent job"), self.parent),
+            (gettext("failed since"), self.since and f"{self.since:%Y-%m-%d %H:%M}"),
+            (gettext("failed before"), self.until and f"{self.until:%Y-%m-%d %H:%M}"),
+            (search, self.term or None),
+        ]
+        return [f"{label}: {value or repr('')}" for label, value in filters if value is not None]
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            name: value.isoformat() if isinstance(value, datetime) else value
+            for name, value in asdict(self).items()
+            if value is not None  # "" and () are filters too.
+        }
+
+    @classmethod
+    def from_json(cls, values: Mapping[str, Any]) -> Selection:
+        data = dict(values)
+        for name in ("since", "until"):
+            if name in data:
+                data[name] = datetime.fromisoformat(data[name])
+        for name in ("tasks", "seqs"):
+            if name in data:
+                data[name] = tuple(data[name])
+        return cls(**data)
+
+
+def _error_class_contains(term: str) -> Q:
+    """Match part of an error class, ignoring case.
+
+    The module and the name are matched separately, so that ``json.JSONDecodeError`` finds
+    ``json.decoder.JSONDecodeError``.
+    """
+    module, dot, name = term.strip().rpartition(".")
+    parts = [module + dot, dot + name] if dot else [name]
+    # icontains would be case-sensitive with the column's binary collation on MariaDB.
+    lowered = Q(*(Contains(Lower("error_class"), part.lower()) for part in parts))
+    # Some databases only lowercase ASCII letters.
+    return lowered if term.isascii() else lowered | Q(error_class__icontains=term.strip())
+
+
+def _any_queue(queues: Sequence[str]) -> Q:
+    """Return a condition that matches every row, so that indexes on the queue can be used."""
+    return Q(queue__in=queues) if len(queues) < MAX_QUEUES else Q()
+
+
+def _period(column: str, params: Mapping[str, str]) -> tuple[datetime | None, datetime | None]:
+    """Return the start and the exclusive end that the date filter and date hierarchy select."""
+    given = {part: params[key] for part in _DATE_LOOKUPS if (key := f"{column}__{part}") in params}
+    starts = [parse_datetime(given.pop("gte"))] if "gte" in given else []
+    ends = [parse_datetime(given.pop("lt"))] if "lt" in given else []
+    if given:
+        if list(given) != ["year", "month", "day"][: len(given)]:
+            raise ValueError("The date is incomplete.")
+        year, month, day = (int(given.get(part, 1)) for part in ("year", "month", "day"))
+        start = parse_datetime(f"{year}-{month:02}-{day:02}")
+        starts.append(start)
+        if "day" in given:
+            ends.append(start + timedelta(days=1))
+        elif "month" in given:
+            ends.append((start + timedelta(days=31)).replace(day=1))
+        else:
+            ends.append(start.replace(year=year + 1))
+    return max(starts, default=None), min(ends, default=None)
+
+
+def parse_datetime(text: str) -> datetime:
+    """Parse a timestamp that every database and time zone supports, or raise ValueError."""
+    value = dateparse.parse_datetime(text) or dateparse.parse_datetime(f"{text} 00:00")
+    if value is None or not 1970 <= value.year < 9000:
+        raise ValueError("The date must be valid and between the years 1970 and 8999.")
+    if settings.USE_TZ:
+        return timezone.make_aware(value) if timezone.is_naive(value) else value
+    return timezone.make_naive(value) if timezone.is_aware(value) else value

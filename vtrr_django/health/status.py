@@ -1,0 +1,168 @@
+"""Decide the state of a queue or tenant, which the admin, dashboard, metrics and commands show."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.domain.durations import duration
+from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.values import pluralize
+from vtrr_django.health.probe import Probe
+from vtrr_django.health.workers import (
+    STALL_SECONDS,
+    check_workers,
+    idle_seconds,
+    is_recent,
+    within_max_wait,
+)
+from vtrr_django.queues.overview import OUTAGE_ERRORS, Activity, Overview, has_waiting_jobs
+from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.reader import Reader, SeenWorker
+
+QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "blocked", "active")
+TENANT_STATES: Final = ("paused", "at_limit", "waiting", "running", "scheduled", "idle")
+
+
+def tenant_state(stats: PartitionStats) -> str:
+    """Return one of ``TENANT_STATES``."""
+    if stats.paused:
+        return "paused"
+    if stats.ready:
+        return "waiting" if stats.may_run else "at_limit"
+    if stats.leased:
+        return "running"
+    return "scheduled" if stats.scheduled else "idle"
+
+
+def queue_state(source: Overview | Probe) -> str:
+    """Return one of ``QUEUE_STATES``."""
+    stats, due = source.stats, source.due
+    if stats is None or source.error:
+        return "unavailable"
+    if stats.paused:
+        return "paused"
+    if _needs_worker(source.queue, stats, due) and source.worker_count == 0:
+        return "no_workers"
+    return "blocked" if due.held else "active"
+
+
+def _unserved_jobs(queue: Queue, stats: QueueStats, due: Due) -> int:
+    """Count the running and ready jobs that should have a worker now."""
+    return stats.leased + (0 if due.held or within_max_wait(queue, stats) else stats.ready)
+
+
+def _needs_worker(queue: Queue, stats: QueueStats, due: Due) -> bool:
+    return bool(_unserved_jobs(queue, stats, due) or (stats.scheduled and due.overdue))
+
+
+def infer_due(overview: Overview, tenants: Sequence[PartitionStats], *, complete: bool) -> Due:
+    """Return ``Engine.due()``, with fewer queries because the busiest tenants are loaded."""
+    stats = overview.stats
+    if stats is None or stats.paused or overview.error:
+        return Due()
+    waiting = [tenant for tenant in tenants if tenant.ready]
+    blocked = bool(waiting) and not any(tenant.may_run for tenant in waiting)
+    certain = complete or not blocked
+    if certain:
+        stats = replace(stats, ready=0, partitions_waiting=0)
+    if overview.worker_count:  # Overdue jobs only matter without workers.
+        stats = replace(stats, scheduled=0)
+    due = overview.queue.engine.due(stats) if has_waiting_jobs(stats) else Due()
+    return replace(due, held=blocked) if certain else due
+
+
+def state_summary(overview: Overview) -> str:
+    """Explain a paused, blocked or unserved queue in one line. Otherwise, return ""."""
+    state, stats = queue_state(overview), overview.stats
+    if state == "paused":
+        return "Running jobs will finish. No new jobs will start."
+    if state == "no_workers" and stats is not None:
+        jobs = _unserved_jobs(overview.queue, stats, overview.due) + stats.scheduled
+        return f"No active workers for {pluralize(jobs, 'job')}."
+    return "Waiting tenants are paused or at their limit." if state == "blocked" else ""
+
+
+def queue_notes(overview: Overview) -> list[str]:
+    """Explain in full why jobs are waiting and how to fix it."""
+    stats, activity, notes = overview.stats, overview.activity, []
+    if stats is None or activity is None:
+        return []
+    if stats.paused:
+        return [gettext("This queue is paused. Running jobs will finish. No new jobs will start.")]
+    if overview.due.held:
+        notes.append(
+            gettext(
+                "Every tenant with ready jobs is paused or at its concurrency limit. Resume a "
+                "tenant, raise its limit, or wait for its running jobs to finish."
+            )
+        )
+    if is_recent(activity.unknown_task_at, activity.now):
+        notes.append(
+            gettext(
+                "Workers are postponing jobs whose task is not registered. The worker log names "
+                "the task. Check that workers import its module and run the latest code."
+            )
+        )
+    if not activity.workers:
+        notes += _no_worker_notes(overview.queue, stats, activity, overview.due)
+    return notes
+
+
+def _no_worker_notes(queue: Queue, stats: QueueStats, activity: Activity, due: Due) -> list[str]:
+    jobs = _unserved_jobs(queue, stats, due) + stats.scheduled
+    if not jobs:
+        return []
+    if _needs_worker(queue, stats, due):
+        need = ngettext("%(count)s job needs a worker.", "%(count)s jobs need a worker.", jobs)
+    else:
+        need = ngettext(
+            "%(count)s scheduled job will need a worker.",
+            "%(count)s scheduled jobs will need a worker.",
+            jobs,
+        )
+    note = need % {"count": f"{jobs:,}"}
+    if activity.worker_seen_at is None:
+        seen = gettext("No worker was seen in the last day.")
+    else:
+        ago = duration((activity.now - activity.worker_seen_at).total_seconds())
+        seen = gettext("A worker was last seen %(duration)s ago.") % {"duration": ago}
+    if queue.config.celery_queue is None:
+        fix = gettext("Start one with “manage.py vtrr_worker --queue %(queue)s”.")
+    else:
+        fix = gettext("Start a Celery worker that consumes the “%(queue)s” queue.")
+    fix %= {"queue": queue.config.celery_queue or queue.name}
+    notes = [f"{note} {seen} {fix}"]
+    if stats.leased:
+        notes.append(
+            gettext(
+                "If a worker has died, another worker or Celery beat reclaims its jobs once their "
+                "leases expire. You can also click “Reclaim expired leases”."
+            )
+        )
+    return notes
+
+
+def stall_notes(
+    overview: Overview,
+    reader: Reader,
+    workers: Sequence[SeenWorker],
+    tenants: Sequence[PartitionStats],
+) -> list[str]:
+    """Report active workers that start no jobs. This only runs queries if a stall is likely."""
+    stats, activity = overview.stats, overview.activity
+    if not (stats and activity and workers) or stats.oldest_wait_seconds <= STALL_SECONDS:
+        return []
+    if is_recent(activity.unknown_task_at, activity.now):
+        return []  # queue_notes() reports this.
+    if any(w.holding or idle_seconds(w, activity.now) <= STALL_SECONDS for w in workers):
+        return []
+    try:
+        totals = reader.totals()
+        finding = check_workers(overview.queue, stats, totals, workers=workers, partitions=tenants)
+    except OUTAGE_ERRORS as error:
+        return [str(error)]
+    return [] if finding.status == "ok" else [finding.sentence]
