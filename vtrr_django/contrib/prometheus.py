@@ -39,6 +39,7 @@ from vtrr_django.stats.reader import Totals
 GAUGES: Final = {
     "vtrr_store_up": "1 if the database or Redis that holds the jobs is available, otherwise 0.",
     "vtrr_figures_up": "1 if the database that holds the statistics is available, otherwise 0.",
+    "vtrr_queue_state": "1 for the queue's current state, otherwise 0.",
     "vtrr_queue_paused": "1 if the queue is paused, otherwise 0.",
     "vtrr_jobs_ready": "Jobs that are ready to run.",
     "vtrr_jobs_scheduled": "Jobs scheduled to run later.",
@@ -138,13 +139,10 @@ class Families:
     def __init__(self, tenants: int) -> None:
         self._tenants = tenants
         partitions = PARTITION_GAUGES if tenants else {}
-        self._state = GaugeMetricFamily(
-            "vtrr_queue_state",
-            "1 for the queue's current state, otherwise 0.",
-            labels=["queue", "state"],
-        )
+        labels = {"vtrr_queue_state": ["queue", "state"]}
         self._gauges = {
-            name: GaugeMetricFamily(name, text, labels=["queue"]) for name, text in GAUGES.items()
+            name: GaugeMetricFamily(name, text, labels=labels.get(name, ["queue"]))
+            for name, text in GAUGES.items()
         }
         self._partitions = {
             name: GaugeMetricFamily(name, text, labels=["queue", "partition"])
@@ -160,7 +158,6 @@ class Families:
         }
 
     def __iter__(self) -> Iterator[Metric]:
-        yield self._state
         yield from self._gauges.values()
         yield from self._counters.values()
         yield from self._histograms.values()
@@ -180,7 +177,7 @@ class Families:
         # These come last because an outage may have started during the scrape.
         current = queue_state(probe)
         for state in QUEUE_STATES:
-            self._state.add_metric([queue, state], state == current)
+            self._gauges["vtrr_queue_state"].add_metric([queue, state], state == current)
         self._set("vtrr_store_up", queue, not probe.error)
         self._set("vtrr_figures_up", queue, not probe.history_error)
 

@@ -13,7 +13,7 @@ const api = {
   clockOffset: 0, // milliseconds that the server's clock is ahead
 
   // Omit any credentials in the page's URL, because fetch() rejects them.
-  url: (path) => location.origin + location.pathname + path,
+  resolve: (path) => location.origin + location.pathname + path,
 
   headers(writes) {
     const headers = { Accept: "application/json" };
@@ -29,7 +29,7 @@ const api = {
   // The body is JSON text, so that large numbers keep all their digits.
   async request(path, { body, signal } = {}) {
     const timeout = AbortSignal.timeout(REQUEST_TIMEOUT);
-    const response = await fetch(this.url(path), {
+    const response = await fetch(this.resolve(path), {
       method: body === undefined ? "GET" : "POST",
       headers: this.headers(body !== undefined),
       body,
