@@ -20,8 +20,8 @@ def machine(monkeypatch):
     """Whether this machine gets in without a secret: it does, as where ``vtrr_serve`` serves it."""
     event = threading.Event()
     event.set()
-    monkeypatch.setattr(auth, "_this_machine", event)
-    monkeypatch.setattr(auth, "_refused_this_machine", threading.Event())
+    monkeypatch.setattr(auth, "loopback_allowed", event)
+    monkeypatch.setattr(auth, "_loopback_warned", threading.Event())
     return event
 
 

@@ -14,14 +14,14 @@ from tests.races.waiting import until
 
 # Limits that have no setting. Modules that import a limit are listed after the one that defines it.
 LIMITS = {
-    "max_wait": "vtrr_django.api.polling.LONGEST_WAIT",
-    "lock_timeout": "vtrr_django.api.endpoint.PATIENCE",
-    "read_timeout": "vtrr_django.api.buffering.PATIENCE",
-    "idle_timeout": "vtrr_django.api.threads.SILENCE",
-    "write_timeout": "vtrr_django.api.threads.TAKING",
-    "max_buffered": "vtrr_django.api.threads.MOST_HELD",
-    "shutdown_timeout": "vtrr_django.api.server.GRACE",
-    "bind_timeout": "vtrr_django.api.server._PORT_PATIENCE",
+    "max_wait": "vtrr_django.domain.transport.MAX_WAIT",
+    "lock_timeout": "vtrr_django.api.endpoint.LOCK_TIMEOUT",
+    "read_timeout": "vtrr_django.api.request_buffer.READ_TIMEOUT",
+    "idle_timeout": "vtrr_django.api.threads.IDLE_TIMEOUT",
+    "write_timeout": "vtrr_django.api.threads.WRITE_TIMEOUT",
+    "max_buffered": "vtrr_django.api.threads.MAX_BUFFERED_BYTES",
+    "shutdown_timeout": "vtrr_django.api.server.GRACEFUL_TIMEOUT",
+    "bind_timeout": "vtrr_django.api.server.BIND_TIMEOUT",
 }
 
 # A claim with this worker id raises an unexpected exception in the server.

@@ -10,7 +10,7 @@ from typing import Any
 
 from tests import services
 from tests.docs.pages import blocks, read
-from vtrr_django.api.operations import OPERATIONS
+from vtrr_django.api.operations import ENDPOINTS
 from vtrr_django.domain.signature import canonical, sign
 
 HTTP = read("http")
@@ -54,5 +54,5 @@ def test_the_table_names_every_request():
         said |= {
             (method, path.partition("?")[0]) for path in (first, *re.findall(r"`(/.*?)`", cell))
         }
-    known = {(one.method, one.path) for one in OPERATIONS}
+    known = {(one.method, one.path) for one in ENDPOINTS}
     assert said == known | {("GET", "/"), ("GET", "/openapi.json")}

@@ -10,7 +10,7 @@ from django.test import Client
 from django.urls import resolve
 
 from tests.api.urls import ERRORS
-from vtrr_django.api.responses import answer
+from vtrr_django.api.responses import json_response
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
 
@@ -86,8 +86,8 @@ def test_a_view_answers_outside_any_transaction():
 
 
 def test_what_an_answer_may_hold():
-    assert answer({"lone": "\ud800"}).content == b'{"lone":"\\ud800"}'
+    assert json_response({"lone": "\ud800"}).content == b'{"lone":"\\ud800"}'
     with pytest.raises(TypeError, match=r"\bset\b"):
-        answer({"a": set()})
+        json_response({"a": set()})
     with pytest.raises(ValueError, match="Out of range"):
-        answer({"a": float("nan")})
+        json_response({"a": float("nan")})

@@ -23,7 +23,7 @@ def test_more_parameters_than_django_takes_are_refused(signed):
     ("text", "number"), [("1", 1), ("10", 10), ("07", 7), ("1.0", 1), ("1e0", 1)]
 )
 def test_a_number_in_a_query(signed, text, number):
-    answered = signed.delete("/jobs/x", query=f"n={text}")
+    answered = signed.delete("/jobs/x", query=f"n={text}&seconds={text}")
     assert answered.json() == {"n": number, "seconds": float(number), "id": "x"}
 
 

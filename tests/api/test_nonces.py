@@ -91,8 +91,8 @@ def old(store, queue, monkeypatch):
 
 
 def test_what_is_too_old_to_be_accepted_is_forgotten(store, old, monkeypatch):
-    monkeypatch.setattr(nonces, "TRIM_EVERY", 4)
-    monkeypatch.setattr(nonces, "TRIMMED_AT_ONCE", 6)
+    monkeypatch.setattr(nonces, "PRUNE_EVERY", 4)
+    monkeypatch.setattr(nonces, "PRUNE_BATCH", 6)
     monkeypatch.setattr(nonces, "_used", iter(range(1, 1000)))
     for number in range(1, 4):
         assert nonces.use(f"new-{NONCE}-{number}")
@@ -110,7 +110,7 @@ def test_a_process_trims_with_its_first_nonce(store, old, monkeypatch):
     monkeypatch.setattr(nonces, "_used", iter(range(1000)))
     nonces.use(NONCE)
     assert kept(store) == {NONCE}
-    assert nonces.TRIMMED_AT_ONCE > nonces.TRIM_EVERY, "or the table would keep growing"
+    assert nonces.PRUNE_BATCH > nonces.PRUNE_EVERY, "or the table would keep growing"
 
 
 @pytest.mark.stores("sqlite")
@@ -118,7 +118,7 @@ def test_trimming_that_fails_refuses_nobody(store, old, monkeypatch, caplog):
     def fail(cursor: Any) -> None:
         raise StoreUnavailable("gone")
 
-    monkeypatch.setattr(nonces, "_delete_old", fail)
+    monkeypatch.setattr(nonces, "_delete_expired", fail)
     monkeypatch.setattr(nonces, "_used", iter(range(1000)))
     with caplog.at_level(logging.WARNING):
         assert nonces.use(NONCE)

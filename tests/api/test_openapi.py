@@ -13,7 +13,7 @@ from django.urls.exceptions import Resolver404
 from tests import services
 from vtrr_django.api import urls
 from vtrr_django.api.openapi import document
-from vtrr_django.api.operations import OPERATIONS
+from vtrr_django.api.operations import ENDPOINTS
 
 
 @pytest.fixture
@@ -27,24 +27,24 @@ urlpatterns = [path("deep/down/", include("vtrr_django.api.urls"))]
 
 
 def test_every_route_is_described_but_those_of_the_page_and_the_document():
-    described = {one.name for one in OPERATIONS}
+    described = {one.name for one in ENDPOINTS}
     routes = {str(one.name) for one in urls.urlpatterns}
     assert routes - described == {"dashboard", "openapi"}
-    for operation in OPERATIONS:
+    for operation in ENDPOINTS:
         address = operation.path.replace("{queue}", "q").replace("{id}", "a/b")
         assert resolve(address, "vtrr_django.api.urls")
     with pytest.raises(Resolver404):
         resolve("/nothing", "vtrr_django.api.urls")
 
 
-@pytest.mark.parametrize("operation", OPERATIONS, ids=lambda one: one.name)
+@pytest.mark.parametrize("operation", ENDPOINTS, ids=lambda one: one.name)
 def test_what_is_described_is_what_is_done(operation):
-    assert set(operation.query) == set(operation.endpoint.query)
-    assert set(operation.required) <= set(operation.query)
     described = DOCUMENT["paths"][operation.path][operation.method.lower()]
+    query = {one["name"] for one in described.get("parameters", []) if one["in"] == "query"}
+    assert set(operation.query.required) <= query == set(operation.query.fields)
     assert described["operationId"] == operation.name
     optional = [{}, *DOCUMENT["paths"]["/queues"]["get"]["security"]]
-    assert (described["security"] == optional) == (not operation.endpoint.auth)
+    assert (described["security"] == optional) == operation.public
     assert str(operation.status) in described["responses"]
     assert all(one["description"] for one in described["responses"].values())
     assert ("requestBody" in described) == (operation.method in {"POST", "PATCH"})
@@ -66,7 +66,7 @@ def test_every_field_has_a_description():
 
 
 def test_names_are_given_once():
-    names = [one.name for one in OPERATIONS]
+    names = [one.name for one in ENDPOINTS]
     assert len(names) == len(set(names))
 
 

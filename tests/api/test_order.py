@@ -8,19 +8,19 @@ import pytest
 from django.test import Client
 
 from tests.api.signing import SECRET, SignedClient, send
-from vtrr_django.api.operations import OPERATIONS
+from vtrr_django.api.operations import ENDPOINTS
 
 pytestmark = pytest.mark.django_db
 
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "BREW")
-PATHS = sorted({one.path for one in OPERATIONS} - {"/health"})
+PATHS = sorted({one.path for one in ENDPOINTS} - {"/health"})
 PUBLIC = ["/health", "/openapi.json", "/"]
 
 
 @pytest.fixture
 def known(settings):
     """Somebody who has the secret of a server of the API."""
-    settings.ROOT_URLCONF = "vtrr_django.api.site"
+    settings.ROOT_URLCONF = "vtrr_django.api.server_urls"
     settings.ALLOWED_HOSTS = ["*"]
     settings.VTRR = {"SECRET": SECRET, "QUEUES": {"default": {}}}
     return SignedClient()
@@ -38,7 +38,7 @@ def test_every_unauthenticated_request_gets_the_same_401(known, path):
     expected = client.get("/queues").content
     existing, *others = addresses(path)
     requests = [(method, existing, b"{}", "application/json") for method in METHODS]
-    for method in {one.method for one in OPERATIONS if one.path == path}:
+    for method in {one.method for one in ENDPOINTS if one.path == path}:
         body = b"{}" if method in {"POST", "PATCH"} else b""
         requests += [(method, url, body, "application/json") for url in (existing, *others)]
         requests += [(method, f"{existing}?%ff=%ff&%ff=1", b"no JSON", "text/plain")]
@@ -50,7 +50,7 @@ def test_every_unauthenticated_request_gets_the_same_401(known, path):
 
 @pytest.mark.parametrize("path", PATHS)
 def test_who_is_known_is_told_what_is_wrong(known, path):
-    here = {one.method for one in OPERATIONS if one.path == path}
+    here = {one.method for one in ENDPOINTS if one.path == path}
     here |= {"HEAD"} if "GET" in here else set()
     variants = itertools.cycle(itertools.product(addresses(path)[:2], (b"{}", None)))
     for method in sorted(set(METHODS) - here):

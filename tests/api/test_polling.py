@@ -151,9 +151,7 @@ def test_how_many_threads_of_a_server_may_wait(
     api, settings, clock, monkeypatch, threads, setting, limit
 ):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": setting}
-    for name in ("most", "threads"):  # Restore them after the test.
-        monkeypatch.setattr(polling.waits, name, getattr(polling.waits, name))
-    polling.limit_waits(threads)
+    monkeypatch.setattr(polling.waits, "threads", threads)
     bodies = []
 
     def claim():

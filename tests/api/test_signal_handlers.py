@@ -8,10 +8,11 @@ from types import FrameType, SimpleNamespace
 from typing import Any
 
 import pytest
+from django.http import HttpRequest
 
 from tests.races.waiting import PATIENCE
 from vtrr_django.api import polling
-from vtrr_django.api.polling import Waits
+from vtrr_django.api.polling import LongPolls
 
 
 def ends_though_interrupted_anywhere(handle: Any) -> bool:
@@ -38,18 +39,18 @@ def ends_though_interrupted_anywhere(handle: Any) -> bool:
 
 
 def test_a_second_signal_in_the_midst_of_the_first_finds_no_lock():
-    made = Waits(1)
-    assert ends_though_interrupted_anywhere(made.end)
-    assert made.poll(list, 10) == ([], polling.COME_BACK)
+    made = LongPolls(threads=2)
+    assert ends_though_interrupted_anywhere(made.stop)
+    assert made.poll(list, 10, HttpRequest()) == ([], polling.RETRY_AFTER)
 
 
 def test_a_process_that_is_to_end_at_once_takes_no_lock_of_its_pool():
-    from vtrr_django.api.threads import ThreadedWorker
+    from vtrr_django.api.threads import BufferingWorker
 
     def shut_down(**_: Any) -> None:
         raise AssertionError("the main loop may hold its lock")
 
-    worker = ThreadedWorker.__new__(ThreadedWorker)
+    worker = BufferingWorker.__new__(BufferingWorker)
     worker.tpool = SimpleNamespace(shutdown=shut_down)
     worker.cfg = SimpleNamespace(worker_int=lambda _: None)
     with pytest.raises(SystemExit):

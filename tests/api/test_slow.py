@@ -21,8 +21,8 @@ from tests.api.server import (
     running_server,
 )
 from tests.races.waiting import until
-from vtrr_django.api import buffering
-from vtrr_django.api.buffering import Incoming
+from vtrr_django.api import request_buffer
+from vtrr_django.api.request_buffer import RequestBuffer
 from vtrr_django.models import Job
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -167,8 +167,8 @@ def test_half_a_request_and_no_more_is_answered(server):
 # -- the rules by themselves -------------------------------------------------------
 
 
-def fed(*pieces: bytes) -> Incoming:
-    incoming = Incoming()
+def fed(*pieces: bytes) -> RequestBuffer:
+    incoming = RequestBuffer()
     for piece in pieces:
         incoming.feed(piece)
     return incoming
@@ -176,13 +176,13 @@ def fed(*pieces: bytes) -> Incoming:
 
 def test_a_request_is_complete_with_its_last_byte():
     raw = HEAD + b"content-LENGTH:  3 \r\n\r\nabc"
-    incoming = Incoming()
-    assert not incoming.began
+    incoming = RequestBuffer()
+    assert not incoming.started
     for at in range(len(raw)):
         assert not incoming.complete
         incoming.feed(raw[at : at + 1])
     assert incoming.complete
-    assert incoming.whole
+    assert incoming.includes_body
     assert (incoming.take(), len(incoming)) == ((raw[:-3], b"abc"), 0)
     assert not incoming.complete
 
@@ -195,7 +195,7 @@ def test_what_comes_after_it_is_the_next_one():
     assert incoming.take() == (b"GET / HTTP/1.1\r\n\r\n", b"")
     incoming.feed(b"")
     assert not incoming.complete
-    assert incoming.began
+    assert incoming.started
 
 
 @pytest.mark.parametrize(
@@ -215,26 +215,26 @@ def test_what_comes_after_it_is_the_next_one():
 def test_a_body_whose_length_cannot_be_believed_is_not_waited_for(framing):
     incoming = fed(HEAD + framing + b"\r\nExpect: 100-continue\r\n\r\n")
     assert incoming.complete
-    assert not incoming.whole
-    assert not incoming.wants_leave
+    assert not incoming.includes_body
+    assert not incoming.expects_continue
 
 
 def test_leave_to_send_is_given_once():
     incoming = fed(HEAD + b"Expect: 100-Continue\r\nContent-Length: 3\r\n\r\n")
-    assert incoming.wants_leave
+    assert incoming.expects_continue
     incoming.feed(b"abc")
     assert incoming.take() == (HEAD + b"Content-Length: 3\r\n\r\n", b"abc")
 
 
 def test_the_time_does_not_begin_anew_with_each_byte(monkeypatch):
     now = 100.0
-    monkeypatch.setattr(buffering, "time", SimpleNamespace(monotonic=lambda: now))
-    incoming = Incoming()
-    assert incoming.deadline() == now + buffering.SILENCE
+    monkeypatch.setattr(request_buffer, "time", SimpleNamespace(monotonic=lambda: now))
+    incoming = RequestBuffer()
+    assert incoming.deadline(30) == now + 30
     assert incoming.deadline(2) == now + 2
     now = 110.0
     incoming.feed(HEAD)
-    assert incoming.deadline() == now + buffering.PATIENCE
+    assert incoming.deadline(30) == now + request_buffer.READ_TIMEOUT
     now = 120.0
-    incoming.feed(b"Content-Length: %d\r\n\r\n" % (10 * buffering.SLOWEST))
-    assert incoming.deadline() == 110 + buffering.PATIENCE + 10
+    incoming.feed(b"Content-Length: %d\r\n\r\n" % (10 * request_buffer.MIN_BYTES_PER_SECOND))
+    assert incoming.deadline(30) == 110 + request_buffer.READ_TIMEOUT + 10

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vtrr_django.api.tokens import LONGEST, WireToken, from_wire, to_wire
+from vtrr_django.api.tokens import MAX_TOKEN_LENGTH, ClientToken, decode_token, encode_token
 
 
 def leased(token="abc-17", partition_key="acme"):
@@ -16,9 +16,9 @@ def leased(token="abc-17", partition_key="acme"):
 
 
 def test_a_token_says_when_and_whose():
-    text = to_wire(leased(), now=1_796_083_200.1234)
+    text = encode_token(leased(), now=1_796_083_200.1234)
     assert text == "abc-17~1796083200123~YWNtZQ"
-    assert from_wire(text) == WireToken(
+    assert decode_token(text) == ClientToken(
         token="abc-17", claimed_at=1_796_083_200.123, partition_key="acme"
     )
 
@@ -33,11 +33,11 @@ keys = st.text(st.characters(exclude_categories=("Cc", "Cs")), min_size=1, max_s
     ),
 )
 def test_what_goes_in_comes_out(key, token):
-    text = to_wire(leased(partition_key=key, token=token))
-    told = from_wire(text)
+    text = encode_token(leased(partition_key=key, token=token))
+    told = decode_token(text)
     assert told is not None
     assert (told.token, told.partition_key) == (token, key)
-    assert len(text) <= LONGEST
+    assert len(text) <= MAX_TOKEN_LENGTH
     assert text.isascii()
     assert text.isprintable()
 
@@ -72,10 +72,10 @@ def test_what_goes_in_comes_out(key, token):
     ids=lambda text: repr(text[:20]),
 )
 def test_what_is_no_token(text):
-    assert from_wire(text) is None
+    assert decode_token(text) is None
 
 
 @given(st.text())
 def test_no_text_is_an_error(text):
-    from_wire(text)
-    from_wire(f"abc~1~{text}")
+    decode_token(text)
+    decode_token(f"abc~1~{text}")

@@ -9,7 +9,10 @@ from django.db import InterfaceError, OperationalError
 from django.urls import path, re_path
 
 from vtrr_django import exceptions
-from vtrr_django.api.endpoint import Call, Refused, endpoint, not_found, view
+from vtrr_django.api.endpoint import ApiCall, Endpoint, as_view
+from vtrr_django.api.fields import Field, Object, integer, seconds, text
+from vtrr_django.api.responses import ApiError
+from vtrr_django.api.server_urls import not_found
 
 ERRORS: dict[str, Exception] = {
     "validation": exceptions.ValidationError("jobs[3].weight", "expected 1, got 2"),
@@ -21,39 +24,54 @@ ERRORS: dict[str, Exception] = {
     "operational": OperationalError("SECRETHOST"),
     "interface": InterfaceError("SECRETHOST"),
     "suspicious": SuspiciousOperation("SECRET"),
-    "refused": Refused(409, "gone", more={"done": False}, headers={"x-more": "yes"}),
+    "refused": ApiError(409, "gone", done=False, headers={"x-more": "yes"}),
     "bug": ZeroDivisionError("a bug"),
 }
 
 
-@endpoint(read=False)
-def echo(call: Call) -> dict[str, Any]:
-    return {"body": dict(call.body), "user": call.user_name}
+def echo(call: ApiCall) -> dict[str, Any]:
+    return {"body": call.data, "user": call.caller.name}
 
 
-@endpoint(read=True, query=("n", "text"))
-def who(call: Call, **path: str) -> dict[str, Any]:
-    return {"user": call.user_name, "query": dict(call.query), **path}
+def who(call: ApiCall, **path: str) -> dict[str, Any]:
+    return {"user": call.caller.name, "query": call.data, **path}
 
 
-@endpoint(read=False, query=("n",))
-def remove(call: Call, **path: str) -> dict[str, Any]:
-    return {"n": call.whole("n", 1, 10, default=1), "seconds": call.seconds_or_none("n"), **path}
+def remove(call: ApiCall, **path: str) -> dict[str, Any]:
+    return {**call.data, **path}
 
 
-@endpoint(read=False, permission="vtrr_django.requeue_jobs")
-def named(call: Call) -> dict[str, Any]:
+def named(call: ApiCall) -> dict[str, Any]:
     return {"queue": call.queue.name}
 
 
-@endpoint(read=True, auth=False)
-def public(call: Call) -> dict[str, Any]:
-    return {"user": call.user_name, "nothing": call.known_queue is None}
+def public(call: ApiCall) -> dict[str, Any]:
+    return {"user": call.caller.name if call.caller else "", "nothing": not hasattr(call, "queue")}
 
 
-@endpoint(read=True, auth=False)
-def fail(call: Call, name: str) -> dict[str, Any]:
+def fail(call: ApiCall, name: str) -> dict[str, Any]:
     raise ERRORS[name]
+
+
+OPTIONS = {
+    echo: {"permission": "vtrr_django.steer_queues", "body": Field({})},
+    who: {"permission": "vtrr_django.view_queuestate", "query": Object(n=text(""), text=text(""))},
+    remove: {
+        "permission": "vtrr_django.steer_queues",
+        "query": Object(n=integer(1, 10, "", default=1), seconds=seconds("")),
+    },
+    named: {"permission": "vtrr_django.requeue_jobs", "body": Field({})},
+    public: {"public": True},
+    fail: {"public": True},
+}
+
+
+def view(**handlers):
+    endpoints = [
+        Endpoint(method=method, path="", name="", handler=handler, **OPTIONS[handler])
+        for method, handler in handlers.items()
+    ]
+    return as_view(*endpoints)
 
 
 urlpatterns = [

@@ -1,10 +1,7 @@
-"""Who asks: a signature, the secret itself, staff of the project, or somebody on this machine.
+"""Authentication by signature, Basic credentials, staff session or loopback address.
 
-The last only where there is no secret, and somebody has said that this is meant: no request tells
-for sure that it was not passed on by a proxy.
-
-What is wrong with a request that is refused is not said, and hardly shows in how long it takes:
-the same things are computed for each, whatever its headers hold or lack.
+A 401 response never gives a reason. To avoid timing differences, the same digests are computed
+whichever headers a request has.
 """
 
 from __future__ import annotations
@@ -19,195 +16,158 @@ import threading
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 
-from django.http import HttpRequest
+from django.http import HttpRequest, HttpResponse
 from django.middleware.csrf import CsrfViewMiddleware
 
 from vtrr_django.api import nonces
-from vtrr_django.api.responses import Refused
+from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
 from vtrr_django.domain import signature
 
-USER_NAME: Final = "vtrr"
-"""The name that is logged for callers who have the secret."""
-
-LOOPBACK: Final = "loopback"
-
-_KEY = secrets.token_hex(32)
+_COMPARISON_KEY = secrets.token_hex(32)
 _LOCAL_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
-_FORWARDED = (
+_PROXY_HEADER_PREFIXES = (
     *("HTTP_FORWARDED", "HTTP_VIA", "HTTP_X_FORWARDED", "HTTP_X_REAL_IP", "HTTP_X_CLIENT_IP"),
     *("HTTP_CF_", "HTTP_CDN_LOOP", "HTTP_TRUE_CLIENT_IP", "HTTP_X_ORIGINAL_", "HTTP_X_ENVOY_"),
     *("HTTP_X_CLUSTER_CLIENT_IP", "HTTP_X_PROXY", "HTTP_FASTLY_", "HTTP_FLY_", "HTTP_X_AMZN_"),
     *("HTTP_X_APPENGINE_", "HTTP_X_AZURE_", "HTTP_X_ARR_", "HTTP_PROXY_"),
 )
-"""How the headers begin that proxies add."""
 
-_this_machine = threading.Event()
-_refused_this_machine = threading.Event()
+loopback_allowed = threading.Event()
+"""Has the effect of ``ALLOW_LOOPBACK``. ``vtrr_serve`` sets it if there is no secret."""
+
+_loopback_warned = threading.Event()
 
 logger = logging.getLogger("vtrr_django.api")
 
 
-def allow_loopback() -> None:
-    """Let in, without a secret, whoever is on this machine: as ``ALLOW_LOOPBACK``, for a server.
-
-    It counts for this process and those it forks. Whoever calls it says so to people.
-    """
-    _this_machine.set()
-
-
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Caller:
-    """Who asks.
-
-    Attributes:
-        name: of a member of staff, or "vtrr" for who has the secret, or "loopback".
-        user: the member of staff; None: whoever it is may do everything.
-    """
+    """An authenticated client. ``name`` is a staff username, "vtrr" (the secret) or "loopback"."""
 
     name: str
     user: Any = None
 
-
-class Unauthorized(Refused):
-    """Nobody we know. It is always the same answer."""
-
-    def __init__(self) -> None:
-        # A scheme that no browser knows: it does not ask its user, nor keep a secret. And Vary
-        # would otherwise be there only if it was looked for a session.
-        super().__init__(
-            401, "unauthorized", headers={"WWW-Authenticate": "VTRR", "Vary": "Cookie"}
-        )
+    def has_perm(self, permission: str) -> bool:
+        """Check a staff user's permission. Other callers have all permissions."""
+        return self.user is None or bool(self.user.has_perm(permission))
 
 
 def authenticate(request: HttpRequest, body: bytes) -> Caller:
-    """Return who asks.
+    """Return the caller or raise a 401. Raise StoreUnavailable if a nonce can't be checked."""
+    caller = _identify(request, body)
+    if caller is not None:
+        return caller
+    if not get_settings().secret and _is_local(request) and not _loopback_warned.is_set():
+        _loopback_warned.set()
+        logger.warning(
+            "Rejected a local request because VTRR['SECRET'] is not set, so only staff have "
+            "access. Set a secret, or set VTRR['ALLOW_LOOPBACK'] = True if no proxy forwards "
+            "requests to this machine."
+        )
+    # Browsers don't know this scheme, so they neither prompt for the secret nor store it. Vary is
+    # always sent so that it doesn't reveal whether the session was read.
+    raise ApiError(401, "unauthorized", headers={"WWW-Authenticate": "VTRR", "Vary": "Cookie"})
 
-    Raises:
-        Unauthorized: nobody we know.
-        StoreUnavailable: a signature is good, but whether it comes for the first time could
-            not be found out.
-    """
-    caller = _caller(request, body)
-    if caller is None:
-        if not _accepted() and _is_local(request):
-            _tell_of_the_setting()
-        raise Unauthorized
-    return caller
+
+def authorize(caller: Caller, request: HttpRequest, permission: str | None) -> None:
+    """Raise a 403 if a staff user lacks the permission, or writes without a CSRF token."""
+    if caller.user is None:
+        return
+    if permission is None:
+        raise ApiError(
+            403, "This route is for workers. Authenticate with the secret, not a session."
+        )
+    if request.method not in {"GET", "HEAD"}:
+        csrf = _CsrfCheck(lambda request: HttpResponse())
+        csrf.process_request(request)
+        csrf.process_view(request, lambda request: HttpResponse(), (), {})
+    if not caller.has_perm(permission):
+        raise ApiError(403, f"You need the {permission} permission.")
+
+
+class _CsrfCheck(CsrfViewMiddleware):
+    def _reject(self, request: HttpRequest, reason: str) -> Any:
+        raise ApiError(
+            403, f"CSRF verification failed: {reason} Send the token in the X-CSRFToken header."
+        )
 
 
 def may_read(request: HttpRequest, permission: str) -> bool:
-    """Return whether who asks may read what not everybody may, where everybody gets an answer.
-
-    Nobody is refused: whom we do not know, or cannot ask for just now, may not. A read that
-    comes with a body is none.
-
-    Args:
-        request: to GET something.
-        permission: what staff need.
-    """
+    """Return whether a GET request to a public route may see private details. Never raise."""
     try:
-        caller = _caller(request, b"")
-        return caller is not None and (caller.user is None or caller.user.has_perm(permission))
-    except Exception as error:  # noqa: BLE001 - whatever sessions, users or nonces are kept in
-        # Not its text, which may quote anything.
+        caller = _identify(request, b"")
+        return caller is not None and caller.has_perm(permission)
+    except Exception as error:  # noqa: BLE001 - session and user backends can raise anything
+        # The message isn't logged because it could contain sensitive data.
         logger.warning("Could not authenticate the request (%s).", type(error).__name__)
         return False
 
 
-def _caller(request: HttpRequest, body: bytes) -> Caller | None:
-    accepted = _accepted()
-    if accepted:
-        # Both, always: it takes the same time whatever headers there are.
-        signed = _is_signed(request, body, accepted)
-        known = _knows_secret(request, accepted)
-        if _header(request, signature.SIGNATURE) is not None:
-            return Caller(name=USER_NAME) if signed and _is_first(request) else None
-        return Caller(name=USER_NAME) if known else _staff(request)
-    return _loopback(request) or _staff(request)
+def _identify(request: HttpRequest, body: bytes) -> Caller | None:
+    config = get_settings()
+    if config.secret:
+        accepted = (config.secret,) if isinstance(config.secret, str) else config.secret
+        # Always run both checks, so that the timing doesn't depend on the headers.
+        has_password = _check_password(request, accepted)
+        is_signed = _check_signature(request, body, accepted)
+        if "HTTP_X_SIGNATURE" in request.META:
+            return Caller(name="vtrr") if is_signed else None
+        if has_password:
+            return Caller(name="vtrr")
+    elif (config.allow_loopback or loopback_allowed.is_set()) and _is_local(request):
+        return Caller(name="loopback")
+    user: Any = getattr(request, "user", None)
+    if user is not None and user.is_active and user.is_staff:
+        return Caller(name=user.get_username(), user=user)
+    return None
 
 
-def authorize(caller: Caller, request: HttpRequest, *, read: bool, permission: str | None) -> None:
-    """Let staff do what they may, if it is they who want it.
-
-    Raises:
-        Refused: they lack the permission, nobody of them may (None), or a write comes without
-            CSRF token (403).
-    """
-    if caller.user is None:
-        return
-    if permission is None:
-        raise Refused(
-            403, "This route is for workers. Authenticate with the secret, not a session."
-        )
-    if not read:
-        check = _Csrf(_no_response)
-        check.process_request(request)
-        reason = check.process_view(request, _no_response, (), {})
-        if reason is not None:
-            raise Refused(
-                403, f"CSRF verification failed: {reason} Send the token in the X-CSRFToken header."
-            )
-    if not caller.user.has_perm(permission):
-        raise Refused(403, f"You need the {permission} permission.")
+def _raw_header(request: HttpRequest, name: str) -> bytes:
+    """Return a header's bytes, which WSGI decodes as Latin-1."""
+    value = request.META.get("HTTP_" + name.upper().replace("-", "_"), "")
+    return str(value).encode("latin-1", "replace")
 
 
-# -- the secret --------------------------------------------------------------------
-
-
-def _accepted() -> tuple[str, ...]:
-    secret = get_settings().secret
-    return (secret,) if isinstance(secret, str) else secret or ()
-
-
-def _header(request: HttpRequest, name: str) -> bytes | None:
-    """Return a header as it was sent: WSGI has bytes as Latin-1."""
-    value = request.META.get("HTTP_" + name.upper().replace("-", "_"))
-    return None if value is None else str(value).encode("latin-1", "replace")
-
-
-def _is_signed(request: HttpRequest, body: bytes, accepted: Sequence[str]) -> bool:
-    """Return whether the signature is of this request; not yet whether it is fresh."""
-    given = _header(request, signature.SIGNATURE) or b""
-    timestamp = _header(request, signature.TIMESTAMP) or b""
-    nonce = _header(request, signature.NONCE) or b""
+def _check_signature(request: HttpRequest, body: bytes, accepted: Sequence[str]) -> bool:
+    """Check that the signature is valid and recent. Only then is its nonce used up."""
+    timestamp = _raw_header(request, signature.TIMESTAMP)
+    nonce = _raw_header(request, signature.NONCE)
     message = signature.canonical(
         request.method or "",
         request.path,
-        _query(request),
+        _raw_query(request),
         timestamp=timestamp.decode("latin-1"),
         nonce=nonce.decode("latin-1"),
         body=body,
     )
-    return signature.verify(given, accepted, message)
+    return (
+        signature.verify(_raw_header(request, signature.SIGNATURE), accepted, message)
+        and signature.is_fresh(timestamp, time.time())
+        and signature.is_nonce(nonce)
+        and nonces.use(nonce.decode("ascii"))
+    )
 
 
-def _query(request: HttpRequest) -> str:
+def _raw_query(request: HttpRequest) -> str:
     query = str(request.META.get("QUERY_STRING", ""))
     try:
         return query.encode("latin-1").decode("utf-8", "surrogateescape")
-    except UnicodeEncodeError:  # ASGI decodes it
+    except UnicodeEncodeError:  # ASGI has already decoded it.
         return query
 
 
-def _is_first(request: HttpRequest) -> bool:
-    """Return whether a request whose signature is good is fresh and comes for the first time."""
-    timestamp = _header(request, signature.TIMESTAMP) or b""
-    nonce = _header(request, signature.NONCE) or b""
-    if not signature.is_fresh(timestamp, time.time()) or not signature.is_nonce(nonce):
-        return False
-    return nonces.use(nonce.decode("ascii"))
-
-
-def _knows_secret(request: HttpRequest, accepted: Sequence[str]) -> bool:
+def _check_password(request: HttpRequest, accepted: Sequence[str]) -> bool:
     """Return whether the Basic authentication password is a secret. Any username is accepted."""
-    password = _basic_password(_header(request, "authorization") or b"")
-    good = False
+    password = _basic_password(_raw_header(request, "authorization"))
+    valid = False
     for secret in accepted:
-        good |= _same(password, secret.encode())
-    return good
+        # Compare digests, because comparing the values would reveal the secret's length.
+        digest = signature.sign(_COMPARISON_KEY, password).encode()
+        valid |= signature.verify(digest, (_COMPARISON_KEY,), secret.encode())
+    return valid
 
 
 def _basic_password(header: bytes) -> bytes:
@@ -220,72 +180,21 @@ def _basic_password(header: bytes) -> bytes:
         return b""
 
 
-def _same(given: bytes, expected: bytes) -> bool:
-    # Of digests: comparing the values themselves would tell how long the secret is.
-    return signature.verify(signature.sign(_KEY, given).encode(), (_KEY,), expected)
-
-
-# -- without it --------------------------------------------------------------------
-
-
-def _loopback(request: HttpRequest) -> Caller | None:
-    """Return whoever is on this machine, if that is who asks, and it is let in."""
-    allowed = get_settings().allow_loopback or _this_machine.is_set()
-    return Caller(name=LOOPBACK) if allowed and _is_local(request) else None
-
-
-def _tell_of_the_setting() -> None:
-    """Say once to the operator, not to who asks, why somebody on this machine is refused."""
-    if not _refused_this_machine.is_set():
-        _refused_this_machine.set()
-        logger.warning(
-            "Rejected a local request because VTRR['SECRET'] is not set, so only staff have "
-            "access. Set a secret, or set VTRR['ALLOW_LOOPBACK'] = True if no proxy forwards "
-            "requests to this machine."
-        )
-
-
 def _is_local(request: HttpRequest) -> bool:
-    """Return whether a request was made on this machine, as far as that can be told.
+    """Return whether a request appears to have been made on this machine.
 
-    Its ``Host`` must be local too, or a page anywhere could have its name resolve to this
-    machine. What a proxy passes on comes from this machine as well: most give themselves away by
-    a header, or (nginx before 1.29.7, whose default sends none) by HTTP/1.0. Not all do: so this
-    counts only where somebody has said that there is no proxy.
+    The ``Host`` header must be local too, to prevent DNS rebinding. Proxied requests also come
+    from this machine. Most proxies add a header or, like nginx before 1.29.7, use HTTP/1.0. Some
+    do neither, which is why loopback access has to be enabled explicitly.
     """
     meta = request.META
-    if any(name.startswith(_FORWARDED) for name in meta):
+    if any(name.startswith(_PROXY_HEADER_PREFIXES) for name in meta):
         return False
     if meta.get("SERVER_PROTOCOL") == "HTTP/1.0":
         return False
-    return _is_loopback(str(meta.get("REMOTE_ADDR", ""))) and bool(
-        _LOCAL_HOST.fullmatch(str(meta.get("HTTP_HOST", "")))
-    )
-
-
-def _is_loopback(address: str) -> bool:
     try:
-        found = ipaddress.ip_address(address)
+        address = ipaddress.ip_address(str(meta.get("REMOTE_ADDR", "")))
     except ValueError:
         return False
-    mapped = getattr(found, "ipv4_mapped", None)
-    return bool((mapped or found).is_loopback)
-
-
-def _staff(request: HttpRequest) -> Caller | None:
-    """Return the signed-in member of staff, if the project has sessions and it is one."""
-    user: Any = getattr(request, "user", None)
-    if user is None or not (user.is_active and user.is_staff):
-        return None
-    return Caller(name=user.get_username(), user=user)
-
-
-class _Csrf(CsrfViewMiddleware):
-    """Django's check, which says why instead of answering."""
-
-    def _reject(self, request: HttpRequest, reason: str) -> Any:
-        return reason
-
-
-def _no_response(request: HttpRequest) -> Any:
-    raise AssertionError("The CSRF check must not call the view.")
+    address = getattr(address, "ipv4_mapped", None) or address
+    return address.is_loopback and bool(_LOCAL_HOST.fullmatch(str(meta.get("HTTP_HOST", ""))))

@@ -1,62 +1,38 @@
-"""From a function to a view: method, caller, queue, query, body, and answers to errors.
+"""The view behind every route: it authenticates, validates, calls a handler and maps errors.
 
-A handler gets a :class:`Call` and returns what its answer holds::
+Errors are reported in this order, so an unauthenticated client learns nothing about the project:
 
-    @endpoint(read=False)
-    def resume(call: Call) -> dict[str, Any]:
-        call.only("partition_key")
-        call.queue.resume(call.text_or_none("partition_key"))
-        return {"done": True}
-
-    urlpatterns = [path("<str:queue>/resume", view(POST=resume))]
-
-**The order of refusals.** Whoever is not let in learns nothing from being refused: 401 comes
-before everything that depends on the project or on what is asked of it. In order:
-
-1. 411, 413 (more than ``LARGEST``) and 400 (less came than was said): what has no end to wait
-   for, or is too much to read. They depend on the request's own length alone, and until a body is
-   there nobody can tell who signed it. What is no HTTP at all, or comes too late (408), the server
-   refuses before.
-2. 401, at every address that is not public, whatever the method; 503, if a signature is good and
-   nobody can say whether it comes for the first time.
-3. 405: no such method here. Addresses and methods are no secret, openapi.json tells all of them,
-   and so 404 for a path of another shape (``not_found``) is the answer for everybody.
-4. 403: staff without the permission, or without CSRF token.
-5. 400: the path or the query is not UTF-8; 404: no such queue; 400: a query that is wrong.
-6. 413 (more than the queue's payloads need), 415, 400: the body.
+1. 411, 413 or 400 if the body can't be read. The signature can't be checked without the body.
+2. 401 on any route that isn't public, or 503 if a valid signature's nonce can't be checked.
+3. 405 for an unsupported method. Unknown paths are a 404 for everyone, as the routes are public.
+4. 403 if a staff user lacks the permission or a CSRF token.
+5. 400 if the URL isn't UTF-8, 404 for an unknown queue, and 400 for an invalid query.
+6. 413 if the body is too large for the queue, then 415 or 400 if it is invalid.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 from django.contrib.auth.decorators import login_not_required
 from django.core.exceptions import SuspiciousOperation
 from django.db import InterfaceError, OperationalError
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 from django.views.decorators.cache import never_cache
 from django.views.decorators.csrf import csrf_exempt
 
-from vtrr_django.api.address import check_address
+from vtrr_django.api import parsing
 from vtrr_django.api.auth import Caller, authenticate, authorize
-from vtrr_django.api.body import (
-    BODY_METHODS,
-    ORDINARY,
-    most_bytes,
-    parse_body,
-    read_body,
-    refuse_large,
-)
+from vtrr_django.api.fields import Field, Object
 from vtrr_django.api.maintenance import tend_after
-from vtrr_django.api.params import Fields
-from vtrr_django.api.responses import Refused, answer
+from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
-from vtrr_django.domain.values import check_queue_name
+from vtrr_django.domain.values import check_job_id, check_queue_name
 from vtrr_django.engines.sql.lock_timeout import lock_timeout
 from vtrr_django.exceptions import (
     ConfigurationError,
@@ -69,228 +45,152 @@ from vtrr_django.exceptions import (
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 
-__all__ = ["Call", "Endpoint", "Fields", "Refused", "answer", "endpoint", "not_found", "view"]
+LOCK_TIMEOUT: Final = 3.0
+"""Seconds that a request waits for a locked database before it gets a 503."""
 
-VIEW: Final = "vtrr_django.view_queuestate"
-STEER: Final = "vtrr_django.steer_queues"
-REQUEUE: Final = "vtrr_django.requeue_jobs"
-ENQUEUE: Final = "vtrr_django.enqueue_jobs"
-PAYLOADS: Final = "vtrr_django.see_payloads"
-
-PATIENCE: Final = 3.0
-"""Seconds that a request waits for a database that somebody else has locked, before it is a 503."""
-
-_AWAY: Final = (StoreUnavailable, ConfigurationError, OperationalError, InterfaceError)
-_STATUSES: Final = {
-    UnknownQueueError: 404,
-    DuplicateJobError: 409,
-    SuspiciousOperation: 400,  # what Django itself refuses, such as a thousand parameters
-}
+_UNAVAILABLE: Final = (StoreUnavailable, ConfigurationError, OperationalError, InterfaceError)
 
 logger = logging.getLogger("vtrr_django.api")
 
 
-@dataclass(frozen=True, kw_only=True)
-class Call(Fields):
-    """One request, understood. Its getters read the body, or the query where there is none.
-
-    Attributes:
-        request: as Django has it.
-        user_name: who asks: "vtrr" (has the secret), a member of staff, "loopback", "" (anybody).
-        body: the JSON object; empty where the method has none.
-        query: single values by name.
-        may_see_payloads: whether who asks may see arguments of jobs, and what errors say of them.
-    """
+@dataclass
+class ApiCall:
+    """A handler's argument. ``data`` holds the cleaned query or body, and the path's job id."""
 
     request: HttpRequest
-    user_name: str
-    body: Mapping[str, Any]
-    query: Mapping[str, str]
-    known_queue: Queue | None
-    may_see_payloads: bool = False
+    caller: Caller | None
+    data: dict[str, Any]
+    queue: Queue = field(init=False, repr=False)  # Only set if the path has a queue.
 
     @property
-    def queue(self) -> Queue:
-        """The queue that the path names.
+    def may_see_payloads(self) -> bool:
+        """Whether the caller may see job arguments, and error messages that could quote them."""
+        return self.caller is not None and self.caller.has_perm("vtrr_django.see_payloads")
 
-        Raises:
-            LookupError: it names none.
-        """
-        if self.known_queue is None:
-            raise LookupError("This route has no queue in its path.")
-        return self.known_queue
+    # begin transitional
+    @property
+    def values(self) -> dict[str, Any]:
+        return self.data
+
+    def has(self, name: str) -> bool:
+        return name in self.data
+
+    def choice(self, name: str, *_: Any, default: Any) -> Any:
+        return self.data.get(name, default)
+
+    whole = choice
 
 
-Answer: TypeAlias = "dict[str, Any] | list[Any] | HttpResponseBase"
-Handler: TypeAlias = "Callable[..., Answer]"
-View: TypeAlias = "Callable[..., HttpResponseBase]"
+Call = ApiCall
+
+
+def endpoint(**_: Any) -> Callable[[Any], Any]:
+    """Return the handler unchanged."""
+    return lambda handler: handler  # end transitional
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Endpoint:
-    """A handler and what it asks for.
+    """One method of one path.
 
     Attributes:
-        handler: gets the call, and what the path holds besides a queue, by name.
-        read: whether it changes nothing.
-        permission: what staff need; None: it is no business of theirs.
-        auth: False: everybody may.
-        query: names that the query may have.
+        name: The URL name and the OpenAPI operation id.
+        handler: Returns a response, or the data for a JSON response with ``status``.
+        public: Whether to skip authentication.
+        permission: The permission that staff need. If None, staff sessions aren't accepted.
+        response: The name of the response's schema. It is empty if the response is plain text.
+        errors: Descriptions of the statuses that are specific to this endpoint.
     """
 
-    handler: Handler
-    read: bool
-    permission: str | None
-    auth: bool
-    query: tuple[str, ...]
+    method: str
+    path: str
+    name: str
+    handler: Callable[..., Any]
+    public: bool = False
+    permission: str | None = None
+    query: Object = field(default_factory=Object)
+    body: Field | None = None
+    response: str = ""
+    status: int = 200
+    summary: str = ""
+    description: str = ""
+    errors: Mapping[int, str] = field(default_factory=dict)
 
-    def __call__(self, request: HttpRequest, path: Mapping[str, Any]) -> HttpResponseBase:
-        """Return the answer to a request.
-
-        Raises:
-            Refused, VTRRError: it is an error.
-        """
-        raw = read_body(request)
-        caller = Caller(name="")
-        if self.auth:
-            caller = authenticate(request, raw)
-            authorize(caller, request, read=self.read, permission=self.permission)
-        check_address(request)
-        others = dict(path)
-        queue = _queue(others.pop("queue")) if "queue" in others else None
-        query = _query(request, self.query)
-        takes_body = request.method in BODY_METHODS
-        if raw and not takes_body:
-            raise Refused(400, f"A {request.method} request must not have a body.")
-        refuse_large(raw, ORDINARY if queue is None else most_bytes(queue.config.max_payload_bytes))
-        body = parse_body(request, raw) if takes_body else {}
-        call = Call(
-            values=body if takes_body else query,
-            typed=takes_body,
-            request=request,
-            user_name=caller.name,
-            body=body,
-            query=query,
-            known_queue=queue,
-            may_see_payloads=bool(caller.name)
-            and (caller.user is None or caller.user.has_perm(PAYLOADS)),
-        )
-        found = self.handler(call, **others)
-        response = found if isinstance(found, HttpResponseBase) else answer(found)
+    def dispatch(self, request: HttpRequest, **kwargs: str) -> HttpResponseBase:
+        raw = parsing.read_body(request, required=self.body is not None)
+        call = ApiCall(request, caller=None, data={})
+        if not self.public:
+            call.caller = authenticate(request, raw)
+            authorize(call.caller, request, self.permission)
+        parsing.check_url_encoding(request)
+        queue = None
+        if "queue" in kwargs:
+            queue = call.queue = _get_queue_or_404(kwargs.pop("queue"))
+        call.data = parsing.parse_query(request, self.query)
+        if self.body is not None:
+            body = parsing.parse_body(request, raw, queue.config.max_payload_bytes if queue else 0)
+            call.data = self.body.clean(body, "")
+        elif raw:
+            raise ApiError(400, f"A {request.method} request must not have a body.")
+        if "job_id" in kwargs:
+            call.data["id"] = check_job_id(kwargs.pop("job_id"), "id")
+        result = self.handler(call, **kwargs)
+        is_response = isinstance(result, HttpResponseBase)
+        response: HttpResponseBase = result if is_response else json_response(result, self.status)
         if queue is not None:
             tend_after(response, queue)
         return response
 
 
-def endpoint(
-    *,
-    read: bool,
-    permission: str | None = "",
-    auth: bool = True,
-    query: tuple[str, ...] = (),
-) -> Callable[[Handler], Endpoint]:
-    """Say what a handler asks for.
+def as_view(*endpoints: Endpoint) -> Callable[..., HttpResponseBase]:
+    """Return the view for the endpoints of one path."""
+    by_method = {endpoint.method: endpoint for endpoint in endpoints}
+    if "GET" in by_method:
+        by_method["HEAD"] = by_method["GET"]
 
-    ``permission`` is by default to view, or to steer, queues; None: no member of staff may, for
-    it is what workers do.
-    """
-
-    def declare(handler: Handler) -> Endpoint:
-        return Endpoint(
-            handler=handler,
-            read=read,
-            permission=(VIEW if read else STEER) if permission == "" else permission,
-            auth=auth,
-            query=query,
-        )
-
-    return declare
-
-
-def view(**endpoints: Endpoint) -> View:
-    """Return the view of one path, from endpoints by method; GET answers HEAD too."""
-    if "GET" in endpoints:
-        endpoints.setdefault("HEAD", endpoints["GET"])
-
-    def serve(request: HttpRequest, **path: Any) -> HttpResponseBase:
-        found = endpoints.get(request.method or "")
+    def view(request: HttpRequest, **kwargs: str) -> HttpResponseBase:
         try:
-            with lock_timeout(PATIENCE):
-                if found is None:
-                    raise _no_such_method(request, endpoints)
-                return found(request, path)
-        except Exception as error:
-            refused = _refused(error)
-            if refused is None:
-                raise
-            return refused.answer()
+            with lock_timeout(LOCK_TIMEOUT):
+                if request.method in by_method:
+                    return by_method[request.method].dispatch(request, **kwargs)
+                raw = parsing.read_body(request, required=False)
+                if not all(endpoint.public for endpoint in endpoints):
+                    authenticate(request, raw)
+            allowed = ", ".join(sorted(by_method))
+            message = f"Method {request.method} is not allowed. Allowed methods: {allowed}."
+            return ApiError(405, message, headers={"Allow": allowed}).response()
+        except ApiError as error:
+            return error.response()
+        except (ValidationError, DuplicateJobError, SuspiciousOperation, *_UNAVAILABLE) as error:
+            return _to_api_error(error).response()
 
-    # We ask who it is ourselves, and check CSRF where it matters: of those with a session.
-    # Nor may an error that is answered roll back what was done before.
-    return outside_transactions(csrf_exempt(login_not_required(never_cache(serve))))
-
-
-def _no_such_method(request: HttpRequest, endpoints: Mapping[str, Endpoint]) -> Refused:
-    """Return the refusal, for those who are let in.
-
-    Raises:
-        Refused: they are not.
-    """
-    raw = read_body(request, required=False)
-    if any(one.auth for one in endpoints.values()):
-        authenticate(request, raw)
-    allowed = ", ".join(sorted(endpoints))
-    return Refused(
-        405,
-        f"Method {request.method} is not allowed. Allowed methods: {allowed}.",
-        headers={"Allow": allowed},
-    )
+    # The view does its own authentication, and checks CSRF tokens for sessions only. It opts out
+    # of ATOMIC_REQUESTS so that an error doesn't roll back the progress it reports.
+    return outside_transactions(csrf_exempt(login_not_required(never_cache(view))))
 
 
-@csrf_exempt
-@login_not_required
-def not_found(request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponse:
-    """Answer what has no path of ours."""
-    return Refused(404, "No route matches this path. See openapi.json for the routes.").answer()
-
-
-def _queue(name: str) -> Queue:
+def _get_queue_or_404(name: str) -> Queue:
     try:
         check_queue_name(name, "queue")
     except ValidationError as error:
-        raise Refused(404, str(error)) from None
+        raise ApiError(404, str(error)) from None
     get_config(name)
     return get_queue(name)
 
 
-def _query(request: HttpRequest, known: tuple[str, ...]) -> dict[str, str]:
-    found = {}
-    for name, values in request.GET.lists():
-        if len(values) != 1:
-            raise ValidationError(name, f"Must be given once, not {len(values):,} times.")
-        found[name] = str(values[0])
-    Fields(values=found).only(*known)
-    return found
-
-
-def _refused(error: Exception) -> Refused | None:
-    """Return the answer to an error; None: nobody foresaw it."""
-    if isinstance(error, Refused):
-        return error
-    done = error.done if isinstance(error, VTRRError) else 0
-    more = {"done": done} if done else {}
+def _to_api_error(error: Exception) -> ApiError:
+    extra: dict[str, Any] = {}
+    if isinstance(error, VTRRError) and error.done:
+        extra["done"] = error.done
     if isinstance(error, ValidationError):
-        message = str(error) if error.path else error.problem
-        return Refused(400, message, path=error.path, more=more)
-    if isinstance(error, _AWAY) and not isinstance(error, UnknownQueueError):
-        # What a database says of itself is for the operator.
+        if error.path:
+            return ApiError(400, str(error), **extra, path=error.path)
+        return ApiError(400, error.problem, **extra)
+    if isinstance(error, UnknownQueueError):
+        return ApiError(404, str(error), **extra)
+    if isinstance(error, _UNAVAILABLE):
+        # The error may contain host names or settings, so it is logged and not sent.
         logger.warning("Could not serve a request: %s", error)
-        return Refused(
-            503,
-            "The queue's storage is unavailable. Try again, or check the server log.",
-            headers={"Retry-After": "1"},
-            more=more,
-        )
-    statuses = (status for kind, status in _STATUSES.items() if isinstance(error, kind))
-    status = next(statuses, None)
-    return None if status is None else Refused(status, str(error), more=more)
+        message = "The queue's storage is unavailable. Try again, or check the server log."
+        return ApiError(503, message, **extra)
+    return ApiError(409 if isinstance(error, DuplicateJobError) else 400, str(error), **extra)

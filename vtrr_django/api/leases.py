@@ -1,136 +1,194 @@
-"""Leases on their way to clients and back."""
+"""Handlers for remote workers: claiming jobs, renewing leases and reporting outcomes."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
 from typing import Any
 
 from django.http import HttpResponse
 
-from vtrr_django.api.params import Fields
-from vtrr_django.api.responses import answer
-from vtrr_django.api.tokens import LONGEST, WireToken, from_wire, to_wire
+from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.api.maintenance import tend
+from vtrr_django.api.polling import waits
+from vtrr_django.api.responses import ApiError, json_response
+from vtrr_django.api.tokens import decode_token, encode_token
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.transport import job_to_json
-from vtrr_django.domain.values import MAX_DELAY, check_job_id
+from vtrr_django.domain.transport import MAX_CLAIMED_BYTES, job_to_json
+from vtrr_django.domain.values import MAX_DELAY
+from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK, storable
 from vtrr_django.queues.queue import Queue
 
+Data = dict[str, Any]
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Lease:
-    """A lease as a client names it.
 
-    Attributes:
-        job_id: whose.
-        token: what proves it; None: what the client has cannot have come from here.
-    """
+def claim(call: ApiCall) -> HttpResponse:
+    """Lease jobs, and wait for them if requested."""
+    queue, data = call.queue, call.data
+    jobs, retry_after = waits.poll(lambda: _lease(queue, data), data.get("wait", 0), call.request)
+    return _jobs_response(queue, jobs, retry_after)
 
-    job_id: str
-    token: WireToken | None
 
-    @classmethod
-    def of(cls, fields: Fields, job_id: str | None = None) -> Lease:
-        """Read a lease; the job's ``id`` is another field, unless the path has it.
+def finish(call: ApiCall) -> Any:
+    """End leases and lease more jobs in one transaction."""
+    queue, claim = call.queue, call.data.get("claim", {})
+    requested = _outcomes(queue, call.data["outcomes"], claim.get("worker_id", ""))
+    outcomes = [outcome for outcome in requested if outcome is not None]
+    if not claim:
+        return {"done": _align(requested, queue.finish(outcomes) if outcomes else []), "jobs": []}
+    queue.recorder.seen(claim["worker_id"])
+    done, jobs = queue.finish_and_lease(
+        outcomes,
+        _limit(queue, claim),
+        worker_id=claim["worker_id"],
+        lease_seconds=claim.get("visibility_timeout"),
+    )
+    queue.dispatch_after(outcomes, done)
 
-        Raises:
-            ValidationError: it is none.
-        """
-        if job_id is None:
-            job_id = check_job_id(fields.values.get("id"), fields.path("id"))
-        text = fields.text("token", required=True, longest=LONGEST)
-        return cls(job_id=job_id, token=from_wire(text))
+    def lease() -> list[LeasedJob]:
+        try:
+            return _lease(queue, claim)
+        except StoreUnavailable:
+            return []  # The outcomes are recorded, so the client must still get their results.
 
-    def outcome(self, kind: OutcomeKind, fields: Fields) -> Outcome | None:
-        """Return its end as the store is told it; None: the lease is not ours.
+    retry_after = None
+    if not jobs and claim.get("wait"):
+        jobs, retry_after = waits.poll(lease, claim["wait"], call.request)
+    return _jobs_response(queue, jobs, retry_after, done=_align(requested, done))
 
-        Texts are cut to what the history keeps, and made storable: how a job failed should not
-        be lost over the way in which it is told.
-        """
-        told = Outcome(
-            kind=kind,
-            job_id=self.job_id,
-            token="" if self.token is None else self.token.token,
-            delay=fields.seconds("delay", default=0.0),
-            reason=storable(fields.text("reason"), MAX_REASON),
-            error_class=storable(fields.text("error_class"), MAX_ERROR_CLASS),
-            traceback=storable(fields.text("traceback"), MAX_TRACEBACK),
-            runtime=fields.seconds_or_none("runtime"),
+
+def renew(call: ApiCall) -> Data:
+    """Renew several leases."""
+    return {"done": _renew(call, call.data["leases"])}
+
+
+def ack(call: ApiCall) -> Data:
+    """Mark a job as completed."""
+    return _finish_one(call, "ack")
+
+
+def fail(call: ApiCall) -> Data:
+    """Mark a job as failed."""
+    return _finish_one(call, "fail")
+
+
+def change(call: ApiCall) -> Data:
+    """Snooze, retry or release a job, or renew its lease."""
+    if call.data["action"] == "renew":
+        return _done_or_409(call, _renew(call, [call.data])[0])
+    return _finish_one(call, call.data["action"])
+
+
+def _limit(queue: Queue, claim: Data) -> int:
+    """Cap a claim's limit so that the response fits even if every payload has the maximum size."""
+    limit: int = claim.get("limit", 1)
+    return max(1, min(limit, MAX_CLAIMED_BYTES // queue.config.max_payload_bytes))
+
+
+def _lease(queue: Queue, claim: Data) -> list[LeasedJob]:
+    worker_id, seconds = claim["worker_id"], claim.get("visibility_timeout")
+    queue.recorder.seen(worker_id)
+    jobs = queue.lease(_limit(queue, claim), worker_id, lease_seconds=seconds)
+    if not jobs and claim.get("wait"):
+        tend(queue)
+    return jobs
+
+
+def _renew(call: ApiCall, leases: Sequence[Data]) -> list[bool]:
+    queue, worker_id = call.queue, call.data.get("worker_id", "")
+    tokens = [_track_lease(queue, lease["token"], worker_id) for lease in leases]
+    if worker_id:
+        queue.recorder.seen(worker_id)
+    renewals = [
+        Renewal(job_id=lease["id"], token=token, runtime=lease.get("runtime"))
+        for lease, token in zip(leases, tokens, strict=True)
+        if token is not None
+    ]
+    done = queue.renew_many(renewals, call.data.get("visibility_timeout")) if renewals else []
+    return _align(tokens, done)
+
+
+def _finish_one(call: ApiCall, kind: str) -> Data:
+    [outcome] = _outcomes(call.queue, [{**call.data, "kind": kind}], worker_id="")
+    return _done_or_409(call, outcome is not None and call.queue.finish([outcome])[0])
+
+
+def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outcome | None]:
+    """Return an outcome for each item, or None if its token is malformed or repeated."""
+    outcomes: list[Outcome | None] = []
+    seen = set()  # Engines disagree about which of two outcomes for one lease wins.
+    for item in items:
+        token = _track_lease(queue, item["token"], worker_id)
+        if token is None or (item["id"], token) in seen:
+            outcomes.append(None)
+            continue
+        seen.add((item["id"], token))
+        # Error texts are truncated and escaped, because rejecting them would lose the outcome.
+        outcome = Outcome(
+            kind=OutcomeKind(item["kind"]),
+            job_id=item["id"],
+            token=token,
+            delay=item.get("delay", 0.0),
+            reason=storable(item.get("reason", ""), MAX_REASON),
+            error_class=storable(item.get("error_class", ""), MAX_ERROR_CLASS),
+            traceback=storable(item.get("traceback", ""), MAX_TRACEBACK),
+            runtime=item.get("runtime"),
         )
-        return None if self.token is None else told
-
-    def renewal(self, fields: Fields) -> Renewal | None:
-        """Return its renewal as the store is told it; None: the lease is not ours."""
-        runtime = fields.seconds_or_none("runtime")
-        if self.token is None:
-            return None
-        return Renewal(job_id=self.job_id, token=self.token.token, runtime=runtime)
+        outcomes.append(outcome)
+    return outcomes
 
 
-def first_ends(outcomes: Sequence[Outcome | None]) -> list[Outcome | None]:
-    """Leave out all but the first end of each lease: stores differ about which counts."""
-    seen: set[tuple[str, str]] = set()
-    first: list[Outcome | None] = []
-    for outcome in outcomes:
-        name = None if outcome is None else (outcome.job_id, outcome.token)
-        first.append(None if name in seen else outcome)
-        if name is not None:
-            seen.add(name)
-    return first
+def _track_lease(queue: Queue, client_token: str, worker_id: str) -> str | None:
+    """Add a lease to this process's statistics. Return the engine's token, or None if malformed."""
+    lease = decode_token(client_token)
+    if lease is None:
+        return None
+    queue.recorder.heard_of(
+        lease.token,
+        lease.partition_key,
+        worker_id,
+        age=min(max(0.0, time.time() - lease.claimed_at), MAX_DELAY),
+        lease_seconds=queue.config.lease_seconds,
+    )
+    return lease.token
 
 
-def hear_of(queue: Queue, leases: Sequence[Lease], worker_id: str = "") -> None:
-    """Know leases that another process gave out, so that what is done is whose it should be."""
-    now, seconds = time.time(), queue.config.lease_seconds
-    for lease in leases:
-        if lease.token is not None:
-            queue.recorder.heard_of(
-                lease.token.token,
-                lease.token.partition_key,
-                worker_id,
-                age=min(max(0.0, now - lease.token.claimed_at), MAX_DELAY),
-                lease_seconds=seconds,
-            )
+def _align(items: Sequence[object | None], done: Sequence[bool]) -> list[bool]:
+    """Return one result per item. Items that are None never reached the engine, and get False."""
+    results = iter(done)
+    return [item is not None and next(results) for item in items]
 
 
-def spread(known: Sequence[object | None], done: Sequence[bool]) -> list[bool]:
-    """Return what the store said of those that it was told; of the others, False."""
-    answers = iter(done)
-    return [one is not None and next(answers) for one in known]
+def _done_or_409(call: ApiCall, done: bool) -> Data:
+    if not done:
+        raise ApiError(
+            409,
+            f"You do not hold the lease on job {call.data['id']}. The lease expired or was already "
+            "ended, or the token is wrong. Stop working on the job.",
+            done=False,
+        )
+    return {"done": True}
 
 
-def answer_jobs(
-    queue: Queue, jobs: Sequence[LeasedJob], *, come_back: int | None = None, **more: Any
+def _jobs_response(
+    queue: Queue, jobs: Sequence[LeasedJob], retry_after: int | None, **body: Any
 ) -> HttpResponse:
-    """Return the answer that hands out leased jobs.
-
-    A job that is no JSON, because somebody else wrote it to the store, becomes a dead letter.
-
-    Args:
-        queue: whose jobs.
-        jobs: those.
-        come_back: seconds after which to ask again, which are told; None: they are not.
-        more: further keys of the answer.
-    """
-    if come_back is not None:
-        more["retry_after"] = come_back
-    told = [job_to_json(job, to_wire(job)) for job in jobs]
-    try:
-        response = answer({**more, "jobs": told})
-    except ValueError:
-        sound = [one for job, one in zip(jobs, told, strict=True) if _is_sound(queue, job, one)]
-        response = answer({**more, "jobs": sound})
-    if come_back is not None:
-        response["Retry-After"] = str(come_back)
-    return response
-
-
-def _is_sound(queue: Queue, job: LeasedJob, told: dict[str, Any]) -> bool:
-    try:
-        answer(told)
-    except ValueError as error:
-        queue.fail(job, f"The job's arguments cannot be sent as JSON: {error}")
-        return False
-    return True
+    if retry_after is not None:
+        response = json_response({**body, "retry_after": retry_after, "jobs": []})
+        response["Retry-After"] = str(retry_after)
+        return response
+    items = [job_to_json(job, encode_token(job)) for job in jobs]
+    with suppress(ValueError):
+        return json_response({**body, "jobs": items})
+    # Another program stored arguments that aren't valid JSON, such as NaN. Fail those jobs.
+    valid = []
+    for job, item in zip(jobs, items, strict=True):
+        try:
+            json_response(item)
+        except ValueError as error:
+            queue.fail(job, f"The job's arguments cannot be sent as JSON: {error}")
+        else:
+            valid.append(item)
+    return json_response({**body, "jobs": valid})

@@ -1,4 +1,4 @@
-"""Nonces that were used, in the database: what one server process has seen, all refuse."""
+"""Replay protection. Used nonces are stored in the database, so all server processes see them."""
 
 from __future__ import annotations
 
@@ -21,14 +21,12 @@ logger = logging.getLogger("vtrr_django.api")
 
 TABLE: Final = Nonce._meta.db_table
 
-KEPT: Final = 3 * WINDOW
-"""Seconds: one clock accepts a request for twice the window; the third is for servers whose
-clocks differ."""
+RETENTION_SECONDS: Final = 3 * WINDOW
+"""A timestamp is accepted for two windows. The third allows for clock skew between servers."""
 
-TRIM_EVERY: Final = 100
-TRIMMED_AT_ONCE: Final = 1000
-"""How often a process trims, in nonces, and how many rows it then deletes at most: more than
-have come meanwhile, so that the table keeps the nonces of ``KEPT`` seconds and few others."""
+PRUNE_EVERY: Final = 100
+PRUNE_BATCH: Final = 1000
+"""The batch is larger than the interval, so pruning keeps up with any request rate."""
 
 _MICROSECONDS = 1_000_000
 
@@ -36,33 +34,29 @@ _used = itertools.count()
 
 
 def use(nonce: str) -> bool:
-    """Use up a nonce. False: somebody has used it before.
-
-    Of any number that try at once, in whatever processes, one gets True.
-
-    Raises:
-        StoreUnavailable: the database does not answer, so nobody knows.
-    """
+    """Record a nonce and return whether it was unused. Of concurrent calls, one returns True."""
     store = _store()
     dialect = store.dialect
-    # One statement, which commits by itself. Whoever inserts the same at the same time waits
-    # for it, and then passes over the row.
+    # This autocommits. A concurrent insert of the same nonce waits for it and is then ignored.
     inserted = store.write(
         f"{dialect.insert_new} {TABLE} (nonce, seen_at) VALUES (%s, {dialect.clock})"
         f"{dialect.ignore_conflict}",
         [nonce, *dialect.clock_params()],
     )
-    # A process that does not live long trims too.
-    if next(_used) % TRIM_EVERY == 0:
-        _trim(store)
+    # The first request prunes too, in case the process is short-lived.
+    if next(_used) % PRUNE_EVERY == 0:
+        try:
+            with lock_timeout(SHORT_TIMEOUT):
+                store.transact(_delete_expired, durable=False)
+        except StoreUnavailable as error:
+            logger.warning("Could not delete expired nonces: %s", error)
     return inserted == 1
 
 
 def _store() -> Store:
-    """Return where the nonces are: one place for all queues, the database of the default one.
+    """Return the database of the default (or first) queue, which holds the nonces of all queues.
 
-    Not of each queue its own: the same request to two queues would be known in neither's. And
-    not always the database "default": where queues have others, their tables may not be there.
+    The "default" database may not have this app's tables.
     """
     if get_settings().standalone:
         return Store(DEFAULT_DB_ALIAS)  # Its queues are created on demand, so there may be none.
@@ -71,23 +65,13 @@ def _store() -> Store:
     return Store(config.database)
 
 
-def _trim(store: Store) -> None:
-    """Delete the oldest of those that are too old to be accepted again."""
-    try:
-        with lock_timeout(SHORT_TIMEOUT):
-            store.transact(_delete_old, durable=False)
-    except StoreUnavailable as error:
-        # The request is good all the same, and there will be another one.
-        logger.warning("Could not delete expired nonces: %s", error)
-
-
-def _delete_old(cursor: Cursor) -> None:
-    before = cursor.now() - KEPT * _MICROSECONDS
-    # Found first, without locks: a DELETE may stop at the rows beside its own.
+def _delete_expired(cursor: Cursor) -> None:
+    cutoff = cursor.now() - RETENTION_SECONDS * _MICROSECONDS
+    # Select first, without locks, because a range DELETE can block on adjacent rows.
     rows = cursor.rows(
         f"SELECT nonce FROM {TABLE} WHERE seen_at < %s ORDER BY seen_at LIMIT %s",
-        [before, TRIMMED_AT_ONCE],
+        [cutoff, PRUNE_BATCH],
     )
     nonces = [row[0] for row in rows]
-    for some in parts(nonces, MAX_KEYS):
-        cursor.delete(TABLE, "nonce", some)
+    for batch in parts(nonces, MAX_KEYS):
+        cursor.delete(TABLE, "nonce", batch)

@@ -1,4 +1,4 @@
-"""The OpenAPI document, made of the operations, so that it tells of what there is."""
+"""Generate the OpenAPI document. It is public, so it must not reveal queues or secrets."""
 
 from __future__ import annotations
 
@@ -8,24 +8,21 @@ from typing import Any, Final
 from django.conf import settings
 
 from vtrr_django import __version__
-from vtrr_django.api.body import LARGEST, ORDINARY
-from vtrr_django.api.endpoint import Call, endpoint
-from vtrr_django.api.operations import OPERATIONS, PATH_SCHEMAS, Operation
-from vtrr_django.api.request_schemas import TAKEN
-from vtrr_django.api.response_schemas import GIVEN, RETRY_AFTER
+from vtrr_django.api.endpoint import Endpoint
+from vtrr_django.api.operations import ENDPOINTS
+from vtrr_django.api.parsing import DEFAULT_BODY_BYTES, MAX_BODY_BYTES
+from vtrr_django.api.request_schemas import REQUEST_SCHEMAS
+from vtrr_django.api.response_schemas import RESPONSE_SCHEMAS, RETRY_AFTER
 from vtrr_django.api.responses import JSON
-from vtrr_django.api.schema import QUEUE_NAME, Schema, nullable, ref
+from vtrr_django.api.schema import JOB_ID, QUEUE_NAME, Schema, nullable, ref
 from vtrr_django.conf import get_settings
 from vtrr_django.domain import signature
-
-TEXT: Final = "text/plain"
 
 _HEADERS: Final[dict[int, dict[str, Any]]] = {
     401: {"WWW-Authenticate": {"required": True, "schema": {"const": "VTRR"}}},
     503: {"Retry-After": {"schema": {"type": "integer"}}},
 }
 
-_HANDING_OUT: Final = ("Claimed", "Finished")
 
 _SECURITY: Final[list[dict[str, list[str]]]] = [
     {"secret": []},
@@ -34,17 +31,11 @@ _SECURITY: Final[list[dict[str, list[str]]]] = [
 ]
 
 
-@endpoint(read=True, auth=False)
-def openapi(call: Call) -> Any:
-    """Return the document. It tells of the API, and nothing of the project."""
-    return document(call.request.path.rpartition("/")[0])
-
-
 def document(root: str = "") -> dict[str, Any]:
     """Return the OpenAPI document of an API whose paths begin with ``root``."""
     paths: dict[str, dict[str, Any]] = {}
-    for operation in OPERATIONS:
-        paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(operation)
+    for endpoint in ENDPOINTS:
+        paths.setdefault(endpoint.path, {})[endpoint.method.lower()] = _operation(endpoint)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -66,7 +57,7 @@ def document(root: str = "") -> dict[str, Any]:
 
 
 def _schemas() -> dict[str, Schema]:
-    schemas = deepcopy(TAKEN | GIVEN)
+    schemas = deepcopy(REQUEST_SCHEMAS | RESPONSE_SCHEMAS)
     if get_settings().standalone:
         schemas["Queues"] = {"oneOf": [{"type": "array", "items": QUEUE_NAME}, schemas["Queues"]]}
         unix_time = {"type": "number", "description": "Unix time in seconds."}
@@ -76,99 +67,87 @@ def _schemas() -> dict[str, Schema]:
     return schemas
 
 
-def _operation(one: Operation) -> dict[str, Any]:
-    described: dict[str, Any] = {
-        "operationId": one.name,
-        "summary": one.summary,
-        "description": f"{one.description} {_access(one)}".lstrip(),
-        "security": _security(one),
-        "responses": _responses(one),
+def _operation(endpoint: Endpoint) -> dict[str, Any]:
+    if endpoint.public:
+        access = "Authentication is optional."
+    elif endpoint.permission is None:
+        access = "This route is for workers, so staff sessions are not accepted."
+    else:
+        access = f"Staff users need the {endpoint.permission} permission."
+    operation: dict[str, Any] = {
+        "operationId": endpoint.name,
+        "summary": endpoint.summary,
+        "description": f"{endpoint.description} {access}".lstrip(),
+        "security": [{}, *_SECURITY] if endpoint.public else _SECURITY,
+        "responses": _responses(endpoint),
     }
-    if parameters := _parameters(one):
-        described["parameters"] = parameters
-    if one.takes is not None:
-        described["requestBody"] = {"required": True, "content": {JSON: {"schema": one.takes}}}
-    return described
+    if parameters := _parameters(endpoint):
+        operation["parameters"] = parameters
+    if endpoint.body is not None:
+        operation["requestBody"] = {"required": True, "content": _json(endpoint.body.schema)}
+    return operation
 
 
-def _access(one: Operation) -> str:
-    if not one.endpoint.auth:
-        return "Authentication is optional."
-    if one.endpoint.permission is None:
-        return "This route is for workers, so staff sessions are not accepted."
-    return f"Staff users need the {one.endpoint.permission} permission."
-
-
-def _security(one: Operation) -> list[dict[str, list[str]]]:
-    if one.endpoint.auth:
-        return _SECURITY
-    # Everybody is answered; who is known is told more.
-    return [{}, *_SECURITY]
-
-
-def _parameters(one: Operation) -> list[dict[str, Any]]:
+def _parameters(endpoint: Endpoint) -> list[dict[str, Any]]:
     in_path: list[dict[str, Any]] = [
         {"name": name, "in": "path", "required": True, "schema": schema}
-        for name, schema in PATH_SCHEMAS.items()
-        if f"{{{name}}}" in one.path
+        for name, schema in (("queue", QUEUE_NAME), ("id", JOB_ID))
+        if f"{{{name}}}" in endpoint.path
     ]
     in_query: list[dict[str, Any]] = [
-        {"name": name, "in": "query", "required": name in one.required, "schema": schema}
-        for name, schema in one.query.items()
+        {
+            "name": name,
+            "in": "query",
+            "required": name in endpoint.query.required,
+            "schema": field.schema,
+        }
+        for name, field in endpoint.query.fields.items()
     ]
-    return [each | {"description": each["schema"]["description"]} for each in in_path + in_query]
+    return [item | {"description": item["schema"]["description"]} for item in in_path + in_query]
 
 
-def _responses(one: Operation) -> dict[str, Any]:
-    refusals = {
+def _responses(endpoint: Endpoint) -> dict[str, Any]:
+    errors = {
         400: "The request is invalid. The error names the problem and the field.",
-        # Too much for the server itself, wherever these URLs are mounted.
+        # The web server sends these three, wherever the URLs are mounted.
         408: "The request was not received in time.",
         414: "The URL is too long.",
         431: "The headers are too long.",
     }
-    if one.endpoint.auth:
-        refusals[401] = "The credentials are missing or invalid."
-        refusals[403] = "The staff user lacks the permission or a valid CSRF token."
-        refusals[503] = "The database or Redis is unavailable. Try again."
-    if one.has_queue:
-        refusals[404] = "No queue with this name is configured."
-    if one.takes is not None:
-        refusals |= {
+    if not endpoint.public:
+        errors[401] = "The credentials are missing or invalid."
+        errors[403] = "The staff user lacks the permission or a valid CSRF token."
+        errors[503] = "The database or Redis is unavailable. Try again."
+    if "{queue}" in endpoint.path:
+        errors[404] = "No queue with this name is configured."
+    if endpoint.body is not None:
+        errors |= {
             411: "The Content-Length header is missing or invalid.",
             413: (
                 "The body is too large. The limit is three times the queue's MAX_PAYLOAD_BYTES "
-                f"plus 1 MiB, but at least {ORDINARY:,} and at most {LARGEST:,} bytes."
+                f"plus 1 MiB, but at least {DEFAULT_BODY_BYTES:,} and at most "
+                f"{MAX_BODY_BYTES:,} bytes."
             ),
             415: "The Content-Type is not application/json, or the body is compressed.",
         }
-    refusals |= one.refusals
-    responses = {str(status): _refusal(one, status, text) for status, text in refusals.items()}
-    responses[str(one.status)] = _answer("Success.", one)
-    return dict(sorted(responses.items()))
-
-
-def _refusal(one: Operation, status: int, description: str) -> dict[str, Any]:
-    if status == 503 and one.name == "health":
-        return _answer(description, one)
-    told: dict[str, Any] = {
-        "description": description,
-        "content": {JSON: {"schema": ref("Error")}},
-    }
-    if status in _HEADERS:
-        told["headers"] = _HEADERS[status]
-    return told
-
-
-def _answer(description: str, one: Operation) -> dict[str, Any]:
-    content: dict[str, Schema] = {TEXT: {"schema": {"type": "string"}}}
-    if one.gives:
-        content = {JSON: {"schema": ref(one.gives)}}
-    described: dict[str, Any] = {"description": description, "content": content}
-    if one.gives in _HANDING_OUT:
+    responses: dict[int, dict[str, Any]] = {}
+    for status, description in {**errors, **endpoint.errors}.items():
+        responses[status] = {"description": description, "content": _json(ref("Error"))}
+        if status == 503 and endpoint.name == "health":
+            responses[status]["content"] = _json(ref(endpoint.response))
+        elif status in _HEADERS:
+            responses[status]["headers"] = _HEADERS[status]
+    plain_text = {"text/plain": {"schema": {"type": "string"}}}
+    content = _json(ref(endpoint.response)) if endpoint.response else plain_text
+    responses[endpoint.status] = {"description": "Success.", "content": content}
+    if endpoint.response in {"Claimed", "Finished"}:
         header = {"description": RETRY_AFTER, "schema": {"type": "integer"}}
-        described["headers"] = {"Retry-After": header}
-    return described
+        responses[endpoint.status]["headers"] = {"Retry-After": header}
+    return {str(status): responses[status] for status in sorted(responses)}
+
+
+def _json(schema: Schema) -> dict[str, Any]:
+    return {JSON: {"schema": schema}}
 
 
 def _security_schemes() -> dict[str, Any]:

@@ -1,271 +1,214 @@
-"""Everything the API can do, once: the URLs and the OpenAPI document are made of it."""
+"""The API's routes. The URL patterns and the OpenAPI document are generated from this table."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Any, Final
 
 from django.utils.module_loading import import_string
 
-from vtrr_django.api import claiming, controls, publishing, queries
+from vtrr_django.api import leases, queries, queue_actions, request_schemas
 from vtrr_django.api.auth import may_read
-from vtrr_django.api.endpoint import VIEW, Call, Endpoint, Refused, endpoint
-from vtrr_django.api.queries import MOST_PARTITIONS, PARTITIONS
-from vtrr_django.api.schema import (
-    JOB_ID,
-    PARTITION_KEY,
-    QUEUE_NAME,
-    RUNTIME,
-    TOKEN,
-    Schema,
-    about,
-    ref,
-    whole,
-)
+from vtrr_django.api.endpoint import ApiCall, Endpoint
+from vtrr_django.api.responses import ApiError
 from vtrr_django.health.views import answer
 
 METRICS: Final = "vtrr_django.contrib.prometheus.metrics"
+VIEW: Final = "vtrr_django.view_queuestate"
 
 
-@endpoint(read=True, auth=False)
-def health(call: Call) -> Any:
-    """Return how all queues are; everybody may know whether they are well, as any monitor has to.
-
-    Queues and findings are for those who may read the rest.
-    """
+def health(call: ApiCall) -> Any:
+    """Return the health status. Only authorized callers also get the findings."""
     return answer(tells=may_read(call.request, VIEW))
 
 
-@endpoint(read=True)
-def metrics(call: Call) -> Any:
-    """Return the metrics of all queues, if prometheus-client is there to tell them."""
+def metrics(call: ApiCall) -> Any:
+    """Return the Prometheus metrics, or a 404 if prometheus-client is not installed."""
     try:
-        show = import_string(METRICS)
+        view = import_string(METRICS)
     except ImportError as error:
-        raise Refused(
+        raise ApiError(
             404,
             'Metrics require prometheus-client on the server. Install it with "pip install '
             'prometheus-client" (the vtrr-django[metrics] extra).',
         ) from error
-    return show(call.request)
+    return view(call.request)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Operation:
-    """One method of one path.
+_LEASE_LOST: Final = {409: "You no longer hold the lease. Stop working on the job."}
 
-    Attributes:
-        method: in capitals.
-        path: with ``{queue}`` and ``{id}``.
-        name: of the operation, and of its URL.
-        endpoint: what does it.
-        summary: a sentence.
-        description: further details for the OpenAPI document.
-        takes: schema of the body; None: it has none.
-        gives: name of the schema of the answer; "": it is no JSON.
-        status: of the answer.
-        query: schemas of the query's values, by name.
-        required: which of them are.
-        refusals: what else the answer may be: descriptions by status.
-    """
-
-    method: str
-    path: str
-    name: str
-    endpoint: Endpoint
-    summary: str
-    description: str = ""
-    takes: Schema | None = None
-    gives: str = ""
-    status: int = 200
-    query: dict[str, Schema] = field(default_factory=dict)
-    required: tuple[str, ...] = ()
-    refusals: dict[int, str] = field(default_factory=dict)
-
-    @property
-    def has_queue(self) -> bool:
-        """Whether the path names a queue."""
-        return "{queue}" in self.path
-
-
-_NOT_YOURS: Final = {409: "You no longer hold the lease. Stop working on the job."}
-
-PATH_SCHEMAS: Final[dict[str, Schema]] = {"queue": QUEUE_NAME, "id": JOB_ID}
-
-OPERATIONS: Final = (
-    Operation(
+ENDPOINTS: Final = (
+    Endpoint(
         method="POST",
         path="/{queue}/jobs",
         name="publish",
-        endpoint=publishing.publish,
+        handler=queue_actions.publish,
+        permission="vtrr_django.enqueue_jobs",
         summary="Enqueue jobs.",
         description=(
             "Send one job or a list. Either all jobs are stored or none are. To make the request "
             "safe to repeat, give each job an id or a msg_id."
         ),
-        takes={"oneOf": [ref("Job"), ref("Jobs")]},
-        gives="Ids",
+        body=request_schemas.PUBLISH,
+        response="Ids",
         status=201,
-        refusals={409: "A different job already has this id."},
+        errors={409: "A different job already has this id."},
     ),
-    Operation(
+    Endpoint(
         method="POST",
         path="/{queue}/claim",
         name="claim",
-        endpoint=claiming.claim,
+        handler=leases.claim,
         summary="Lease jobs in fair order.",
         description="Renew or end each lease before it expires, or the job will run again.",
-        takes=ref("Claim"),
-        gives="Claimed",
+        body=request_schemas.CLAIM,
+        response="Claimed",
     ),
-    Operation(
+    Endpoint(
         method="DELETE",
         path="/{queue}/jobs/{id}",
         name="ack",
-        endpoint=claiming.ack,
+        handler=leases.ack,
         summary="Mark a running job as completed.",
         description=(
             "For a job whose id is . or .., use the finish route, because most clients remove "
             "those from a path."
         ),
-        gives="Done",
-        query={"token": TOKEN, "runtime": RUNTIME},
-        required=("token",),
-        refusals=_NOT_YOURS,
+        response="Done",
+        query=request_schemas.ACK,
+        errors=_LEASE_LOST,
     ),
-    Operation(
+    Endpoint(
         method="PATCH",
         path="/{queue}/jobs/{id}",
         name="change",
-        endpoint=claiming.change,
+        handler=leases.change,
         summary="Snooze, retry or release a job, or renew its lease.",
-        takes=ref("Change"),
-        gives="Done",
-        refusals=_NOT_YOURS,
+        body=request_schemas.CHANGE,
+        response="Done",
+        errors=_LEASE_LOST,
     ),
-    Operation(
+    Endpoint(
         method="POST",
         path="/{queue}/fail",
         name="fail",
-        endpoint=claiming.fail,
+        handler=leases.fail,
         summary="Mark a running job as failed.",
         description="The job is not retried, but it can be requeued.",
-        takes=ref("Fail"),
-        gives="Done",
-        refusals=_NOT_YOURS,
+        body=request_schemas.FAIL,
+        response="Done",
+        errors=_LEASE_LOST,
     ),
-    Operation(
+    Endpoint(
         method="POST",
         path="/{queue}/finish",
         name="finish",
-        endpoint=claiming.finish,
+        handler=leases.finish,
         summary="Report outcomes and lease more jobs in one transaction.",
-        takes=ref("Finish"),
-        gives="Finished",
+        body=request_schemas.FINISH,
+        response="Finished",
     ),
-    Operation(
+    Endpoint(
         method="POST",
         path="/{queue}/renew",
         name="renew",
-        endpoint=claiming.renew,
+        handler=leases.renew,
         summary="Renew several leases.",
-        takes=ref("Renew"),
-        gives="DoneEach",
+        body=request_schemas.RENEW,
+        response="DoneEach",
     ),
-    Operation(
+    Endpoint(
         method="GET",
         path="/{queue}/stats",
         name="stats",
-        endpoint=queries.stats,
+        handler=queries.stats,
+        permission=VIEW,
         summary="Get a queue's job counts and its recently completed and failed jobs.",
-        gives="Stats",
+        response="Stats",
     ),
-    Operation(
+    Endpoint(
         method="GET",
         path="/{queue}/partitions",
         name="partitions",
-        endpoint=queries.partitions,
+        handler=queries.partitions,
+        permission=VIEW,
         summary="List the tenants that have jobs or settings, most ready jobs first.",
-        gives="Partitions",
-        query={
-            "partition_key": about(PARTITION_KEY, "Return only this tenant. Default: all tenants."),
-            "limit": whole(
-                1, MOST_PARTITIONS, default=PARTITIONS, description="The maximum number of tenants."
-            ),
-        },
+        response="Partitions",
+        query=request_schemas.PARTITIONS,
     ),
-    Operation(
+    Endpoint(
         method="GET",
         path="/{queue}/minutes",
         name="minutes",
-        endpoint=queries.minutes,
+        handler=queries.minutes,
+        permission=VIEW,
         summary="Get a queue's statistics for each minute of the last hour.",
-        gives="Minutes",
+        response="Minutes",
     ),
-    Operation(
+    Endpoint(
         method="POST",
         path="/{queue}/pause",
         name="pause",
-        endpoint=controls.pause,
+        handler=queue_actions.pause,
+        permission="vtrr_django.steer_queues",
         summary="Pause a queue or one tenant.",
         description="Running jobs will finish. No new jobs will start.",
-        takes=ref("Partition"),
-        gives="Done",
+        body=request_schemas.PARTITION,
+        response="Done",
     ),
-    Operation(
+    Endpoint(
         method="POST",
         path="/{queue}/resume",
         name="resume",
-        endpoint=controls.resume,
+        handler=queue_actions.resume,
+        permission="vtrr_django.steer_queues",
         summary="Resume a queue or one tenant.",
         description="Resuming a queue does not resume tenants that were paused individually.",
-        takes=ref("Partition"),
-        gives="Done",
+        body=request_schemas.PARTITION,
+        response="Done",
     ),
-    Operation(
+    Endpoint(
         method="POST",
         path="/{queue}/requeue",
         name="requeue",
-        endpoint=controls.requeue,
+        handler=queue_actions.requeue,
+        permission="vtrr_django.requeue_jobs",
         summary="Requeue failed jobs.",
         description=(
             "Send either ids or limit. Each job keeps its id, and its retry count is reset."
         ),
-        takes=ref("Requeue"),
-        gives="Ids",
+        body=request_schemas.REQUEUE,
+        response="Ids",
     ),
-    Operation(
+    Endpoint(
         method="GET",
         path="/queues",
         name="queues",
-        endpoint=queries.queues,
+        handler=queries.queues,
+        permission=VIEW,
         summary="List all queues with their job counts.",
-        gives="Queues",
-        query={
-            "include": about(
-                {"type": "string", "enum": ["counts"]},
-                "Without this, the standalone server returns only a list of names.",
-            )
-        },
+        response="Queues",
+        query=request_schemas.QUEUES,
     ),
-    Operation(
+    Endpoint(
         method="GET",
         path="/metrics",
         name="metrics",
-        endpoint=metrics,
+        handler=metrics,
+        permission=VIEW,
         summary="Get Prometheus metrics for all queues.",
-        refusals={404: "prometheus-client is not installed."},
+        errors={404: "prometheus-client is not installed."},
     ),
-    Operation(
+    Endpoint(
         method="GET",
         path="/health",
         name="health",
-        endpoint=health,
+        handler=health,
+        public=True,
         summary="Check the health of all queues.",
         description=(
             f"Everyone gets the status. The findings require the secret or the {VIEW} permission."
         ),
-        gives="Health",
-        refusals={503: "At least one finding is critical."},
+        response="Health",
+        errors={503: "At least one finding is critical."},
     ),
 )

@@ -1,152 +1,26 @@
-"""What the API takes."""
+"""The fields of every request. Both validation and the OpenAPI document use these declarations."""
 
 from __future__ import annotations
 
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
-from vtrr_django.api.claiming import (
-    ACTIONS,
-    LONGEST_LEASE,
-    MOST_BYTES,
-    MOST_CLAIMED,
-    MOST_OUTCOMES,
-    MOST_RENEWED,
-    SHORTEST_LEASE,
-)
-from vtrr_django.api.controls import MOST_REQUEUED
-from vtrr_django.api.params import LONGEST_TEXT
-from vtrr_django.api.polling import LONGEST_WAIT
-from vtrr_django.api.publishing import MOST_JOBS
-from vtrr_django.api.schema import (
-    JOB_ID,
-    MOMENT,
-    MSG_ID,
-    PARTITION_KEY,
-    RUNTIME,
-    TASK,
-    TOKEN,
-    Schema,
-    about,
-    asked,
-    items,
-    name,
-    or_integer,
-    ref,
-    seconds,
-    whole,
-)
+from vtrr_django.api import fields, schema
+from vtrr_django.api.fields import Cleaner, Field, Object, array, choice, integer, seconds, text
+from vtrr_django.api.schema import Schema, ref
+from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
 from vtrr_django.domain import job as limits
-from vtrr_django.domain.transport import KINDS
-from vtrr_django.domain.values import END_OF_DUE_YEARS, MAX_DUE_YEAR, MIN_DUE_YEAR
+from vtrr_django.domain import transport, values
+from vtrr_django.domain.job_options import ITEM_KEYS
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
+from vtrr_django.queues.queue import BATCH
+
+MAX_REQUEUED: Final = 1000
 
 _NO_NUL: Final = r"^[^\u0000]*$"
 
-_JOB_ID = or_integer(JOB_ID)
-_LOOKUP_ID = _JOB_ID | {"pattern": rf"^\s*[!-~]{{1,{limits.MAX_ID_LENGTH}}}\s*$"}
-_PARTITION_KEY = or_integer(PARTITION_KEY)
-_WORKER_ID = or_integer(name(limits.MAX_WORKER_ID_LENGTH))
-_TEXT = {"type": "string", "maxLength": LONGEST_TEXT}
-_VISIBILITY = seconds(
-    SHORTEST_LEASE,
-    LONGEST_LEASE,
-    description="Seconds until the lease expires. Default: the queue's LEASE_SECONDS.",
-)
-_YEARS = "^(19[7-9][0-9]|20[0-9][0-9]|21[0-9][0-9])-"
-
-_JOB: Final = asked(
-    "task",
-    task=TASK,
-    args={
-        "type": "array",
-        "items": ref("Value"),
-        "description": (
-            "Positional arguments. Together with kwargs, they must fit in MAX_PAYLOAD_BYTES. "
-            "Default: []."
-        ),
-    },
-    kwargs=about(ref("Arguments"), "Keyword arguments, or the message's fields. Default: {}."),
-    partition_key=_PARTITION_KEY,
-    weight=whole(
-        limits.MIN_WEIGHT,
-        limits.MAX_WEIGHT,
-        description="The job's cost, charged against its tenant's share. Default: 1.",
-    ),
-    priority=whole(
-        limits.MIN_PRIORITY,
-        limits.MAX_PRIORITY,
-        description=(
-            "Higher priorities run first within a tenant, never across tenants. Default: 0."
-        ),
-    ),
-    delay=seconds(
-        description=(
-            "Seconds until the job is ready. Cannot be combined with scheduled_at. Default: 0."
-        )
-    ),
-    scheduled_at={
-        **MOMENT,
-        "type": ["string", "number"],
-        "pattern": _YEARS,
-        "minimum": 0,
-        "exclusiveMaximum": END_OF_DUE_YEARS,
-        "description": (
-            "When the job becomes ready: a timestamp with a UTC offset, or Unix time in seconds. "
-            f"The year must be from {MIN_DUE_YEAR} to {MAX_DUE_YEAR}. Default: now."
-        ),
-    },
-    msg_id=or_integer(MSG_ID)
-    | {
-        "description": (
-            "An idempotency key. If a job with this key is waiting, running or in the history, its "
-            "id is returned and no job is added."
-        )
-    },
-    parent_id=about(_JOB_ID, "The id of the job that created this one."),
-    id=about(_JOB_ID, f"{_JOB_ID['description']} Default: a new UUIDv7."),
-) | {
-    # Python's JSON knows no "either"; both may be null.
-    "not": {
-        "required": ["delay", "scheduled_at"],
-        "properties": {"delay": {"type": "number"}, "scheduled_at": {"type": ["string", "number"]}},
-    }
-}
-
-_END: Final[Schema] = {
-    "token": TOKEN,
-    "delay": seconds(description="Seconds until a retried or snoozed job is ready. Default: 0."),
-    "reason": about(
-        _TEXT, f"Why the job did not complete. Truncated to {MAX_REASON:,} characters."
-    ),
-    "error_class": about(
-        _TEXT, f"The exception's class name. Truncated to {MAX_ERROR_CLASS:,} characters."
-    ),
-    "traceback": about(_TEXT, f"The traceback. Truncated to {MAX_TRACEBACK:,} characters."),
-    "runtime": RUNTIME,
-}
-
-_EFFECTS: Final = {
-    "ack": "Mark the job as completed.",
-    "fail": "Mark the job as failed.",
-    "retry": "Run the job again after the delay. This counts as a retry.",
-    "snooze": "Run the job again after the delay. This does not count as a retry.",
-    "release": "Make the job ready again now. This does not count as a retry.",
-    "renew": "Extend the lease.",
-}
-
-
-def _action(action: str) -> Schema:
-    extra = {"visibility_timeout": _VISIBILITY, **_END}
-    return asked(
-        *("action", "token"),
-        action={"const": action, "description": _EFFECTS[action]},
-        token=TOKEN,
-        runtime=_END["runtime"],
-        **{key: extra[key] for key in ACTIONS[action]},
-    )
-
-
-TAKEN: Final[dict[str, Schema]] = {
+REQUEST_SCHEMAS: Final[dict[str, Schema]] = {
     "Value": {
         "description": "Any JSON value without NUL characters, nested at most 30 levels deep.",
         "anyOf": [
@@ -161,76 +35,220 @@ TAKEN: Final[dict[str, Schema]] = {
         "propertyNames": {"pattern": _NO_NUL},
         "additionalProperties": ref("Value"),
     },
-    "Job": _JOB,
-    "Jobs": asked("jobs", jobs=about(items(ref("Job"), 1, MOST_JOBS), "The jobs to enqueue.")),
-    "Claim": asked(
-        "worker_id",
-        worker_id=about(_WORKER_ID, "A name for the worker, shown in the admin and the history."),
-        limit=whole(
-            1,
-            MOST_CLAIMED,
-            description=(
-                f"The maximum number of jobs. The server caps it at {MOST_BYTES:,} divided by "
-                "MAX_PAYLOAD_BYTES. Default: 1."
-            ),
-        ),
-        visibility_timeout=_VISIBILITY,
-        wait=seconds(
-            0,
-            LONGEST_WAIT,
-            description=(
-                "Seconds to wait for a job if none is available (long polling). VTRR['LONG_POLLS'] "
-                "limits how many requests can wait. Default: 0."
-            ),
-        ),
-    ),
-    "Outcome": asked(
-        *("kind", "id", "token"),
-        kind=about({"enum": list(KINDS)}, " ".join(f"{kind}: {_EFFECTS[kind]}" for kind in KINDS)),
-        id=_JOB_ID,
-        **_END,
-    ),
-    "Finish": asked(
-        "outcomes",
-        outcomes=about(items(ref("Outcome"), 0, MOST_OUTCOMES), "The outcome of each job."),
-        claim=about(ref("Claim"), "Also lease more jobs. Default: no jobs are leased."),
-    ),
-    "Fail": asked(
-        *("id", "token"), id=_JOB_ID, **{key: _END[key] for key in _END if key != "delay"}
-    ),
-    "Change": {"oneOf": [_action(action) for action in ACTIONS]},
-    "Renew": asked(
-        "leases",
-        leases=about(
-            items(asked("id", "token", id=_JOB_ID, token=TOKEN, runtime=RUNTIME), 1, MOST_RENEWED),
-            "The leases to renew.",
-        ),
-        visibility_timeout=_VISIBILITY,
-        worker_id=_WORKER_ID
-        | {"description": "The worker that holds the leases. It is recorded as active."},
-    ),
-    "Partition": asked(
-        partition_key=about(_PARTITION_KEY, "The tenant's key. Default: the whole queue.")
-    ),
-    "Requeue": {
-        "oneOf": [
-            asked(
-                "ids",
-                ids=about(
-                    items(_LOOKUP_ID, 1, MOST_REQUEUED),
-                    "The jobs to requeue. Ids that are not failed jobs are ignored.",
-                ),
-                limit=about({"type": "null"}, "Cannot be combined with ids."),
-            ),
-            asked(
-                "limit",
-                limit=whole(
-                    1,
-                    MOST_REQUEUED,
-                    description="Requeue up to this many failed jobs, oldest first.",
-                ),
-                ids=about({"type": "null"}, "Cannot be combined with limit."),
-            ),
-        ]
-    },
 }
+
+
+def _component(name: str, field: Field) -> Field:
+    """Add a field's schema to ``REQUEST_SCHEMAS``, and return a field that refers to it."""
+    REQUEST_SCHEMAS[name] = field.schema
+    return Field(ref(name), field.clean)
+
+
+def _key(string: Schema, description: str = "", clean: Cleaner = fields.unchecked) -> Field:
+    """Return a field for a key or an id, which can also be sent as an integer."""
+    return Field(string | {"type": ["string", "integer"]}, clean, description)
+
+
+def _worker_id(description: str) -> Field:
+    return _key(schema.printable(limits.MAX_WORKER_ID_LENGTH), description, values.check_worker_id)
+
+
+# Enqueuing. Queue.put_all() validates every job, so only values that need conversion from JSON
+# have to be cleaned here.
+
+_ITEM_FIELDS = {
+    "args": Field(
+        {"type": "array", "items": ref("Value")},
+        description="Positional arguments. Together with kwargs, they must fit in "
+        "MAX_PAYLOAD_BYTES. Default: [].",
+    ),
+    "kwargs": Field(
+        ref("Arguments"), description="Keyword arguments, or the message's fields. Default: {}."
+    ),
+    "weight": integer(
+        limits.MIN_WEIGHT,
+        limits.MAX_WEIGHT,
+        "The job's cost, charged against its tenant's share. Default: 1.",
+    ),
+    "priority": integer(
+        limits.MIN_PRIORITY,
+        limits.MAX_PRIORITY,
+        "Higher priorities run first within a tenant, never across tenants. Default: 0.",
+    ),
+    "delay": seconds(
+        "Seconds until the job is ready. Cannot be combined with scheduled_at. Default: 0."
+    ),
+    "scheduled_at": fields.timestamp(
+        "When the job becomes ready: a timestamp with a UTC offset, or Unix time in seconds. "
+        f"The year must be from {values.MIN_DUE_YEAR} to {values.MAX_DUE_YEAR}. Default: now."
+    ),
+    "msg_id": _key(
+        schema.MSG_ID,
+        "An idempotency key. If a job with this key is waiting, running or in the history, its "
+        "id is returned and no job is added.",
+    ),
+    "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
+    "id": _key(schema.JOB_ID, f"{schema.JOB_ID['description']} Default: a new UUIDv7."),
+}
+_JOB = _component(
+    "Job",
+    Object(
+        ["task"],
+        task=Field(schema.TASK),
+        partition_key=_key(schema.PARTITION_KEY),
+        **{name: _ITEM_FIELDS[name] for name in ITEM_KEYS},
+    ),
+)
+# Both keys may be present as long as one of them is null.
+REQUEST_SCHEMAS["Job"]["not"] = {
+    "required": ["delay", "scheduled_at"],
+    "properties": {"delay": {"type": "number"}, "scheduled_at": {"type": ["string", "number"]}},
+}
+_JOBS = _component("Jobs", Object(["jobs"], jobs=array(_JOB, 1, BATCH, "The jobs to enqueue.")))
+PUBLISH = fields.one_of(
+    _JOB, _JOBS, select=lambda body: _JOB if body.get("jobs") is None else _JOBS
+)
+
+# Leases.
+
+TOKEN = text(
+    "An opaque value that identifies one lease. Send it back unchanged.", 1, MAX_TOKEN_LENGTH
+)
+_RUNTIME = seconds("Seconds that the job has run. Default: the time since it was leased.")
+_DELAY = seconds("Seconds until a retried or snoozed job is ready. Default: 0.")
+_VISIBILITY_TIMEOUT = seconds(
+    "Seconds until the lease expires. Default: the queue's LEASE_SECONDS.",
+    transport.MIN_LEASE_SECONDS,
+    transport.MAX_LEASE_SECONDS,
+)
+_LEASE = {"id": _key(schema.JOB_ID, clean=values.check_job_id), "token": TOKEN, "runtime": _RUNTIME}
+_ERROR = {
+    "reason": text(f"Why the job did not complete. Truncated to {MAX_REASON:,} characters."),
+    "error_class": text(
+        f"The exception's class name. Truncated to {MAX_ERROR_CLASS:,} characters."
+    ),
+    "traceback": text(f"The traceback. Truncated to {MAX_TRACEBACK:,} characters."),
+}
+_EFFECTS = {
+    "ack": "Mark the job as completed.",
+    "fail": "Mark the job as failed.",
+    "retry": "Run the job again after the delay. This counts as a retry.",
+    "snooze": "Run the job again after the delay. This does not count as a retry.",
+    "release": "Make the job ready again now. This does not count as a retry.",
+    "renew": "Extend the lease.",
+}
+_KINDS = [kind.value for kind in limits.OutcomeKind]
+_KIND = choice(_KINDS, " ".join(f"{kind}: {_EFFECTS[kind]}" for kind in _KINDS))
+_OUTCOME = _component(
+    "Outcome", Object(["kind", "id", "token"], kind=_KIND, **_LEASE, delay=_DELAY, **_ERROR)
+)
+
+ACK = Object(["token"], token=TOKEN, runtime=_RUNTIME)
+FAIL = _component("Fail", Object(["id", "token"], **_LEASE, **_ERROR))
+CLAIM = _component(
+    "Claim",
+    Object(
+        ["worker_id"],
+        worker_id=_worker_id("A name for the worker, shown in the admin and the history."),
+        limit=integer(
+            1,
+            transport.MAX_CLAIMED,
+            f"The maximum number of jobs. The server caps it at {transport.MAX_CLAIMED_BYTES:,} "
+            "divided by MAX_PAYLOAD_BYTES. Default: 1.",
+        ),
+        visibility_timeout=_VISIBILITY_TIMEOUT,
+        wait=seconds(
+            "Seconds to wait for a job if none is available (long polling). VTRR['LONG_POLLS'] "
+            "limits how many requests can wait. Default: 0.",
+            maximum=transport.MAX_WAIT,
+        ),
+    ),
+)
+FINISH = _component(
+    "Finish",
+    Object(
+        ["outcomes"],
+        outcomes=array(_OUTCOME, 0, transport.MAX_OUTCOMES, "The outcome of each job."),
+        claim=Field(
+            CLAIM.schema, CLAIM.clean, "Also lease more jobs. Default: no jobs are leased."
+        ),
+    ),
+)
+RENEW = _component(
+    "Renew",
+    Object(
+        ["leases"],
+        worker_id=_worker_id("The worker that holds the leases. It is recorded as active."),
+        leases=array(
+            Object(["id", "token"], **_LEASE), 1, transport.MAX_RENEWALS, "The leases to renew."
+        ),
+        visibility_timeout=_VISIBILITY_TIMEOUT,
+    ),
+)
+
+
+def _action(name: str, **extra: Field) -> Field:
+    action = Field({"const": name}, description=_EFFECTS[name])
+    return Object(["action", "token"], token=TOKEN, action=action, runtime=_RUNTIME, **extra)
+
+
+def _select_action(body: dict[str, Any]) -> Field:
+    return _ACTIONS[choice(_ACTIONS).clean(body.get("action"), "action")]
+
+
+_ACTIONS = {
+    "snooze": _action("snooze", delay=_DELAY, reason=_ERROR["reason"]),
+    "retry": _action("retry", delay=_DELAY, reason=_ERROR["reason"]),
+    "renew": _action("renew", visibility_timeout=_VISIBILITY_TIMEOUT),
+    "release": _action("release"),
+}
+CHANGE = _component("Change", fields.one_of(*_ACTIONS.values(), select=_select_action))
+
+# Managing and inspecting queues.
+
+_clean_tenant = partial(values.check_partition_key, required=False)
+_TENANT = _key(schema.PARTITION_KEY, "The tenant's key. Default: the whole queue.", _clean_tenant)
+PARTITION = _component("Partition", Object(partition_key=_TENANT))
+PARTITIONS = Object(
+    partition_key=Field(
+        schema.PARTITION_KEY, _clean_tenant, "Return only this tenant. Default: all tenants."
+    ),
+    limit=integer(1, 1000, "The maximum number of tenants.", default=100),
+)
+QUEUES = Object(
+    include=choice(
+        ["counts"],
+        "Without this, the standalone server returns only a list of names.",
+        type="string",
+    )
+)
+
+_LOOKUP_ID = _key(
+    schema.JOB_ID | {"pattern": rf"^\s*[!-~]{{1,{limits.MAX_ID_LENGTH}}}\s*$"},
+    clean=values.check_lookup_id,
+)
+_BY_IDS = Object(
+    ["ids"],
+    ids=array(
+        _LOOKUP_ID,
+        1,
+        MAX_REQUEUED,
+        "The jobs to requeue. Ids that are not failed jobs are ignored.",
+    ),
+    limit=Field({"type": "null"}, description="Cannot be combined with ids."),
+)
+_OLDEST = Object(
+    ["limit"],
+    ids=Field({"type": "null"}, description="Cannot be combined with limit."),
+    limit=integer(1, MAX_REQUEUED, "Requeue up to this many failed jobs, oldest first."),
+)
+
+
+def _select_requeue(body: dict[str, Any]) -> Field:
+    _BY_IDS.check_keys(body, "")
+    if (body.get("ids") is None) == (body.get("limit") is None):
+        raise ValidationError("ids", "Specify exactly one of ids and limit.")
+    return _OLDEST if body.get("ids") is None else _BY_IDS
+
+
+REQUEUE = _component("Requeue", fields.one_of(_BY_IDS, _OLDEST, select=_select_requeue))

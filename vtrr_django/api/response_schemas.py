@@ -1,24 +1,20 @@
-"""What the API gives."""
+"""The schemas of responses, for the OpenAPI document."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from vtrr_django.api.request_schemas import TOKEN
 from vtrr_django.api.schema import (
-    COUNT,
-    FLAG,
     JOB_ID,
-    MOMENT,
     MSG_ID,
     PARTITION_KEY,
     QUEUE_NAME,
     TASK,
-    TOKEN,
     Schema,
-    about,
+    doc,
     nullable,
     ref,
-    told,
 )
 from vtrr_django.health import STATUSES
 from vtrr_django.queues.overview import COUNTED
@@ -29,56 +25,59 @@ RETRY_AFTER: Final = (
 )
 
 _NUMBER: Final[Schema] = {"type": "number"}
-
-_STATUS: Final[Schema] = about({"enum": list(STATUSES)}, "The worst status of any finding.")
+_COUNT: Final[Schema] = {"type": "integer", "minimum": 0}
+_BOOLEAN: Final[Schema] = {"type": "boolean"}
+_TIME: Final[Schema] = {"type": "string", "format": "date-time"}
+_STATUS: Final[Schema] = doc({"enum": list(STATUSES)}, "The worst status of any finding.")
 
 _FINDINGS: Final[Schema] = {"type": "array", "items": ref("Finding")}
 _TEXT: Final[Schema] = {"type": "string"}
-_ENGINE: Final = about(_TEXT, "The queue's ENGINE setting.")
-_PAUSED: Final = about(FLAG, "Whether the queue is paused.")
-_READY: Final = about(COUNT, "The number of ready jobs.")
-_SCHEDULED: Final = about(COUNT, "The number of jobs scheduled to run later.")
-_RUNNING: Final = about(COUNT, "The number of running jobs.")
-_TENANTS: Final = about(COUNT, "The number of tenants with ready jobs.")
-_RETRIES: Final = about(COUNT, "How many times the job has been retried.")
-_OLDEST_WAIT: Final = about(_NUMBER, "Age of the oldest ready job in seconds, or 0.")
-_OLDEST_AT: Final = about(nullable(MOMENT), "When the oldest ready job became ready, if any.")
-_DONE_EACH: Final = about(
-    {"type": "array", "items": FLAG},
+_ENGINE: Final = doc(_TEXT, "The queue's ENGINE setting.")
+_PAUSED: Final = doc(_BOOLEAN, "Whether the queue is paused.")
+_READY: Final = doc(_COUNT, "The number of ready jobs.")
+_SCHEDULED: Final = doc(_COUNT, "The number of jobs scheduled to run later.")
+_RUNNING: Final = doc(_COUNT, "The number of running jobs.")
+_TENANTS: Final = doc(_COUNT, "The number of tenants with ready jobs.")
+_RETRIES: Final = doc(_COUNT, "How many times the job has been retried.")
+_OLDEST_WAIT: Final = doc(_NUMBER, "Age of the oldest ready job in seconds, or 0.")
+_OLDEST_AT: Final = doc(nullable(_TIME), "When the oldest ready job became ready, if any.")
+_DONE_EACH: Final = doc(
+    {"type": "array", "items": _BOOLEAN},
     "One result per item, in request order. False means that you no longer hold that lease.",
 )
 
 
+def _object(**properties: Schema) -> Schema:
+    return {"type": "object", "required": list(properties), "properties": properties}
+
+
 def _list_of(name: str, description: str) -> Schema:
-    return about({"type": "array", "items": ref(name)}, description)
+    return doc({"type": "array", "items": ref(name)}, description)
 
 
-def _ended(**more: Schema) -> Schema:
-    return told(
+def _finished_job(**extra: Schema) -> Schema:
+    return _object(
         id=JOB_ID,
-        task_name=about(_TEXT, TASK["description"]),
+        task_name=doc(_TEXT, TASK["description"]),
         partition_key=PARTITION_KEY,
-        worker_id=about(_TEXT, "The worker that last ran the job."),
+        worker_id=doc(_TEXT, "The worker that last ran the job."),
         delivery_count=_RETRIES,
-        **more,
+        **extra,
     )
 
 
-def _handed_out(**more: Schema) -> Schema:
-    described = told(**more, jobs=_list_of("LeasedJob", "The leased jobs, if any."))
-    described["properties"]["retry_after"] = COUNT | {"description": RETRY_AFTER}
-    return described
+def _claim_result(**extra: Schema) -> Schema:
+    schema = _object(**extra, jobs=_list_of("LeasedJob", "The leased jobs, if any."))
+    schema["properties"]["retry_after"] = _COUNT | {"description": RETRY_AFTER}
+    return schema
 
 
-GIVEN: Final[dict[str, Schema]] = {
+RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
     "Error": {
         "type": "object",
         "required": ["error"],
         "properties": {
-            "error": {
-                "type": "string",
-                "description": "A description of the problem. The wording may change.",
-            },
+            "error": doc(_TEXT, "A description of the problem. The wording may change."),
             "path": {"type": "string", "description": "The invalid field, such as jobs[3].weight."},
             "done": {
                 "anyOf": [{"const": False}, {"type": "integer", "minimum": 1}],
@@ -90,132 +89,121 @@ GIVEN: Final[dict[str, Schema]] = {
             },
         },
     },
-    "Ids": told(
-        ids=about(
+    "Ids": _object(
+        ids=doc(
             {"type": "array", "items": JOB_ID},
             "The ids of the enqueued jobs in request order, or the ids of the requeued jobs.",
         )
     ),
-    "Done": told(done=about({"const": True}, "The request succeeded.")),
-    "DoneEach": told(done=_DONE_EACH),
-    "LeasedJob": told(
+    "Done": _object(done=doc({"const": True}, "The request succeeded.")),
+    "DoneEach": _object(done=_DONE_EACH),
+    "LeasedJob": _object(
         id=JOB_ID,
         queue=QUEUE_NAME,
         task=TASK,
-        args=about({"type": "array"}, "Positional arguments."),
-        kwargs=about({"type": "object"}, "Keyword arguments, or the message's fields."),
+        args=doc({"type": "array"}, "Positional arguments."),
+        kwargs=doc({"type": "object"}, "Keyword arguments, or the message's fields."),
         partition_key=PARTITION_KEY,
-        weight=about(COUNT, "The job's cost, charged against its tenant's share."),
-        priority=about({"type": "integer"}, "Higher priorities run first within a tenant."),
-        token=TOKEN,
+        weight=doc(_COUNT, "The job's cost, charged against its tenant's share."),
+        priority=doc({"type": "integer"}, "Higher priorities run first within a tenant."),
+        token=TOKEN.schema,
         delivery_count=_RETRIES,
-        timeouts=about(COUNT, "How many of the job's leases have expired."),
-        parent_id=about(nullable(JOB_ID), "The id of the job that created this one."),
-        msg_id=about(nullable(MSG_ID), "The job's idempotency key."),
-        enqueued_at=about(MOMENT, "When the job was enqueued."),
-        lease_expires_at=about(MOMENT, "When the lease expires unless it is renewed."),
-        ready_at=about(nullable(MOMENT), "When the job became ready, if known."),
+        timeouts=doc(_COUNT, "How many of the job's leases have expired."),
+        parent_id=doc(nullable(JOB_ID), "The id of the job that created this one."),
+        msg_id=doc(nullable(MSG_ID), "The job's idempotency key."),
+        enqueued_at=doc(_TIME, "When the job was enqueued."),
+        lease_expires_at=doc(_TIME, "When the lease expires unless it is renewed."),
+        ready_at=doc(nullable(_TIME), "When the job became ready, if known."),
     ),
-    "Claimed": _handed_out(),
-    "Finished": _handed_out(done=_DONE_EACH),
-    "Queue": told(
+    "Claimed": _claim_result(),
+    "Finished": _claim_result(done=_DONE_EACH),
+    "Queue": _object(
         queue=QUEUE_NAME,
         engine=_ENGINE,
-        celery_queue=about(nullable(_TEXT), "The queue's CELERY_QUEUE setting."),
+        celery_queue=doc(nullable(_TEXT), "The queue's CELERY_QUEUE setting."),
         paused=nullable(_PAUSED),
         ready=nullable(_READY),
         claimed=nullable(_RUNNING),
         scheduled=nullable(_SCHEDULED),
         partitions_waiting=nullable(_TENANTS),
         oldest_wait_seconds=nullable(_OLDEST_WAIT),
-        failed=about(nullable(COUNT), f"Failed jobs in the history, up to {COUNTED + 1:,}."),
-        completed=about(nullable(COUNT), f"Completed jobs in the history, up to {COUNTED + 1:,}."),
-        workers=nullable(COUNT | {"description": "Workers seen in the last minute."}),
-        trouble=nullable(
-            {
-                "type": "string",
-                "description": (
-                    "The error if the queue or its history is unavailable. The affected fields are "
-                    "then null."
-                ),
-            }
+        failed=doc(nullable(_COUNT), f"Failed jobs in the history, up to {COUNTED + 1:,}."),
+        completed=doc(nullable(_COUNT), f"Completed jobs in the history, up to {COUNTED + 1:,}."),
+        workers=nullable(_COUNT | {"description": "Workers seen in the last minute."}),
+        trouble=doc(
+            nullable(_TEXT),
+            "The error if the queue or its history is unavailable. The affected fields are then "
+            "null.",
         ),
     ),
-    "Queues": told(queues=_list_of("Queue", "All configured queues.")),
-    "Stats": told(
+    "Queues": _object(queues=_list_of("Queue", "All configured queues.")),
+    "Stats": _object(
         queue=QUEUE_NAME,
         engine=_ENGINE,
         paused=_PAUSED,
         ready=_READY,
         claimed=_RUNNING,
         scheduled=_SCHEDULED,
-        failed=about(COUNT, "The number of failed jobs in the history."),
-        completed=about(COUNT, "The number of completed jobs in the history."),
+        failed=doc(_COUNT, "The number of failed jobs in the history."),
+        completed=doc(_COUNT, "The number of completed jobs in the history."),
         partitions_waiting=_TENANTS,
         oldest_ready_at=_OLDEST_AT,
         oldest_wait_seconds=_OLDEST_WAIT,
         recent_failures=_list_of("Failure", "The 20 most recently failed jobs."),
         recent_runs=_list_of("Run", "The 20 most recently completed jobs."),
     ),
-    "Failure": _ended(
-        failed_at=about(MOMENT, "When the job failed."),
-        reason=about(
-            _TEXT, "Why the job failed. Staff need the see_payloads permission to see it."
-        ),
+    "Failure": _finished_job(
+        failed_at=doc(_TIME, "When the job failed."),
+        reason=doc(_TEXT, "Why the job failed. Staff need the see_payloads permission to see it."),
     ),
-    "Run": _ended(
-        completed_at=about(MOMENT, "When the job completed."),
-        runtime=about(nullable(_NUMBER), "The run time in seconds, if known."),
+    "Run": _finished_job(
+        completed_at=doc(_TIME, "When the job completed."),
+        runtime=doc(nullable(_NUMBER), "The run time in seconds, if known."),
     ),
-    "PartitionStats": told(
+    "PartitionStats": _object(
         partition_key=PARTITION_KEY,
         ready=_READY,
         scheduled=_SCHEDULED,
         leased=_RUNNING,
-        share=about(_NUMBER, "The tenant's share, relative to other tenants."),
-        limit=about(nullable(COUNT), "The tenant's concurrency limit, or null if it has none."),
-        paused=about(FLAG, "Whether the tenant is paused."),
+        share=doc(_NUMBER, "The tenant's share, relative to other tenants."),
+        limit=doc(nullable(_COUNT), "The tenant's concurrency limit, or null if it has none."),
+        paused=doc(_BOOLEAN, "Whether the tenant is paused."),
         oldest_ready_at=_OLDEST_AT,
-        virtual_time=about(_NUMBER, "The tenant's position in the fair order. The lowest is next."),
-        lag=about(_NUMBER, "How far the tenant's virtual time is ahead of the queue's."),
-        candidate=about(FLAG, "Whether the scheduler considers the tenant for the next lease."),
+        virtual_time=doc(_NUMBER, "The tenant's position in the fair order. The lowest is next."),
+        lag=doc(_NUMBER, "How far the tenant's virtual time is ahead of the queue's."),
+        candidate=doc(_BOOLEAN, "Whether the scheduler considers the tenant for the next lease."),
     ),
-    "Partitions": told(partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")),
-    "Minute": told(
-        at=about(MOMENT, "The start of the minute."),
-        leases=about(COUNT, "Leases granted in this minute."),
-        completed=about(COUNT, "Jobs that completed in this minute."),
-        failed=about(COUNT, "Jobs that failed in this minute."),
-        ready=about(nullable(COUNT), "Ready jobs, or null if no sample was recorded."),
-        leased=about(nullable(COUNT), "Running jobs, or null if no sample was recorded."),
-        scheduled=about(nullable(COUNT), "Scheduled jobs, or null if no sample was recorded."),
-        oldest_wait=about(
-            nullable(_NUMBER), "Age of the oldest ready job in seconds, if recorded."
-        ),
-        waiting=about(
-            {"type": "object", "additionalProperties": COUNT},
+    "Partitions": _object(partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")),
+    "Minute": _object(
+        at=doc(_TIME, "The start of the minute."),
+        leases=doc(_COUNT, "Leases granted in this minute."),
+        completed=doc(_COUNT, "Jobs that completed in this minute."),
+        failed=doc(_COUNT, "Jobs that failed in this minute."),
+        ready=doc(nullable(_COUNT), "Ready jobs, or null if no sample was recorded."),
+        leased=doc(nullable(_COUNT), "Running jobs, or null if no sample was recorded."),
+        scheduled=doc(nullable(_COUNT), "Scheduled jobs, or null if no sample was recorded."),
+        oldest_wait=doc(nullable(_NUMBER), "Age of the oldest ready job in seconds, if recorded."),
+        waiting=doc(
+            {"type": "object", "additionalProperties": _COUNT},
             "Ready jobs by tenant key, for the 10 tenants with the largest backlogs.",
         ),
     ),
-    "Minutes": told(minutes=_list_of("Minute", "Each minute of the last hour, oldest first.")),
-    "Finding": told(
-        id={
-            "type": "string",
-            "description": (
-                "The check: store, database, workers, backlog, age, reclaim, outbox, beat or "
-                "settings."
-            ),
-        },
-        status=about(_STATUS, "The result of the check."),
-        sentence=about(_TEXT, "A description of the result. The wording may change."),
+    "Minutes": _object(minutes=_list_of("Minute", "Each minute of the last hour, oldest first.")),
+    "Finding": _object(
+        id=doc(
+            _TEXT,
+            "The check: store, database, workers, backlog, age, reclaim, outbox, beat or settings.",
+        ),
+        status=doc(_STATUS, "The result of the check."),
+        sentence=doc(_TEXT, "A description of the result. The wording may change."),
         facts={
             "type": "object",
             "description": "The values behind the finding. Durations are in seconds.",
             "additionalProperties": {"type": ["string", "number", "boolean", "null"]},
         },
     ),
-    "QueueHealth": told(
-        queue=QUEUE_NAME, status=_STATUS, findings=about(_FINDINGS, "One finding per check.")
+    "QueueHealth": _object(
+        queue=QUEUE_NAME, status=_STATUS, findings=doc(_FINDINGS, "One finding per check.")
     ),
     "Health": {
         "type": "object",
@@ -223,7 +211,7 @@ GIVEN: Final[dict[str, Schema]] = {
         "required": ["status"],
         "properties": {
             "status": _STATUS,
-            "findings": about(_FINDINGS, "Findings that affect all queues."),
+            "findings": doc(_FINDINGS, "Findings that affect all queues."),
             "queues": _list_of("QueueHealth", "The health of each queue."),
         },
     },

@@ -1,4 +1,4 @@
-"""What the API answers: JSON, whether it did as it was told or not."""
+"""JSON responses, and the exception that produces an error response."""
 
 from __future__ import annotations
 
@@ -14,58 +14,42 @@ from vtrr_django.domain.transport import time_to_text
 JSON: Final = "application/json"
 
 
-class Refused(Exception):
-    """A request is answered with an error.
-
-    Args:
-        status: from 400 on.
-        message: a sentence for whoever wrote the client.
-        path: the field to blame; "": none.
-        headers: of the answer.
-        more: further keys of the answer.
-    """
+class ApiError(Exception):
+    """An error to send to the client. ``extra`` adds keys to the body, such as ``path``."""
 
     def __init__(
-        self,
-        status: int,
-        message: str,
-        *,
-        path: str = "",
-        headers: Mapping[str, str] | None = None,
-        more: Mapping[str, Any] | None = None,
+        self, status: int, message: str, *, headers: Mapping[str, str] | None = None, **extra: Any
     ) -> None:
-        self.status = status
-        self.message = message
-        self.path = path
-        self.headers = headers or {}
-        self.more = more or {}
         super().__init__(message)
+        self.status = status
+        self.headers = headers or {}
+        self.body = {"error": message, **extra}
 
-    def answer(self) -> HttpResponse:
-        """Return it as what the client gets."""
-        told = {"error": self.message, **self.more}
-        if self.path:
-            told["path"] = self.path
-        response = answer(told, self.status)
+    def response(self) -> HttpResponse:
+        response = json_response(self.body, self.status)
         for name, value in self.headers.items():
             response[name] = value
         if self.status == 503:
-            # Said already, and Django would mail it to ADMINS, for each request of an outage.
+            response["Retry-After"] = "1"
+            # Django would otherwise email ADMINS about every request during an outage.
             response._has_been_logged = True  # type: ignore[attr-defined]
         return response
 
-
-def answer(body: Mapping[str, Any] | list[Any], status: int = 200) -> HttpResponse:
-    """Return a response; moments in it become RFC 3339 in UTC."""
-    # ASCII only: what was stored by others may hold a lone surrogate, which UTF-8 cannot.
-    text = json.dumps(body, allow_nan=False, separators=(",", ":"), default=_told)
-    response = HttpResponse(text, content_type=JSON, status=status)
-    response["Content-Length"] = str(len(response.content))
-    response["X-Content-Type-Options"] = "nosniff"
-    return response
+    answer = response  # transitional
 
 
-def _told(value: object) -> Any:
+Refused = ApiError  # transitional
+
+
+def json_response(body: Mapping[str, Any] | list[Any], status: int = 200) -> HttpResponse:
+    """Return a JSON response. Datetimes are formatted as RFC 3339 in UTC."""
+    # The output is ASCII, because stored data may contain lone surrogates that UTF-8 can't encode.
+    text = json.dumps(body, allow_nan=False, separators=(",", ":"), default=_encode_datetime)
+    headers = {"Content-Length": str(len(text)), "X-Content-Type-Options": "nosniff"}
+    return HttpResponse(text, content_type=JSON, status=status, headers=headers)
+
+
+def _encode_datetime(value: object) -> Any:
     if isinstance(value, datetime):
         return time_to_text(value)
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable.")

@@ -1,7 +1,4 @@
-"""What ``vtrr_serve`` runs: gunicorn, with threads, serving the API and nothing else.
-
-This module and ``threads`` import gunicorn; they are imported where the server starts.
-"""
+"""The gunicorn application that ``vtrr_serve`` runs."""
 
 from __future__ import annotations
 
@@ -22,15 +19,13 @@ from gunicorn.app.base import BaseApplication
 from gunicorn.arbiter import Arbiter
 
 from vtrr_django.api import maintenance, polling
-from vtrr_django.api.threads import ENDING, ThreadedWorker
+from vtrr_django.api.threads import STOP_SIGNALS, BufferingWorker
 from vtrr_django.connections import PersistentConnections
 
-GRACE: Final = 30
-"""Seconds that requests have to end once the server is to stop."""
+GRACEFUL_TIMEOUT: Final = 30
 
-_PORT_PATIENCE, _PORT_PAUSE = 3.0, 0.1
-"""Seconds that is waited for a port that is taken, and between two tries: the processes of a server
-that was killed take a second to see that it is gone."""
+BIND_TIMEOUT: Final = 3.0
+"""Seconds to wait for a port in use. The workers of a killed server take a second to release it."""
 
 _MIDDLEWARE: Final = {
     "django.contrib.auth.middleware.AuthenticationMiddleware",
@@ -38,159 +33,114 @@ _MIDDLEWARE: Final = {
 }
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class ServerOptions:
-    """How to serve.
-
-    Attributes:
-        host: name or address to listen on.
-        port: 0: one that is free.
-        workers: processes.
-        threads: requests each of them serves at once.
-        verbose: whether requests are logged.
-        announce: is called with the server's address once it answers.
-    """
+@dataclass(kw_only=True)
+class ApiServer(BaseApplication):  # type: ignore[misc]
+    """Serves only the API. ``on_ready`` gets the server's URL once it accepts requests."""
 
     host: str
     port: int
     workers: int
     threads: int
     verbose: bool
-    announce: Callable[[str], None]
+    on_ready: Callable[[str], None]
 
-
-def serve(serving: ServerOptions) -> None:
-    """Serve until SIGTERM or SIGINT; then the process ends.
-
-    Raises:
-        OSError, UnicodeError: the address is not to be had, or is none.
-        SystemExit: it has ended.
-    """
-    _try(serving.host, serving.port)  # gunicorn would try for long, and say less
-    connections.close_all()  # the processes that are forked have their own
-    _Server(serving).run()
-
-
-def _try(host: str, port: int) -> None:
-    kind = socket.AF_INET6 if ":" in host else socket.AF_INET
-    found = socket.getaddrinfo(host, port, kind, socket.SOCK_STREAM)
-    ends = time.monotonic() + _PORT_PATIENCE
-    while True:
-        try:
-            _bind(kind, found[0][4])
-        except OSError as error:
-            if error.errno != errno.EADDRINUSE or time.monotonic() >= ends:
-                raise
-            time.sleep(_PORT_PAUSE)
-        else:
-            return
-
-
-def _bind(kind: socket.AddressFamily, address: Any) -> None:
-    with socket.socket(kind, socket.SOCK_STREAM) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        probe.bind(address)
-
-
-def make_handler() -> WSGIHandler:
-    """Return Django's handler for the API alone, whatever else the project serves.
-
-    Of the project's middleware it has sessions and authentication, for signed-in staff.
-    """
-    settings.ROOT_URLCONF = "vtrr_django.api.site"
-    settings.MIDDLEWARE = [path for path in settings.MIDDLEWARE if _is_wanted(path)]
-    return WSGIHandler()
-
-
-def _is_wanted(path: str) -> bool:
-    try:
-        found = import_string(path)
-    except ImportError:
-        return False
-    # By name: a project without these apps must not import what belongs to them.
-    bases = found.__mro__ if isinstance(found, type) else ()
-    return any(f"{one.__module__}.{one.__qualname__}" in _MIDDLEWARE for one in bases)
-
-
-class _Server(BaseApplication):  # type: ignore[misc]
-    """gunicorn's configuration, and what starts it."""
-
-    def __init__(self, serving: ServerOptions) -> None:
-        self.serving = serving
-        self._kept = PersistentConnections()
+    def __post_init__(self) -> None:
+        self._connections = PersistentConnections()
         super().__init__()
 
+    def run(self) -> None:
+        """Serve until SIGTERM or SIGINT. An unusable address raises OSError or UnicodeError."""
+        _wait_for_port(self.host, self.port)
+        connections.close_all()  # Forked workers must not share connections.
+        _Arbiter(self).run()
+
     def load_config(self) -> None:
-        serving = self.serving
-        host = f"[{serving.host}]" if ":" in serving.host else serving.host
-        wanted = {
-            "bind": f"{host}:{serving.port}",
-            "workers": serving.workers,
-            "threads": serving.threads,
-            "worker_class": ThreadedWorker,
+        config = {
+            "bind": _netloc(self.host, self.port),
+            "workers": self.workers,
+            "threads": self.threads,
+            "worker_class": BufferingWorker,
             "proc_name": "vtrr_serve",
-            # Of the worker's main loop, which serves no request: a long poll does not count.
-            "timeout": 60,
-            "graceful_timeout": GRACE,
-            # Workers that poll keep their connection; an idle one occupies no thread.
-            "keepalive": 30,
+            "timeout": 60,  # This applies to the main loop, so long polls don't count.
+            "graceful_timeout": GRACEFUL_TIMEOUT,
+            "keepalive": 30,  # Idle connections don't occupy a thread.
             "limit_request_line": 8190,
             "limit_request_fields": 64,
             "limit_request_field_size": 8190,
-            # By a proxy on this machine. PATH_INFO, the other default, nobody needs.
-            "forwarder_headers": "SCRIPT_NAME",
-            "loglevel": "info" if serving.verbose else "warning",
-            "accesslog": "-" if serving.verbose else None,
+            "forwarder_headers": "SCRIPT_NAME",  # The default also lets proxies set PATH_INFO.
+            "loglevel": "info" if self.verbose else "warning",
+            "accesslog": "-" if self.verbose else None,
             "control_socket_disable": True,
-            "post_worker_init": self._begin,
-            "worker_exit": self._end,
+            "post_worker_init": self._on_worker_init,
+            "worker_exit": self._on_worker_exit,
         }
-        for name, value in wanted.items():
-            if name in self.cfg.settings:  # not every release has them all
+        for name, value in config.items():
+            if name in self.cfg.settings:  # Older gunicorn versions lack some settings.
                 self.cfg.set(name, value)
 
     def load(self) -> WSGIHandler:
-        return make_handler()
+        """Replace the project's URLs, and keep only the middleware that staff sessions need."""
+        settings.ROOT_URLCONF = "vtrr_django.api.server_urls"
+        settings.MIDDLEWARE = [path for path in settings.MIDDLEWARE if _is_auth_middleware(path)]
+        return WSGIHandler()
 
-    def run(self) -> None:
-        _Arbiter(self).run()
-
-    def _begin(self, worker: ThreadedWorker) -> None:
-        polling.limit_waits(self.serving.threads)
-        self._kept.begin()
+    def _on_worker_init(self, worker: BufferingWorker) -> None:
+        polling.waits.threads = self.threads
+        self._connections.begin()
         if worker.age == 1:
-            self.serving.announce(_address(worker.sockets[0].getsockname()))
+            host, port = worker.sockets[0].getsockname()[:2]
+            self.on_ready(f"http://{_netloc(host, port)}")
 
-    def _end(self, arbiter: Any, worker: ThreadedWorker) -> None:
-        if worker.pid == os.getpid():  # the arbiter says it too, of one that is gone
+    def _on_worker_exit(self, arbiter: Any, worker: BufferingWorker) -> None:
+        if worker.pid == os.getpid():  # The arbiter also calls this hook for dead workers.
             maintenance.close()
             if worker.tpool is not None:
                 # Python waits for these threads anyway, but would leave their connections open.
                 worker.tpool.shutdown(wait=True)
-            self._kept.close()
+            self._connections.close()
             connections.close_all()
 
 
-def _address(name: Any) -> str:
-    host, port = name[:2]
-    return f"http://{f'[{host}]' if ':' in host else host}:{port}"
+def _netloc(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _wait_for_port(host: str, port: int) -> None:
+    """Check that the address can be bound. gunicorn would retry longer and report less."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    address = socket.getaddrinfo(host, port, family, socket.SOCK_STREAM)[0][4]
+    deadline = time.monotonic() + BIND_TIMEOUT
+    while True:
+        try:
+            with socket.socket(family, socket.SOCK_STREAM) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind(address)
+            return
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE or time.monotonic() >= deadline:
+                raise
+            time.sleep(0.1)
+
+
+def _is_auth_middleware(path: str) -> bool:
+    try:
+        middleware = import_string(path)
+    except ImportError:
+        return False
+    # Compare names, because these classes can't be imported unless their apps are installed.
+    bases = getattr(middleware, "__mro__", ())
+    return any(f"{base.__module__}.{base.__qualname__}" in _MIDDLEWARE for base in bases)
 
 
 class _Arbiter(Arbiter):  # type: ignore[misc]
-    """The process that keeps the workers alive."""
-
     def spawn_worker(self) -> Any:
-        """Fork a worker that misses no signal.
-
-        Until it has its own handlers it would take one for the arbiter's, and forget it: told to
-        end, it would serve on until it is killed. So signals wait until the worker takes them.
-        """
-        signal.pthread_sigmask(signal.SIG_BLOCK, ENDING)
+        """Block stop signals until the worker has its own handlers, or it would miss them."""
+        signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
         try:
             return super().spawn_worker()
         finally:
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
 
     def handle_int(self) -> None:
-        """End as on SIGTERM: requests finish. A second Ctrl-C does not wait for them."""
+        """Stop gracefully, as on SIGTERM. A second Ctrl-C stops immediately."""
         self.handle_term()

@@ -1,8 +1,7 @@
-"""Tokens as clients hold them: they also say when the lease began, and of which partition.
+"""The lease tokens that clients get. They add the claim time and tenant to the engine's token.
 
-The end of a lease may reach another process than the one that gave it out. What the token says
-lets it be counted as that tenant's, with its run time. It is only believed for that: the lease
-itself is compared in the store.
+One server process may grant a lease and another may end it. The extra values let the second process
+record the tenant's statistics. They aren't trusted for anything else.
 """
 
 from __future__ import annotations
@@ -18,43 +17,39 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ValidationError
 
-LONGEST: Final = 2048
-"""Characters: 255 of a partition key are at most 1,360 of base64."""
+MAX_TOKEN_LENGTH: Final = 2048
+"""A tenant key of 255 characters takes up to 1,360 characters in Base64."""
 
 _TOKEN = re.compile(r"([!-~]{1,256})~([0-9]{1,15})~([A-Za-z0-9_-]{0,1360})")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class WireToken:
-    """What a client's token says.
-
-    Attributes:
-        token: the store's.
-        claimed_at: seconds since the epoch.
-        partition_key: of the job.
-    """
+class ClientToken:
+    """A decoded token. ``token`` is the engine's token, and ``claimed_at`` is Unix time."""
 
     token: str
     claimed_at: float
     partition_key: str
 
 
-def to_wire(job: LeasedJob, now: float | None = None) -> str:
-    """Return the token that a client gets for a job leased now."""
-    at = round((time.time() if now is None else now) * 1000)
+def encode_token(job: LeasedJob, now: float | None = None) -> str:
+    """Return the client's token for a job that was just leased."""
+    milliseconds = round((time.time() if now is None else now) * 1000)
     key = base64.urlsafe_b64encode(job.partition_key.encode()).decode().rstrip("=")
-    return f"{job.token}~{at}~{key}"
+    return f"{job.token}~{milliseconds}~{key}"
 
 
-def from_wire(text: str) -> WireToken | None:
-    """Undo :func:`to_wire`; None: it cannot have come from there."""
-    match = _TOKEN.fullmatch(text) if len(text) <= LONGEST else None
+def decode_token(text: str) -> ClientToken | None:
+    """Decode a client's token, or return None if it is malformed."""
+    match = _TOKEN.fullmatch(text) if len(text) <= MAX_TOKEN_LENGTH else None
     if match is None:
         return None
-    token, at, key = match.groups()
+    token, milliseconds, key = match.groups()
     try:
         partition_key = base64.urlsafe_b64decode(key + "=" * (-len(key) % 4)).decode()
         check_partition_key(partition_key, "token", required=False)
     except (binascii.Error, UnicodeDecodeError, ValidationError):
         return None
-    return WireToken(token=token, claimed_at=int(at) / 1000, partition_key=partition_key)
+    return ClientToken(
+        token=token, claimed_at=int(milliseconds) / 1000, partition_key=partition_key
+    )

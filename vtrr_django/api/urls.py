@@ -8,15 +8,15 @@ from django.urls import URLPattern, path, register_converter
 from django.urls.converters import PathConverter
 
 from vtrr_django.api.dashboard import dashboard
-from vtrr_django.api.endpoint import view
-from vtrr_django.api.openapi import openapi
-from vtrr_django.api.operations import OPERATIONS, Operation
+from vtrr_django.api.endpoint import Endpoint, as_view
+from vtrr_django.api.openapi import document
+from vtrr_django.api.operations import ENDPOINTS
 
 app_name = "vtrr_api"
 
 
 class AnyConverter(PathConverter):
-    """The rest of a path, whatever it holds: an id may have a slash, and a refused one more."""
+    """Match the rest of a path. Job ids can contain slashes, and invalid ids must get a 400."""
 
     regex = "(?s:.+)"
 
@@ -24,20 +24,22 @@ class AnyConverter(PathConverter):
 register_converter(AnyConverter, "vtrr_any")
 
 
-def _routes() -> list[URLPattern]:
-    """Return one route for each path."""
-    by_path = groupby(OPERATIONS, key=lambda operation: operation.path)
-    return [_route(which, list(operations)) for which, operations in by_path]
+_OPENAPI = Endpoint(
+    method="GET",
+    path="/openapi.json",
+    name="openapi",
+    handler=lambda call: document(root=call.request.path.rpartition("/")[0]),
+    public=True,
+)
 
 
-def _route(which: str, operations: list[Operation]) -> URLPattern:
-    route = which.removeprefix("/").replace("{queue}", "<str:queue>")
-    serve = view(**{one.method: one.endpoint for one in operations})
-    return path(route.replace("{id}", "<vtrr_any:job_id>"), serve, name=operations[0].name)
+def _pattern(*endpoints: Endpoint) -> URLPattern:
+    route = endpoints[0].path.format(queue="<str:queue>", id="<vtrr_any:job_id>")
+    return path(route.removeprefix("/"), as_view(*endpoints), name=endpoints[0].name)
 
 
 urlpatterns = [
     path("", dashboard, name="dashboard"),
-    path("openapi.json", view(GET=openapi), name="openapi"),
-    *_routes(),
+    _pattern(_OPENAPI),
+    *(_pattern(*group) for _, group in groupby(ENDPOINTS, lambda endpoint: endpoint.path)),
 ]

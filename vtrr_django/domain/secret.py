@@ -1,4 +1,4 @@
-"""Whether a secret is one: what somebody could guess, or find where it is not kept secret."""
+"""Detect API secrets that are easy to guess."""
 
 from __future__ import annotations
 
@@ -6,16 +6,14 @@ import itertools
 import re
 from typing import Final
 
-SHORTEST: Final = 16
-"""Characters below which a secret is none, whatever they are."""
-
+_REQUIRED_LENGTH: Final = 16
 MIN_SECRET_LENGTH: Final = 32
-"""Characters from which on nothing is said: 128 bits as hexadecimal digits."""
+"""The recommended length: 128 bits in hexadecimal."""
 
-_FEWEST_DIFFERENT = 6
-_FEWEST_OF_ITS_OWN = 8
+_MIN_UNIQUE_CHARS = 6
+_MIN_RANDOM_CHARS = 8
 
-_WORDS = re.compile(
+_COMMON_WORDS = re.compile(
     "secret|passw(or)?d|passphrase|change|please|this|replace|insecure|default|example|"
     "placeholder|sample|demo|test(ing)?|token|admin|root|guest|letmein|welcome|qwert[yz]|asdf|"
     "correct|horse|battery|staple|vtrr|django|liteworks|jobs?|queue|your|key|here|me|the|"
@@ -24,23 +22,16 @@ _WORDS = re.compile(
 
 
 def weakness(secret: str) -> str | None:
-    """Return what makes a secret unfit, as the end of "The secret ..."; None: nothing does.
-
-    It does not hold what the secret holds.
-    """
+    """Return a phrase that completes "The secret ...", or None. It never quotes the secret."""
     if secret != secret.strip():
         return "starts or ends with whitespace, which some clients remove"
-    if len(secret) < SHORTEST:
-        return f"is shorter than {SHORTEST} characters"
-    if len(set(secret)) < _FEWEST_DIFFERENT:
-        return f"has fewer than {_FEWEST_DIFFERENT} unique characters"
-    if _is_counted_up(secret):
+    if len(secret) < _REQUIRED_LENGTH:
+        return f"is shorter than {_REQUIRED_LENGTH} characters"
+    if len(set(secret)) < _MIN_UNIQUE_CHARS:
+        return f"has fewer than {_MIN_UNIQUE_CHARS} unique characters"
+    steps = [abs(ord(left) - ord(right)) for left, right in itertools.pairwise(secret)]
+    if sum(step <= 1 for step in steps) > len(steps) / 2:
         return "is mostly a sequence such as abcd or 4321"
-    if len(_WORDS.sub("", re.sub(r"[\W_]+", "", secret.lower()))) < _FEWEST_OF_ITS_OWN:
+    if len(_COMMON_WORDS.sub("", re.sub(r"[\W_]+", "", secret.lower()))) < _MIN_RANDOM_CHARS:
         return "consists of easily guessed words"
     return None
-
-
-def _is_counted_up(secret: str) -> bool:
-    steps = [abs(ord(one) - ord(other)) for one, other in itertools.pairwise(secret)]
-    return sum(step <= 1 for step in steps) > len(steps) / 2

@@ -1,8 +1,4 @@
-"""How a request to the HTTP API is signed, and how a signature is checked.
-
-An HMAC-SHA256 (RFC 2104) over everything that decides what a request does: method, path,
-query, time, nonce and the raw body. Client and server share this module.
-"""
+"""HMAC-SHA256 request signatures, for both the HTTP API and its client."""
 
 from __future__ import annotations
 
@@ -10,6 +6,7 @@ import hashlib
 import hmac
 import re
 import secrets
+import time
 from collections.abc import Sequence
 from typing import Final
 from urllib.parse import quote
@@ -19,10 +16,9 @@ TIMESTAMP: Final = "x-timestamp"
 NONCE: Final = "x-nonce"
 
 WINDOW: Final = 300
-"""Seconds by which the clocks of both sides may differ."""
+"""The maximum clock skew between client and server, in seconds."""
 
 NONCE_LENGTH: Final = 64
-"""Characters of the longest nonce."""
 
 _TIMESTAMP = re.compile(rb"[0-9]{1,12}")
 _NONCE = re.compile(rb"[A-Za-z0-9_-]{16,%d}" % NONCE_LENGTH)
@@ -31,15 +27,10 @@ _NONCE = re.compile(rb"[A-Za-z0-9_-]{16,%d}" % NONCE_LENGTH)
 def canonical(
     method: str, path: str, query: str, *, timestamp: str, nonce: str, body: bytes
 ) -> bytes:
-    """Return what is signed: five lines, and then the body as it is.
+    """Return the message to sign: five lines followed by the raw body.
 
-    Args:
-        method: in capitals.
-        path: without percent-encoding; it is encoded here, so that both sides agree on how.
-        query: as it was sent, without ``?``; ``""`` if there is none.
-        timestamp: seconds since the epoch, decimal.
-        nonce: 16 to 64 of ``A-Z a-z 0-9 _ -``.
-        body: the raw bytes; ``b""`` if there is none.
+    Pass ``path`` decoded, so that both sides encode it the same way. Pass ``query`` as it was sent,
+    without the ``?``.
     """
     encoded = quote(path, safe="/", errors="surrogateescape")
     lines = "\n".join((method, encoded, query, timestamp, nonce, ""))
@@ -52,20 +43,23 @@ def sign(secret: str, message: bytes) -> str:
 
 
 def new_nonce() -> str:
-    """Return a nonce that nobody has used."""
+    """Return a random nonce."""
     return secrets.token_urlsafe(24)
 
 
-def verify(signature: bytes, accepted: Sequence[str], message: bytes) -> bool:
-    """Return whether one of the accepted secrets made the signature.
+def signed_headers(secret: str, method: str, path: str, body: bytes) -> dict[str, str]:
+    """Return the headers that authenticate one request without a query."""
+    timestamp, nonce = str(int(time.time())), new_nonce()
+    message = canonical(method, path, "", timestamp=timestamp, nonce=nonce, body=body)
+    return {SIGNATURE: sign(secret, message), TIMESTAMP: timestamp, NONCE: nonce}
 
-    It takes the same time whatever is wrong: each secret is tried, and compared byte by byte
-    in constant time.
-    """
-    good = False
+
+def verify(signature: bytes, accepted: Sequence[str], message: bytes) -> bool:
+    """Check in constant time whether one of the accepted secrets made the signature."""
+    valid = False
     for secret in accepted:
-        good |= hmac.compare_digest(sign(secret, message).encode(), signature)
-    return good
+        valid |= hmac.compare_digest(sign(secret, message).encode(), signature)
+    return valid
 
 
 def is_fresh(timestamp: bytes, now: float) -> bool:

@@ -1,4 +1,4 @@
-"""Jobs and outcomes as JSON, for the HTTP API and its client. Times are RFC 3339 in UTC."""
+"""The limits and JSON formats that the HTTP API and its client share."""
 
 from __future__ import annotations
 
@@ -6,7 +6,17 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.job import LeasedJob, Outcome
+
+# The limits of one request.
+MAX_OUTCOMES: Final = 100
+MAX_RENEWALS: Final = 1000
+MAX_CLAIMED: Final = 100
+MAX_CLAIMED_BYTES: Final = 32 * 1024 * 1024
+MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 1, 86_400
+
+MAX_WAIT: Final = 20.0
+"""The longest long poll in seconds. It is below the timeouts of common proxies."""
 
 _JOB_FIELDS: Final = (
     *("id", "queue", "args", "kwargs", "partition_key", "weight", "priority", "token"),
@@ -15,11 +25,11 @@ _JOB_FIELDS: Final = (
 _JOB_TIMES: Final = ("enqueued_at", "lease_expires_at", "ready_at")
 
 
-def time_to_text(moment: datetime | None) -> str | None:
-    """Return a moment as ``2026-11-30T12:00:00.000000Z``, or None."""
-    if moment is None:
+def time_to_text(timestamp: datetime | None) -> str | None:
+    """Format a datetime as RFC 3339 in UTC, such as ``2026-11-30T12:00:00.000000Z``."""
+    if timestamp is None:
         return None
-    return moment.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
+    return timestamp.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
 def with_unix_times(stats: Mapping[str, Any]) -> dict[str, Any]:
@@ -34,40 +44,32 @@ def with_unix_times(stats: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def time_from_text(text: str | None) -> datetime | None:
-    """Return the moment of a text with an offset; None for None.
-
-    Raises:
-        ValueError: it is not one.
-    """
+    """Parse a timestamp. Raise ValueError if it is invalid or has no UTC offset."""
     if text is None:
         return None
-    moment = datetime.fromisoformat(text)
-    if moment.utcoffset() is None:
+    timestamp = datetime.fromisoformat(text)
+    if timestamp.utcoffset() is None:
         raise ValueError(f"The timestamp {text!r} needs a UTC offset, such as Z.")
-    return moment.astimezone(UTC)
+    return timestamp.astimezone(UTC)
 
 
 def job_to_json(job: LeasedJob, token: str) -> dict[str, Any]:
-    """Return a leased job as JSON, under the token by which its holder ends the lease."""
-    told = {name: getattr(job, name) for name in _JOB_FIELDS}
+    """Serialize a leased job, replacing the engine's token with the client's."""
+    data = {name: getattr(job, name) for name in _JOB_FIELDS}
     times = {name: time_to_text(getattr(job, name)) for name in _JOB_TIMES}
-    return {**told, "task": job.task_name, "token": token, **times}
+    return {**data, "task": job.task_name, "token": token, **times}
 
 
 def job_from_json(body: Mapping[str, Any]) -> LeasedJob:
-    """Undo :func:`job_to_json`.
-
-    Raises:
-        KeyError, TypeError, ValueError: it is no job.
-    """
+    """Deserialize a leased job. Invalid data raises KeyError, TypeError or ValueError."""
     fields = {name: body[name] for name in _JOB_FIELDS}
     times: dict[str, Any] = {name: time_from_text(body[name]) for name in _JOB_TIMES}
     return LeasedJob(task_name=body["task"], **fields, **times)
 
 
 def outcome_to_json(outcome: Outcome) -> dict[str, Any]:
-    """Return the end of a lease as JSON; what is at its default is left out."""
-    told: dict[str, Any] = {
+    """Serialize an outcome, omitting default values."""
+    data: dict[str, Any] = {
         "kind": outcome.kind.value,
         "id": outcome.job_id,
         "token": outcome.token,
@@ -75,9 +77,5 @@ def outcome_to_json(outcome: Outcome) -> dict[str, Any]:
     for name in ("delay", "reason", "error_class", "traceback", "runtime"):
         value = getattr(outcome, name)
         if value:
-            told[name] = value
-    return told
-
-
-KINDS: Final = tuple(kind.value for kind in OutcomeKind)
-"""What an outcome's ``kind`` may be."""
+            data[name] = value
+    return data

@@ -8,7 +8,7 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
-from vtrr_django.api.auth import allow_loopback
+from vtrr_django.api.auth import loopback_allowed
 from vtrr_django.conf import get_settings
 from vtrr_django.management.commands._base import QueueCommand, refuse_without_tables
 from vtrr_django.management.commands._logging import crashes_to_stderr, log_to_stderr
@@ -75,23 +75,23 @@ class Command(QueueCommand):
         _refuse_out_of_range("--threads", options["threads"], 1, 256)
         _refuse_without_secret(options["host"])
         require_gunicorn()
-        from vtrr_django.api.server import ServerOptions, serve  # noqa: PLC0415 - optional
+        from vtrr_django.api.server import ApiServer  # noqa: PLC0415 - optional
 
         refuse_without_tables(all_queues())
         if get_settings().secret is None:
-            allow_loopback()
+            loopback_allowed.set()
             self.stderr.write(self.no_secret_warning)
-        serving = ServerOptions(
+        serving = ApiServer(
             host=options["host"],
             port=options["port"],
             workers=options["workers"],
             threads=options["threads"],
             verbose=options["verbosity"] >= 2,
-            announce=self._announce,
+            on_ready=self._announce,
         )
         with log_to_stderr(options["verbosity"]), crashes_to_stderr():
             try:
-                serve(serving)
+                serving.run()
             except (OSError, UnicodeError) as error:
                 why = getattr(error, "strerror", None) or error
                 raise CommandError(

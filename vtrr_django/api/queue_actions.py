@@ -1,0 +1,64 @@
+"""Handlers that enqueue and requeue jobs, and pause and resume queues."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.utils.module_loading import autodiscover_modules
+
+from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.domain.values import describe
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.queue import Queue
+
+
+def publish(call: ApiCall) -> dict[str, Any]:
+    """Enqueue one job or a list of jobs.
+
+    Arguments aren't checked against the task's signature, because the worker may run another
+    version of the task or be written in another language.
+    """
+    jobs = call.data.get("jobs", [call.data])
+    path = "jobs" if "jobs" in call.data else ""
+    if call.queue.config.celery_queue is not None:
+        for index, job in enumerate(jobs):
+            _check_celery_task(call.queue, job["task"], f"jobs[{index}].task" if path else "task")
+    return {"ids": call.queue.put_all(jobs, path=path)}
+
+
+def _check_celery_task(queue: Queue, task: object, path: str) -> None:
+    """Reject a job that Celery would never run. Triggers name the queue's only task."""
+    if not queue.runnables:
+        autodiscover_modules("tasks")
+    registered = next(iter(queue.runnables), None)
+    if registered is None:
+        raise ValidationError(
+            path,
+            f"Celery runs queue {queue.name!r}, but its task is not registered on this server. "
+            "Define the task in the tasks module of an installed app.",
+        )
+    if task != registered:
+        raise ValidationError(
+            path,
+            f"Must be {registered!r}, not {describe(task)}. Celery runs queue {queue.name!r}, so "
+            "it has only one task.",
+        )
+
+
+def requeue(call: ApiCall) -> dict[str, Any]:
+    """Requeue the given failed jobs, or the oldest ones."""
+    if "ids" in call.data:
+        return {"ids": call.queue.requeue(call.data["ids"])}
+    return {"ids": call.queue.requeue(limit=call.data["limit"])}
+
+
+def pause(call: ApiCall) -> dict[str, Any]:
+    """Pause the queue or one tenant."""
+    call.queue.pause(call.data.get("partition_key"))
+    return {"done": True}
+
+
+def resume(call: ApiCall) -> dict[str, Any]:
+    """Resume the queue or one tenant."""
+    call.queue.resume(call.data.get("partition_key"))
+    return {"done": True}
