@@ -15,8 +15,8 @@ from vtrr_django.client import transport
 @pytest.fixture
 def api(monkeypatch):
     """The API in memory; between two tries almost no time passes."""
-    monkeypatch.setattr(transport, "FIRST_PAUSE", 0.001)
-    monkeypatch.setattr(transport, "LONGEST_PAUSE", 0.002)
+    monkeypatch.setattr(transport, "MIN_BACKOFF", 0.001)
+    monkeypatch.setattr(transport, "MAX_BACKOFF", 0.002)
     return FakeApi()
 
 

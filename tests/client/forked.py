@@ -35,13 +35,13 @@ class Note:
 
 def fork_and_publish(queue: RemoteQueue, text: str) -> int:
     """Publish in a forked process, over a connection of its own; return how that ended."""
-    parents = queue._transport._connections._of_threads
+    parents = queue._transport.connections._sync
     child = os.fork()
     if child == 0:
         signal.alarm(PATIENCE)
         queue.publish(Note(text))
         queue.lease()
-        own = queue._transport._connections._of_threads
+        own = queue._transport.connections._sync
         queue.close()
         os._exit(own is None or own is parents)
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
@@ -72,9 +72,9 @@ def main() -> None:
         ended = [fork_and_publish(queue, "child of the first use")]
         first_use.join()
         queue.lease()
-        client = queue._transport._connections.of_threads()
+        client = queue._transport.connections.sync_client()
         ended.append(fork_and_publish(queue, "child of its end"))
-        assert queue._transport._connections.of_threads() is client
+        assert queue._transport.connections.sync_client() is client
         assert not client.is_closed
         queue.publish(Note("parent"))
         queue.lease()

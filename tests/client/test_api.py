@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -159,7 +160,10 @@ def test_who_waits_by_hand_is_given_the_job_that_comes_where_nobody_may_wait(
         if len(pauses) == 2:
             remote.publish(Note("late"))
 
-    monkeypatch.setattr("vtrr_django.client.exchange.time", SimpleNamespace(sleep=publish))
+    monkeypatch.setattr(
+        "vtrr_django.client.transport.time",
+        SimpleNamespace(sleep=publish, monotonic=time.monotonic),
+    )
     [job] = remote.lease(wait=20)
     assert job.kwargs == {"text": "late"}
     assert pauses == [2, 2]

@@ -18,7 +18,7 @@ from tests.client.fakes import Answer, FakeApi, Fault, lost, says, unsent
 from tests.clock import Clock as Still
 from tests.errors import invalid
 from vtrr_django import exceptions
-from vtrr_django.client import RemoteQueue, exchange, leases
+from vtrr_django.client import RemoteQueue, leases, transport
 
 
 @dataclass
@@ -163,8 +163,8 @@ class Clock(Still):
 def clock(monkeypatch):
     made = Clock()
     monkeypatch.setattr(leases, "time", made)
-    monkeypatch.setattr(exchange, "time", made)
-    monkeypatch.setattr(exchange, "asyncio", SimpleNamespace(sleep=made.asleep))
+    monkeypatch.setattr(transport, "time", made)
+    monkeypatch.setattr(transport, "asyncio", SimpleNamespace(sleep=made.asleep))
     return made
 
 

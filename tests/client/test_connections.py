@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def connections_of(queue: RemoteQueue) -> Connections:
-    return queue._transport._connections
+    return queue._transport.connections
 
 
 # -- threads and forks -----------------------------------------------------------------
@@ -47,7 +47,7 @@ def test_a_process_that_is_forked_during_the_first_use_has_connections_of_its_ow
 def test_it_can_be_used_again_after_it_was_closed(api):
     with api.queue() as queue:
         queue.stats()
-        client = connections_of(queue).of_threads()
+        client = connections_of(queue).sync_client()
     assert client.is_closed
     assert queue.stats()["queue"] == "default"
     queue.close()
@@ -59,7 +59,7 @@ def test_what_was_closed_is_let_go(api):
     for _ in range(3):
         with queue:
             queue.stats()
-            clients.append(weakref.ref(connections_of(queue).of_threads()))
+            clients.append(weakref.ref(connections_of(queue).sync_client()))
     gc.collect()
     assert [one() for one in clients] == [None] * 3
 
@@ -67,7 +67,7 @@ def test_what_was_closed_is_let_go(api):
 def test_a_queue_that_nobody_closed_closes_its_connections(api):
     queue = api.queue()
     queue.stats()
-    client = connections_of(queue).of_threads()
+    client = connections_of(queue).sync_client()
     del queue
     gc.collect()
     assert client.is_closed
@@ -113,7 +113,7 @@ def test_other_trouble_is_not_taken_for_that(how):
 
 async def look(queue: RemoteQueue) -> httpx.AsyncClient:
     await asyncio.gather(queue.astats(), queue.astats())
-    return await connections_of(queue).of_loop()
+    return await connections_of(queue).async_client()
 
 
 def test_each_event_loop_has_a_client_that_ends_with_it(api):
@@ -143,7 +143,7 @@ def test_an_event_loop_may_close_what_is_its_own(api):
     async def main() -> None:
         async with api.queue() as queue:
             client = await look(queue)
-            threads = connections_of(queue).of_threads()
+            threads = connections_of(queue).sync_client()
         assert client.is_closed
         assert threads.is_closed
         assert (await queue.astats())["queue"] == "default"

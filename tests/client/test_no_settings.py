@@ -47,7 +47,7 @@ except ValidationError as error:
 import sys
 from django.conf import settings
 assert not settings.configured
-assert "vtrr_django.queue" not in sys.modules
+assert "vtrr_django.queues.queue" not in sys.modules
 """
 
 NO_HTTPX = """

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 import traceback
 from collections import deque
 
@@ -18,16 +17,9 @@ from vtrr_django.client import RemoteQueue, transport
 from vtrr_django.domain import signature
 
 
-class WallClock(Clock):
-    """Signatures are of the real time."""
-
-    def time(self) -> float:
-        return time.time()
-
-
 @pytest.fixture
 def clock(monkeypatch):
-    clock = WallClock()
+    clock = Clock()
     monkeypatch.setattr(transport, "time", clock)
     return clock
 
@@ -126,7 +118,7 @@ def test_what_may_be_done_twice_is_tried_again_as_long_as_is_said(clock, fault):
             api.queue(patience=patience).stats()
         # The last try is at the end of that time, not before.
         assert clock.now - began == pytest.approx(patience)
-        assert len(api.seen) - tries > patience / transport.LONGEST_PAUSE
+        assert len(api.seen) - tries > patience / transport.MAX_BACKOFF
         api.faults.clear()
 
 
@@ -142,13 +134,13 @@ def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(clock):
     api, pauses = FakeApi(), clock.pauses
     api.faults.extend([unsent] * 3 + [says(503, {"error": "x"}, retry_after="2")])
     api.queue().stats()
-    longest = [transport.FIRST_PAUSE * 2**number for number in range(4)]
+    longest = [transport.MIN_BACKOFF * 2**number for number in range(4)]
     assert all(most / 2 <= pause <= most for pause, most in zip(pauses[:3], longest, strict=False))
     assert 2 <= pauses[3] - longest[3] / 2 <= 2 + longest[3] / 2
 
     api.faults.append(says(503, {"error": "x"}, retry_after="86400"))
     api.queue().stats()
-    assert pauses[-1] <= 2 * transport.LONGEST_PAUSE
+    assert pauses[-1] <= 2 * transport.MAX_BACKOFF
 
 
 # -- errors ----------------------------------------------------------------------------

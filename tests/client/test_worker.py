@@ -16,8 +16,8 @@ from tests.clock import Clock
 from tests.races.waiting import until
 from tests.worker.fakes import Running
 from vtrr_django import ConfigurationError, Discard, RetryPolicy, Snooze
-from vtrr_django.client import RemoteQueue, exchange, leases
-from vtrr_django.client.answers import rest_of
+from vtrr_django.client import RemoteQueue, leases, transport
+from vtrr_django.client.serialization import ResponseBody
 
 FAST = {"poll_interval": 0.005, "backoff_interval": 0.01}
 
@@ -200,7 +200,7 @@ def test_a_burst_does_not_wait(api, how):
 def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
     queue, pauses, clock = api.queue(), [], Clock()
     clock.sleep = pauses.append
-    for module in (leases, exchange):
+    for module in (leases, transport):
         monkeypatch.setattr(module, "time", clock)
     queue.wait = 2.0
     api.faults.append(says(200, {"jobs": [], "retry_after": 1}))
@@ -221,8 +221,8 @@ def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
 
 @pytest.mark.parametrize("said", [None, "5", True, -1, [], float("1e300")])
 def test_what_is_no_time_to_come_back_is_passed_over(said):
-    assert rest_of({"retry_after": said}) == (60.0 if said == 1e300 else 0.0)
-    assert rest_of({}) == 0.0
+    assert ResponseBody({"retry_after": said}, "").retry_after() == (60.0 if said == 1e300 else 0.0)
+    assert ResponseBody({}, "").retry_after() == 0.0
 
 
 def test_a_worker_of_several_queues_does_not_wait(api):

@@ -1,8 +1,4 @@
-"""Queues on another machine, over the HTTP API of ``vtrr_serve``; needs no Django settings.
-
-``Liteworks`` is liteworks' class; :class:`~vtrr_django.client.remote.RemoteQueue` is what is
-behind it, with all that ``Queue`` offers to publishers and workers.
-"""
+"""The Python client for the HTTP API. It doesn't need Django settings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The httpx clients of one transport: one for threads, and one for each event loop."""
+"""Manage httpx clients: one that all threads share, and one for each event loop."""
 
 from __future__ import annotations
 
@@ -19,108 +19,100 @@ _Client = tuple[httpx.Client, "weakref.finalize[Any, Connections]"]
 _LoopClient = tuple[httpx.AsyncClient, AsyncGenerator[None, None]]
 
 _lock = threading.RLock()
-"""Held while a client is made or put away; reentrant, for a signal handler may fork.
+"""Held while a client is created or removed. It is reentrant because a signal handler may fork.
 
-A fork waits for it: what a client is made of, such as certificates and modules that httpx
-imports then, has locks of its own, which a child would find held by a thread it has not got.
+Forks wait for it. Creating a client takes import and SSL locks, which would stay locked in a child.
 """
 
-_all: weakref.WeakSet[Connections] = weakref.WeakSet()
+_instances: weakref.WeakSet[Connections] = weakref.WeakSet()
 
 
 class Connections:
-    """Clients that are made at their first use; safe between threads, and over a fork.
-
-    Args:
-        options: of ``httpx.Client`` and ``httpx.AsyncClient``. Where no client can be made of
-            them, the first use raises ConfigurationError.
-    """
+    """Creates clients on first use. It is thread-safe and fork-safe."""
 
     def __init__(self, options: dict[str, Any]) -> None:
         self._options = options
-        self._of_threads: _Client | None = None
-        self._of_loops: dict[asyncio.AbstractEventLoop, _LoopClient] = {}
+        self._sync: _Client | None = None
+        self._async: dict[asyncio.AbstractEventLoop, _LoopClient] = {}
         self._inherited: list[object] = []
-        _all.add(self)
+        _instances.add(self)
 
-    def of_threads(self) -> httpx.Client:
-        """Return the client that the threads of this process share."""
-        known = self._of_threads
-        if known is not None:
-            return known[0]
+    def sync_client(self) -> httpx.Client:
+        entry = self._sync
+        if entry is not None:
+            return entry[0]
         with _lock:
-            if self._of_threads is None:
-                client = self._made(httpx.Client)
-                # For whoever does not close the queue; at the latest when Python ends.
-                self._of_threads = client, weakref.finalize(self, client.close)
-            return self._of_threads[0]
+            if self._sync is None:
+                client = self._create(httpx.Client)
+                # Close the client on garbage collection or at exit if the queue is never closed.
+                self._sync = client, weakref.finalize(self, client.close)
+            return self._sync[0]
 
-    async def of_loop(self) -> httpx.AsyncClient:
-        """Return the client of the event loop that runs."""
+    async def async_client(self) -> httpx.AsyncClient:
         loop = asyncio.get_running_loop()
-        known = self._of_loops.get(loop)
-        if known is not None:
-            return known[0]
+        entry = self._async.get(loop)
+        if entry is not None:
+            return entry[0]
         with _lock:
-            self._forget_ended_loops()
-            client = self._made(httpx.AsyncClient)
-            keeper = self._keep(client, loop)
-            self._of_loops[loop] = client, keeper
-        await anext(keeper)
+            self._drop_closed_loops()
+            client = self._create(httpx.AsyncClient)
+            closer = self._close_with_loop(client, loop)
+            self._async[loop] = client, closer
+        await anext(closer)
         return client
 
-    async def _keep(
+    async def _close_with_loop(
         self, client: httpx.AsyncClient, loop: asyncio.AbstractEventLoop
     ) -> AsyncGenerator[None, None]:
-        """Close a client when its loop ends: an event loop that ends finishes its generators."""
+        """Close a client when its event loop shuts down its async generators."""
         try:
             yield
         finally:
             with _lock:
-                mine = self._of_loops.pop(loop, None)
-            if mine is not None:
+                entry = self._async.pop(loop, None)
+            if entry is not None:
                 await client.aclose()
 
     def close(self) -> None:
-        """Close the connections of threads; those of event loops are closed when these end."""
+        """Close the sync client. Async clients are closed when their event loops end."""
         with _lock:
-            known, self._of_threads = self._of_threads, None
-            self._forget_ended_loops()
-        if known is not None:
-            client, at_the_end = known
-            at_the_end.detach()
+            entry, self._sync = self._sync, None
+            self._drop_closed_loops()
+        if entry is not None:
+            client, finalizer = entry
+            finalizer.detach()
             client.close()
 
     async def aclose(self) -> None:
-        """Close the connections of the event loop that runs, and those of threads."""
+        """Close the sync client and the running event loop's client."""
         self.close()
-        known = self._of_loops.get(asyncio.get_running_loop())
-        if known is not None:
-            await known[1].aclose()
+        entry = self._async.get(asyncio.get_running_loop())
+        if entry is not None:
+            await entry[1].aclose()
 
-    def _forget_ended_loops(self) -> None:
-        """Let go of loops that were closed without having finished their generators."""
-        for loop in [loop for loop in self._of_loops if loop.is_closed()]:
-            del self._of_loops[loop]
+    def _drop_closed_loops(self) -> None:
+        """Drop loops that were closed without shutting down their async generators."""
+        for loop in [loop for loop in self._async if loop.is_closed()]:
+            del self._async[loop]
 
-    def _made(self, kind: type[T]) -> T:
-        """Make a client; what takes a tenth of a second to make, certificates, only once."""
+    def _create(self, client_class: type[T]) -> T:
+        """Create a client. The SSL context is reused because it takes 0.1 seconds to load."""
         try:
             if self._options.get("verify", True) is True and "transport" not in self._options:
                 self._options["verify"] = httpx.create_ssl_context()
-            return kind(**self._options)
-        except (ImportError, OSError, TypeError, ValueError) as error:  # it connects to nothing
+            return client_class(**self._options)
+        except (ImportError, OSError, TypeError, ValueError) as error:
             raise ConfigurationError(
                 f"http_options: Could not create an httpx client: {error}"
             ) from error
 
-    def _begin_anew(self) -> None:
-        """Leave the parent's clients alone: to close one would end its connections there."""
-        known, self._of_threads = self._of_threads, None
-        if known is not None:
-            known[1].detach()
-        self._inherited += [known, self._of_loops]
-        self._of_loops = {}
+    def _reset_after_fork(self) -> None:
+        """Set the parent's clients aside. Closing them would end its connections too."""
+        entry, self._sync = self._sync, None
+        if entry is not None:
+            entry[1].detach()
+        self._inherited += [entry, self._async]
+        self._async = {}
 
 
 def _before_fork() -> None:
@@ -132,10 +124,10 @@ def _after_fork_in_parent() -> None:
 
 
 def _after_fork_in_child() -> None:
-    global _lock  # noqa: PLW0603 - those who wait for it are threads that are not here
+    global _lock  # noqa: PLW0603 - the parent's threads may be waiting for it
     _lock = threading.RLock()
-    for connections in list(_all):
-        connections._begin_anew()
+    for connections in list(_instances):
+        connections._reset_after_fork()
 
 
 at_fork(

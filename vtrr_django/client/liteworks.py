@@ -1,4 +1,4 @@
-"""``Liteworks``: liteworks' class, by its constructor, on a queue here or behind HTTP."""
+"""A liteworks-style interface to a remote queue or a queue of the Django project."""
 
 from __future__ import annotations
 
@@ -17,37 +17,29 @@ if TYPE_CHECKING:
     from vtrr_django.queues.queue import Queue
 
 REMOTE_OPTIONS = ("timeout", "patience", "retry", "http_options")
-"""What may be said about a queue behind HTTP, besides liteworks' own arguments."""
 
 
 class Liteworks:
-    """A queue behind the HTTP API or, without a ``base_url``, one of this Django project.
+    """A queue for code written for liteworks. New code can use ``get_queue`` or ``RemoteQueue``.
 
-    For code written for liteworks. New code takes ``get_queue(name)`` in a Django project and
-    ``RemoteQueue`` elsewhere, which can do more.
-
-    Where Django settings declare the queue, here or at the server, they win over the last two
-    arguments, but for the ``visibility_timeout`` with a ``base_url``, which each client has for
-    itself. (Without ``VTRR``, settings declare a queue ``default``.) A local queue that settings
-    do not declare is kept in the default database.
+    Django settings take precedence over ``completed_retention`` and, for a local queue, over
+    ``visibility_timeout``. Without a ``VTRR`` setting, ``default`` counts as configured. A local
+    queue that isn't configured is stored in the default database.
 
     Args:
-        queue: its name.
-        base_url: where the API is; None: the queue is this project's.
-        secret: the server's ``VTRR["SECRET"]``; without ``base_url`` it does not count.
-        visibility_timeout: seconds that a lease lasts; workers renew the leases of what they run.
-        completed_retention: how many completed jobs are kept; None: all.
-        options: more arguments of :class:`~vtrr_django.client.remote.RemoteQueue`, with a
-            ``base_url`` only: ``timeout``, ``patience``, ``retry``, ``http_options``.
+        queue: The queue's name.
+        base_url: The URL of the API. If None, use a queue of this Django project.
+        secret: The server's ``VTRR["SECRET"]``. It is ignored without a ``base_url``.
+        visibility_timeout: The lease length in seconds. Workers renew leases while jobs run.
+        completed_retention: The number of completed jobs to keep. None keeps all.
+        options: ``timeout``, ``patience``, ``retry`` or ``http_options`` for the ``RemoteQueue``.
 
     Attributes:
-        queue: the :class:`~vtrr_django.queues.queue.Queue` or
-            :class:`~vtrr_django.client.remote.RemoteQueue` behind it.
+        queue: The underlying ``Queue`` or ``RemoteQueue``.
 
     Raises:
-        ConfigurationError: an argument is wrong; with ``base_url``, httpx is not installed;
-            without, Django has no settings.
-        TypeError: there is no such argument.
+        ConfigurationError: An argument is invalid, a remote queue lacks httpx, or a local queue
+            lacks Django settings.
     """
 
     def __init__(
@@ -60,7 +52,13 @@ class Liteworks:
         **options: Any,
     ) -> None:
         for name in options:
-            _check_option(name, base_url)
+            if name not in REMOTE_OPTIONS:
+                raise TypeError(f"Liteworks() got an unexpected keyword argument {name!r}")
+            if base_url is None:
+                raise ConfigurationError(
+                    f"{name}: This option requires a base_url. Configure a local queue in "
+                    "VTRR['QUEUES'] instead."
+                )
         self.queue: Queue | RemoteQueue
         if base_url is None:
             from vtrr_django.client.local import local_queue  # noqa: PLC0415 - it needs settings
@@ -85,77 +83,47 @@ class Liteworks:
         return f"<Liteworks on {self.queue!r}>"
 
     def handler(self, function: Any = None, /, **options: Any) -> Any:
-        """Make a handler of a function whose argument is annotated with a dataclass.
-
-        See :meth:`Declaring.handler <vtrr_django.tasks.registry.Declaring.handler>`.
-        """
+        """Register a function as the handler of a dataclass. See :meth:`Queue.handler`."""
         return self.queue.handler(function, **options)
 
     def task(self, function: Any = None, /, **options: Any) -> Any:
-        """Make a task of a function whose first argument is ``self``.
-
-        See :meth:`Declaring.task <vtrr_django.tasks.registry.Declaring.task>`.
-        """
+        """Register a function as a task. See :meth:`Queue.task`."""
         decorate = self.queue.task(**options)
         return decorate if function is None else decorate(function)
 
     def publish(self, message: object, **options: Any) -> str:
-        """Enqueue a message, an instance of a dataclass, and return its job's id.
-
-        See :meth:`Queue.publish <vtrr_django.queues.queue.Queue.publish>`.
-        """
+        """Enqueue a dataclass instance and return the job's id. See :meth:`Queue.publish`."""
         return self.queue.publish(message, **options)
 
     def publish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
-        """Enqueue messages and return their ids in order.
+        """Enqueue messages or ``(message, options)`` pairs, and return their ids in order.
 
-        Without a ``base_url`` it is all or none; with, as many as are sent at once: 500, or 900 kB.
-
-        Args:
-            messages: each a message, or a pair ``(message, options)`` with its own options.
-            options: of all of them, as for :meth:`publish`.
+        This is atomic for a local queue. Otherwise, see :meth:`RemoteQueue.publish_many`.
         """
-        return self.queue.put_all(message_items(messages, options, "messages"), path="messages")
+        return self.queue.put_all(message_items(messages, options), path="messages")
 
     def stats(self) -> dict[str, Any]:
-        """Return the queue's counts and most recent runs and failures.
-
-        See :meth:`Queue.stats <vtrr_django.queues.queue.Queue.stats>`.
-        """
+        """Return the queue's counts and recent jobs. See :meth:`Queue.stats`."""
         return self.queue.stats()
 
     async def apublish(self, message: object, **options: Any) -> str:
-        """Do :meth:`publish` from async code."""
+        """Asynchronous version of :meth:`publish`."""
         return await self.queue.apublish(message, **options)
 
     async def apublish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
-        """Do :meth:`publish_many` from async code."""
+        """Asynchronous version of :meth:`publish_many`."""
         if hasattr(self.queue, "apublish_many"):
             return await self.queue.apublish_many(messages, **options)
-        # In the thread that Django's database wants: what yields messages may read them there.
+        # Iterate in Django's sync thread too, because messages may come from a queryset.
         return await sync_to_async(self.publish_many)(messages, **options)
 
     async def astats(self) -> dict[str, Any]:
-        """Do :meth:`stats` from async code."""
+        """Asynchronous version of :meth:`stats`."""
         return await self.queue.astats()
 
     def worker(self, **options: Any) -> Worker:
-        """Return a worker for this queue.
-
-        See :meth:`Queue.worker <vtrr_django.queues.queue.Queue.worker>` and, with a ``base_url``,
-        :meth:`RemoteQueue.worker <vtrr_django.client.remote.RemoteQueue.worker>`.
-        """
+        """Return a worker. See :meth:`Queue.worker` and :meth:`RemoteQueue.worker`."""
         return self.queue.worker(**options)
-
-
-def _check_option(name: str, base_url: str | None) -> None:
-    if name not in REMOTE_OPTIONS:
-        raise TypeError(f"Liteworks() got an unexpected keyword argument {name!r}")
-    if base_url is None:
-        raise ConfigurationError(
-            f"{name}: This option requires a base_url. Configure a local queue in VTRR['QUEUES'] "
-            "instead."
-        )
 
 
 def remote_queue_class() -> type[RemoteQueue]:

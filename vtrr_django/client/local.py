@@ -1,4 +1,4 @@
-"""The queue of this Django project that a ``Liteworks`` without a ``base_url`` is about."""
+"""The local queue of a ``Liteworks`` without a ``base_url``. Remote clients never import this."""
 
 from __future__ import annotations
 
@@ -13,16 +13,13 @@ from vtrr_django.queues.registry import get_queue
 
 
 def local_queue(name: str, lease_seconds: Duration, completed_retention: int | None) -> Queue:
-    """Return the queue that settings declare by that name, or else one with these arguments.
+    """Return the configured queue of this name, or create one with these arguments.
 
-    It imports nothing that settings name, so it is safe at import time.
-
-    Raises:
-        ConfigurationError: an argument is wrong, or there are no settings.
+    This is safe at import time, because it doesn't import any dotted paths from the settings.
     """
     try:
         check_queue_name(name, "queue")
-        given = getattr(settings, "VTRR", {})
+        setting = getattr(settings, "VTRR", {})
     except ValidationError as error:
         raise ConfigurationError(str(error)) from error
     except ImproperlyConfigured as error:
@@ -30,9 +27,8 @@ def local_queue(name: str, lease_seconds: Duration, completed_retention: int | N
             "Django settings are not configured. Set DJANGO_SETTINGS_MODULE to use a local queue, "
             "or pass base_url to connect to vtrr_serve."
         ) from error
-    if name in conf.queue_names(given):
+    if name in conf.queue_names(setting):
         return get_queue(name)
-    said = {"LEASE_SECONDS": lease_seconds, "COMPLETED_RETENTION": completed_retention}
-    # What settings say of all queues counts for this one too.
-    common = {key: given[key] for key in conf.COMMON if key in given}
-    return Queue(name, conf.parse({**common, "QUEUES": {name: said}}).queues[name])
+    options = {"LEASE_SECONDS": lease_seconds, "COMPLETED_RETENTION": completed_retention}
+    common = {key: setting[key] for key in conf.COMMON if key in setting}
+    return Queue(name, conf.parse({**common, "QUEUES": {name: options}}).queues[name])

@@ -1,11 +1,13 @@
-"""What the clients of httpx are made with."""
+"""Validate the connection options of a ``RemoteQueue``."""
 
 from __future__ import annotations
 
 import difflib
 import inspect
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
+from urllib.parse import unquote
 
 import httpx
 
@@ -13,43 +15,53 @@ import vtrr_django
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 
-KEEP_SECONDS: Final = 1.5
-"""How long an idle connection is kept.
-
-Less than servers do (gunicorn, by default: 2 s), so that they hardly ever close one in the
-moment in which it is used again.
-"""
-
-_HAS_ITS_OWN: Final = ("base_url", "timeout")
+KEEPALIVE_SECONDS: Final = 1.5
+"""Less than gunicorn's default of 2, so that servers don't close a connection as it is reused."""
 
 
-def all_options(given: object) -> dict[str, Any]:
-    """Return ``http_options``, which win, and what counts besides.
+def check_base_url(value: object) -> str:
+    """Return the URL without a trailing slash. Errors don't show one that may have a password."""
+    expected = "Must be a URL such as https://jobs.example.com"
+    if not isinstance(value, str):
+        raise ConfigurationError(f"base_url: {expected}, not {describe(value)}.")
+    try:
+        url = httpx.URL(value.strip())
+    except httpx.InvalidURL:
+        raise ConfigurationError(f"base_url: {expected}.") from None
+    if url.userinfo:
+        raise ConfigurationError(
+            "base_url: Must not contain a username or password. Pass the secret as secret= instead."
+        )
+    has_origin = url.scheme in {"http", "https"} and url.host and (url.port or 1) <= 65_535
+    if not has_origin or url.query or url.fragment:
+        raise ConfigurationError(
+            f"base_url: Must have the form http(s)://host[:port][/path], not {describe(value)}."
+        )
+    try:
+        unquote(url.raw_path, errors="strict")
+    except UnicodeDecodeError:
+        raise ConfigurationError(
+            f"base_url: The path of {describe(value)} is not valid UTF-8."
+        ) from None
+    return str(url).rstrip("/?#")
 
-    Raises:
-        ConfigurationError: httpx would refuse them at the first request, or leave them aside.
-    """
-    options: Mapping[str, Any] = _checked(given)
-    headers = httpx.Headers(
-        {
-            "accept": "application/json",
-            "user-agent": f"vtrr-django/{vtrr_django.__version__}",
-        }
-    )
-    headers.update(_checked_headers(options.get("headers")))
-    # As many connections as threads ask for: none has to wait for another's long poll.
-    limits = httpx.Limits(max_connections=None, keepalive_expiry=KEEP_SECONDS)
-    return {"limits": limits, **options, "headers": headers, "follow_redirects": False}
+
+def check_secret(value: object) -> str | None:
+    """Return a valid secret or None. The error doesn't show the value."""
+    with suppress(UnicodeEncodeError):
+        if value is None or (isinstance(value, str) and value.encode()):
+            return value
+    raise ConfigurationError("secret: Must be a non-empty string of valid Unicode, or None.")
 
 
-def _checked(given: object) -> Mapping[str, Any]:
-    if given is None:
-        return {}
-    if not isinstance(given, Mapping):
-        raise ConfigurationError(f"http_options: Must be a mapping, not {describe(given)}.")
-    known = inspect.signature(httpx.Client).parameters
-    for name in given:
-        if name in _HAS_ITS_OWN:
+def check_http_options(value: object) -> dict[str, Any]:
+    """Add our defaults to ``http_options``. Reject what httpx would ignore or only reject later."""
+    options = {} if value is None else value
+    if not isinstance(options, Mapping):
+        raise ConfigurationError(f"http_options: Must be a mapping, not {describe(options)}.")
+    valid = inspect.signature(httpx.Client).parameters
+    for name in options:
+        if name in {"base_url", "timeout"}:
             raise ConfigurationError(
                 f"http_options: Must not contain {name}. Pass {name}= to the queue instead."
             )
@@ -58,20 +70,25 @@ def _checked(given: object) -> Mapping[str, Any]:
                 "http_options: Must not contain params, because they would invalidate request "
                 "signatures."
             )
-        if name not in known:
-            near = difflib.get_close_matches(str(name), known, n=1)
+        if name not in valid:
+            near = difflib.get_close_matches(str(name), valid, n=1)
             raise ConfigurationError(
                 f"http_options: {str(name)[:100]!r} is not an argument of httpx.Client. "
-                + (f"Did you mean {near[0]!r}?" if near else f"Valid options: {', '.join(known)}.")
+                + (f"Did you mean {near[0]!r}?" if near else f"Valid options: {', '.join(valid)}.")
             )
-    return given
+    headers = _check_headers(options.get("headers"))
+    headers.setdefault("accept", "application/json")
+    headers.setdefault("user-agent", f"vtrr-django/{vtrr_django.__version__}")
+    # Connections are unlimited, so that no thread has to wait for another's long poll.
+    limits = httpx.Limits(max_connections=None, keepalive_expiry=KEEPALIVE_SECONDS)
+    return {"limits": limits, **options, "headers": headers, "follow_redirects": False}
 
 
-def _checked_headers(given: Any) -> httpx.Headers:
-    """Refuse what no request can carry; values are not shown, for they may be secret."""
+def _check_headers(option: Any) -> httpx.Headers:
+    """Reject headers that can't be sent. Errors don't show values, which may be secret."""
     try:
-        headers = httpx.Headers(given)
-    except (AttributeError, TypeError, ValueError):  # of which UnicodeError is one
+        headers = httpx.Headers(option)
+    except (AttributeError, TypeError, ValueError):
         raise ConfigurationError(
             "http_options: The headers must be a mapping of ASCII strings."
         ) from None

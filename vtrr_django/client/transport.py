@@ -1,7 +1,8 @@
-"""Signed requests to the HTTP API, with patience for a server that is away for a moment.
+"""Sign, send and retry requests.
 
-A request is tried again where it may be done twice, or has certainly not arrived. Each try is
-signed anew, with a nonce and a time of its own: no server lets the same signature in twice.
+Each operation is written once for both sync and async callers, as a generator (a *flow*) in the
+style of httpx's ``auth_flow()``. A flow yields requests to send, or seconds to sleep.
+``Transport.run()`` and ``Transport.arun()`` do the I/O.
 """
 
 from __future__ import annotations
@@ -9,191 +10,138 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Generator
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import httpx
 
-from vtrr_django.client.address import Address
 from vtrr_django.client.connections import Connections
-from vtrr_django.client.exchange import Call
-from vtrr_django.client.options import all_options
-from vtrr_django.client.replies import Away, not_answered, read
-from vtrr_django.domain import signature
-from vtrr_django.domain.values import Duration, check_seconds
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
+from vtrr_django.client.errors import parse_response
+from vtrr_django.client.serialization import ResponseBody
+from vtrr_django.domain.signature import signed_headers
+from vtrr_django.exceptions import StoreUnavailable
 
-PATIENCE: Final = 30.0
-"""Seconds in which a request is tried again: a server is started anew within them."""
+MIN_BACKOFF, MAX_BACKOFF = 0.25, 5.0
+CONNECT_TIMEOUT: Final = 5.0
 
-FIRST_PAUSE, LONGEST_PAUSE = 0.25, 5.0
-"""Seconds between two tries: twice as long each time, of which half or more is waited."""
-
-CONNECT_SECONDS: Final = 5.0
+_NOT_SENT: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 
+class Request(NamedTuple):
+    """A POST request, or a GET request if it has no content."""
+
+    route: str
+    content: bytes
+    wait: float
+
+
+T = TypeVar("T")
+Flow = Generator[Request | float, Any, T]
+
+
+@dataclass(frozen=True, kw_only=True)
 class Transport:
-    """The way to one server; threads and event loops may share it.
+    """Sends the requests of one queue. Threads and event loops can share it."""
 
-    Args:
-        base_url: where its API is.
-        secret: shared with the server; None: requests are not signed.
-        timeout: seconds for each step of a request, such as waiting for the answer.
-        patience: seconds in which what has failed is tried again; 0: not once.
-        http_options: more arguments of ``httpx.Client`` and ``httpx.AsyncClient``.
+    base_url: str
+    queue_name: str
+    secret: str | None = field(repr=False)
+    timeout: float
+    retry_seconds: float
+    connections: Connections
 
-    Raises:
-        ConfigurationError: an argument is wrong.
-    """
-
-    def __init__(
+    def request(
         self,
-        base_url: str,
-        secret: str | None = None,
+        route: str,
+        content: bytes = b"",
         *,
-        timeout: Duration = 10.0,
-        patience: Duration = PATIENCE,
-        http_options: Mapping[str, Any] | None = None,
-    ) -> None:
-        self.address = Address.of(base_url)
-        _check_secret(secret)
-        self._secret = secret
+        idempotent: bool = True,
+        retry: bool = True,
+        wait: float = 0.0,
+    ) -> Flow[ResponseBody]:
+        """Make a request, retrying temporary failures with exponential backoff and jitter.
+
+        A request that isn't idempotent is only retried if it can't have reached the server.
+        ``wait`` extends the read timeout for a long poll.
+        """
+        deadline = time.monotonic() + (self.retry_seconds if retry else 0.0)
+        backoff = MIN_BACKOFF
+        while True:
+            result = yield Request(route, content, wait)
+            try:
+                data = parse_response(result, self.base_url, signed=self.secret is not None)
+                return ResponseBody(data, self.base_url)
+            except StoreUnavailable:
+                remaining = deadline - time.monotonic()
+                if remaining <= 0 or not (idempotent or isinstance(result, _NOT_SENT)):
+                    raise
+            delay = _retry_after(result) + backoff * random.uniform(0.5, 1.0)  # noqa: S311
+            yield min(delay, remaining)
+            backoff = min(MAX_BACKOFF, backoff * 2)
+
+    def run(self, flow: Flow[T]) -> T:
+        """Run a flow and return its result."""
         try:
-            self._timeout = check_seconds(timeout, "timeout", 0.001, 3600)
-            self._patience = check_seconds(patience, "patience", 0, 86_400)
-        except ValidationError as error:
-            raise ConfigurationError(str(error)) from error
-        self._connections = Connections(all_options(http_options))
+            step = next(flow)
+            while True:
+                step = flow.send(self._perform(step))
+        except StopIteration as stop:
+            return cast("T", stop.value)
 
-    def __repr__(self) -> str:
-        return f"<Transport to {self.address}>"
+    async def arun(self, flow: Flow[T]) -> T:
+        """Asynchronous version of :meth:`run`."""
+        try:
+            step = next(flow)
+            while True:
+                step = flow.send(await self._aperform(step))
+        except StopIteration as stop:
+            return cast("T", stop.value)
 
-    # -- one request, several tries --------------------------------------------------
-
-    def call(self, call: Call) -> dict[str, Any]:
-        """Make a request and return the JSON object that came back.
-
-        Raises:
-            ValidationError, DuplicateJobError, ConfigurationError: see
-                :func:`~vtrr_django.client.replies.read`.
-            StoreUnavailable: the last try failed too.
-        """
-        left = self._patience_of(call)
+    def _perform(self, step: Request | float) -> httpx.Response | httpx.RequestError | None:
+        if not isinstance(step, Request):
+            time.sleep(step)
+            return None
         while True:
-            client = self._connections.of_threads()
+            client = self.connections.sync_client()
             try:
-                return self._read(client.send(self._request(client, call)))
-            except (httpx.RequestError, Away) as error:
-                pause = left.pause_after(self._away(error))
+                return client.send(self._build(client, step))
+            except httpx.RequestError as error:
+                return error
+            except RuntimeError:
+                if not client.is_closed:  # Otherwise another thread closed it, so use a new one.
+                    raise
+
+    async def _aperform(self, step: Request | float) -> httpx.Response | httpx.RequestError | None:
+        if not isinstance(step, Request):
+            await asyncio.sleep(step)
+            return None
+        while True:
+            client = await self.connections.async_client()
+            try:
+                return await client.send(self._build(client, step))
+            except httpx.RequestError as error:
+                return error
             except RuntimeError:
                 if not client.is_closed:
                     raise
-                pause = 0.0  # another thread closed it before this one could send
-            time.sleep(pause)
 
-    async def acall(self, call: Call) -> dict[str, Any]:
-        """Do :meth:`call` in asyncio's event loop."""
-        left = self._patience_of(call)
-        while True:
-            client = await self._connections.of_loop()
-            try:
-                return self._read(await client.send(self._request(client, call)))
-            except (httpx.RequestError, Away) as error:
-                pause = left.pause_after(self._away(error))
-            except RuntimeError:
-                if not client.is_closed:
-                    raise
-                pause = 0.0  # as in call(): here it was another task
-            await asyncio.sleep(pause)
-
-    def _patience_of(self, call: Call) -> _Patience:
-        seconds = self._patience if call.patience is None else call.patience
-        return _Patience(seconds, repeatable=call.repeatable)
-
-    def _request(self, client: httpx.Client | httpx.AsyncClient, call: Call) -> httpx.Request:
-        timeout = httpx.Timeout(
-            self._timeout,
-            connect=min(CONNECT_SECONDS, self._timeout),
-            read=self._timeout + call.wait,
+    def _build(self, client: httpx.Client | httpx.AsyncClient, step: Request) -> httpx.Request:
+        connect = min(CONNECT_TIMEOUT, self.timeout)
+        request = client.build_request(
+            "POST" if step.content else "GET",
+            f"{self.base_url}/{self.queue_name}/{step.route}",
+            content=step.content,
+            headers={"content-type": "application/json"} if step.content else None,
+            timeout=httpx.Timeout(self.timeout, connect=connect, read=self.timeout + step.wait),
         )
-        headers = self._signed(call)
-        if call.content:
-            headers["content-type"] = "application/json"
-        url = self.address.under(call.path)
-        return client.build_request(
-            call.method, url, content=call.content, headers=headers, timeout=timeout
-        )
-
-    def _signed(self, call: Call) -> dict[str, str]:
-        if self._secret is None:
-            return {}
-        timestamp, nonce = str(int(time.time())), signature.new_nonce()
-        message = signature.canonical(
-            call.method,
-            self.address.prefix + call.path,
-            "",
-            timestamp=timestamp,
-            nonce=nonce,
-            body=call.content,
-        )
-        return {
-            signature.SIGNATURE: signature.sign(self._secret, message),
-            signature.TIMESTAMP: timestamp,
-            signature.NONCE: nonce,
-        }
-
-    def _read(self, response: httpx.Response) -> dict[str, Any]:
-        return read(response, str(self.address), signed=self._secret is not None)
-
-    def _away(self, error: httpx.RequestError | Away) -> Away:
-        return error if isinstance(error, Away) else not_answered(error, str(self.address))
-
-    def close(self) -> None:
-        """Close the connections of threads; a later request opens new ones.
-
-        Those of event loops are closed when their loop ends.
-        """
-        self._connections.close()
-
-    async def aclose(self) -> None:
-        """Close the connections of this event loop, and those of threads."""
-        await self._connections.aclose()
+        # Every attempt needs a new nonce. An httpx.Auth would replace the one in http_options.
+        if self.secret is not None:
+            headers = signed_headers(self.secret, request.method, request.url.path, step.content)
+            request.headers.update(headers)
+        return request
 
 
-class _Patience:
-    """The time that one request has for its tries.
-
-    Args:
-        seconds: in which the last try begins; 0: there is one.
-        repeatable: whether it may be done twice.
-    """
-
-    def __init__(self, seconds: float, *, repeatable: bool) -> None:
-        self._ends = time.monotonic() + seconds
-        self._repeatable = repeatable
-        self._pause = FIRST_PAUSE
-
-    def pause_after(self, away: Away) -> float:
-        """Return the seconds until the next try.
-
-        Raises:
-            StoreUnavailable: there is none.
-        """
-        left = self._ends - time.monotonic()
-        if left <= 0 or not (self._repeatable or away.unsent):
-            raise StoreUnavailable(str(away)) from away.__cause__
-        pause = self._pause * random.uniform(0.5, 1.0)  # noqa: S311 - spreads clients, hides nothing
-        self._pause = min(LONGEST_PAUSE, self._pause * 2)
-        return min(left, min(LONGEST_PAUSE, away.after) + pause)
-
-
-def _check_secret(secret: object) -> None:
-    if secret is None:
-        return
-    try:
-        good = isinstance(secret, str) and bool(secret.encode())
-    except UnicodeEncodeError:
-        good = False
-    if not good:
-        # The value is not shown: it is a secret.
-        raise ConfigurationError("secret: Must be a non-empty string of valid Unicode, or None.")
+def _retry_after(result: httpx.Response | httpx.RequestError) -> float:
+    header = result.headers.get("retry-after", "") if isinstance(result, httpx.Response) else ""
+    return min(MAX_BACKOFF, float(header)) if header.isascii() and header.isdecimal() else 0.0

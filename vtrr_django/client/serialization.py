@@ -1,0 +1,101 @@
+"""Encode and batch request bodies, and decode response bodies."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from typing import Any, Final, TypeVar
+
+from vtrr_django.domain.batches import packed
+from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.job_options import JOB_OPTIONS
+from vtrr_django.domain.transport import job_from_json, time_from_text, time_to_text
+from vtrr_django.exceptions import ConfigurationError
+
+T = TypeVar("T")
+
+BATCH_BYTES: Final = 900_000
+"""Keeps requests below nginx's default limit of 1 MiB. A larger item is sent alone."""
+
+MAX_RETRY_AFTER: Final = 60.0
+
+_REQUIRED_COUNTS: Final = ("ready", "claimed", "scheduled", "failed", "completed")
+
+
+def batches(items: Iterable[bytes], max_items: int) -> Iterator[list[bytes]]:
+    """Split encoded items into groups that each fit in one request."""
+    return packed(items, len, largest=BATCH_BYTES, most=max_items)
+
+
+def dump(body: object) -> bytes:
+    """Return compact JSON in UTF-8."""
+    return json.dumps(body, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+
+
+def dump_list(name: str, items: Iterable[bytes], **extra: Any) -> bytes:
+    """Return the JSON object ``{name: [*items], **extra}``. The items are already encoded."""
+    rest = b"," + dump(extra)[1:] if extra else b"}"
+    return b'{"' + name.encode() + b'":[' + b",".join(items) + b"]" + rest
+
+
+def dump_job(job: NewJob) -> bytes:
+    """Return a job as JSON, omitting empty options."""
+    values = {**job._asdict(), "task": job.task_name, "scheduled_at": time_to_text(job.due_at)}
+    data = {name: values[name] for name in ("task", "partition_key", *JOB_OPTIONS) if values[name]}
+    # The payload is already a JSON object with args and kwargs, so extend it.
+    return job.payload[:-1].encode() + b"," + dump(data)[1:]
+
+
+class ResponseBody:
+    """A successful response. Its getters raise ConfigurationError if the format is unexpected."""
+
+    def __init__(self, data: Mapping[str, Any], server: str) -> None:
+        self._data = data
+        self._server = server
+
+    def get_list(self, name: str, item_type: type[T], length: int | None = None) -> list[T]:
+        items = self._data.get(name)
+        if not isinstance(items, list) or not all(isinstance(item, item_type) for item in items):
+            raise self._error(f"The {name!r} list is missing or invalid.")
+        if length is not None and len(items) != length:
+            raise self._error(f"The {name!r} list has length {len(items)}, not {length}.")
+        return items
+
+    def jobs(self) -> list[LeasedJob]:
+        try:
+            return [job_from_json(job) for job in self.get_list("jobs", dict)]
+        except (KeyError, TypeError, ValueError) as error:
+            raise self._error("The jobs have an unknown format.") from error
+
+    def retry_after(self) -> float:
+        """Return the seconds to wait before the next long poll, which is usually 0."""
+        seconds = self._data.get("retry_after", 0)
+        return min(max(0.0, seconds), MAX_RETRY_AFTER) if type(seconds) in (int, float) else 0.0
+
+    def stats(self) -> dict[str, Any]:
+        """Return statistics in the format of ``Queue.stats()``."""
+        if not all(type(self._data.get(name)) is int for name in _REQUIRED_COUNTS):
+            raise self._error(f"It must include these job counts: {', '.join(_REQUIRED_COUNTS)}.")
+        try:
+            return _parse_times(self._data)
+        except (OverflowError, TypeError, ValueError) as error:
+            raise self._error("A timestamp is invalid or has no UTC offset.") from error
+
+    def _error(self, problem: str) -> ConfigurationError:
+        return ConfigurationError(
+            f"{self._server} sent an unexpected response. {problem} Install the same version of "
+            "vtrr-django on the client and the server."
+        )
+
+
+def _parse_times(data: Mapping[str, Any]) -> dict[str, Any]:
+    parsed = dict(data)
+    for name, value in data.items():
+        if isinstance(value, list):
+            parsed[name] = [_parse_times(job) if isinstance(job, dict) else job for job in value]
+        elif name.endswith("_at") and isinstance(value, float):  # From the standalone server.
+            parsed[name] = datetime.fromtimestamp(value, UTC)
+        elif name.endswith("_at"):
+            parsed[name] = time_from_text(value)
+    return parsed
