@@ -16,8 +16,9 @@ from tests.contrib.liteworks.files import SMALL_BATCH, File, envelope
 from tests.races.threads import Background, Halt, together
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue
-from vtrr_django.contrib.liteworks.importer import Choices, Importer
-from vtrr_django.contrib.liteworks.report import Fate
+from vtrr_django.contrib.liteworks.importer import Importer
+from vtrr_django.contrib.liteworks.report import Status
+from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.engines.sql.store import Conflict
 from vtrr_django.models import ImportedJob
@@ -154,10 +155,10 @@ def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(que
     ("step", "batch"),
     [
         ("_enqueue", 2),
-        ("_write_down", 2),
-        ("_write_down", 5),
-        ("_write_down_again", 2),
-        ("_take_ended", 1),
+        ("_record", 2),
+        ("_record", 5),
+        ("_record_reimport", 2),
+        ("_insert_history", 1),
     ],
 )
 def test_a_process_killed_half_way(store, make_queue, make_crew, file, step, batch):
@@ -207,7 +208,7 @@ def test_of_two_at_once_each_counts_what_it_has_taken_over(
     if again:
         apply(file)
         assert (queue.purge(), queue.discard(letters)) == (6, letters)
-    for name in ("_fates_of_jobs", "_fates_of_ended"):
+    for name in ("_check_queue", "_check_history"):
         # Again, the second does not come to the place before the first has gone on.
         meeting(name, queue, monkeypatch, seconds=0.2 if again else PATIENCE)
     arguments = ["--again"] if again else []
@@ -228,12 +229,12 @@ def test_what_another_run_took_over_since_this_one_began_is_not_taken_over_again
     apply(file)
     assert (queue.purge(), queue.discard(letters)) == (3, letters)
     with open_file(str(file.path)) as source:
-        slow = Importer(queue, source, Choices(again=True))
+        slow = Importer(queue, source, ImportOptions(again=True))
         assert counts(apply(file, "--again")) == [3, 2, 0]
         assert [job.id for job in drain(queue)] == ids
         assert queue.discard(letters) == letters
         assert store.history(queue.name) == {"completed": [], "failed": []}
-        assert (slow.look().total(Fate.NEW), slow.apply().total(Fate.NEW)) == (0, 0)
+        assert (slow.dry_run().total(Status.NEW), slow.apply().total(Status.NEW)) == (0, 0)
         assert (store.live(queue.name), store.history(queue.name)["failed"]) == ({}, [])
     # Of all that, nothing is here any more: who begins now may have it again.
     assert counts(apply(file, "--again")) == [3, 2, 0]
@@ -248,11 +249,11 @@ def test_what_another_run_stored_in_redis_and_has_run_since_this_one_looked_runs
 ):
     queue, halt = make_queue(DATABASE="postgres", COMPLETED_RETENTION=0), Halt()
     ids = file.jobs({}, {}, {})
-    monkeypatch.setattr(Importer, "_fates_of_jobs", halt.behind(Importer._fates_of_jobs))
+    monkeypatch.setattr(Importer, "_check_queue", halt.behind(Importer._check_queue))
 
     def take_over() -> int:
         with open_file(str(file.path)) as source:
-            return Importer(queue, source, Choices()).apply().total(Fate.NEW)
+            return Importer(queue, source, ImportOptions()).apply().total(Status.NEW)
 
     slow = Background(take_over)
     halt.reached()
@@ -274,7 +275,7 @@ def test_a_transaction_that_the_database_undoes_and_repeats_takes_over_once(
     if again:
         apply(file)
         queue.purge()
-    end, calls = Importer._write_down_again, []
+    end, calls = Importer._record_reimport, []
 
     def undone_once(*args: Any) -> None:
         calls.append(args)
@@ -284,7 +285,7 @@ def test_a_transaction_that_the_database_undoes_and_repeats_takes_over_once(
                 ran.extend(job.id for job in queue.lease(2) if queue.ack(job))
             raise Conflict("others were quicker")
 
-    monkeypatch.setattr(Importer, "_write_down_again", undone_once)
+    monkeypatch.setattr(Importer, "_record_reimport", undone_once)
     assert counts(apply(file, *(["--again"] if again else []))) == [3, 0, 0]
     assert ran + [job.id for job in drain(queue)] == ids
     assert imported(queue) == {*ids}

@@ -160,14 +160,14 @@ def test_a_file_that_a_server_has_open(queue, file, capsys, monkeypatch):
         server.execute("PRAGMA journal_mode=WAL")
         server.execute("SELECT * FROM jobs").fetchall()
         file.jobs({}, {})
-        look = Importer.look
+        dry_run = Importer.dry_run
 
         def look_then_write(self: Importer) -> Any:
-            report = look(self)
+            report = dry_run(self)
             file.jobs({})
             return report
 
-        monkeypatch.setattr(Importer, "look", look_then_write)
+        monkeypatch.setattr(Importer, "dry_run", look_then_write)
         assert counts(apply(file)) == [2, 0, 0]
         err = capsys.readouterr().err
         assert "emails.db-wal" in err

@@ -1,11 +1,5 @@
-"""Taking over what a liteworks file holds.
+"""Import jobs from liteworks 0.1.0, which stores each queue in a SQLite file.
 
-- ``source``: the file: is it one, what is in it, its rows at one moment.
-- ``moments``, ``envelope``, ``names``: what a row's times, payload and message type mean.
-- ``reading``: a row as a job of ours, or why it cannot be one.
-- ``takeover``: storing what is missing; ``report``: what that found and did.
-
-liteworks (0.1.0) keeps one SQLite file per queue, with the tables ``jobs``, ``failed_jobs`` and
-``completed_jobs``. Its README names the columns and not their types, nor how a payload names its
-message; so what the file really holds is recognised, and what is not is refused.
+liteworks documents its column names, but not their types or the payload format. The importer
+therefore detects common formats and rejects rows that it doesn't recognize.
 """

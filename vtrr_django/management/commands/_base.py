@@ -1,4 +1,4 @@
-"""What the commands share: choosing queues, and errors for people."""
+"""The base class, options and messages that the commands share."""
 
 from __future__ import annotations
 
@@ -17,25 +17,22 @@ from django.db import connections
 
 from vtrr_django.conf import get_config
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
-from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.models import Job
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, get_queue
 from vtrr_django.queues.tenant_lookup import check_tenant
-from vtrr_django.tasks.validation import declared_shares
 
 
 class QueueCommand(BaseCommand):
-    """A command about queues. What they or their database refuse is no traceback.
+    """A command that reports queue and database errors without a traceback.
 
     Attributes:
-        what: with how many of which it may be half way when an error stops it; "": none.
-        did: what it had done with those.
+        progress: The noun and verb that describe partial progress, such as ``("job", "deleted")``.
     """
 
-    what, did = "", "done"
+    progress = ("", "done")
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Return a parser whose ``int`` and ``float`` options accept any locale's format."""
@@ -45,29 +42,20 @@ class QueueCommand(BaseCommand):
         return parser
 
     def execute(self, *args: Any, **options: Any) -> str | None:
-        """Run the command.
-
-        Raises:
-            CommandError: it cannot do what it was asked to.
-        """
         for stream in (sys.stdout, sys.stderr):
             if isinstance(stream, io.TextIOWrapper):
-                # A tenant's name may hold what the terminal cannot show.
+                # The terminal may not be able to encode a tenant's key.
                 stream.reconfigure(errors="backslashreplace")
         try:
             return super().execute(*args, **options)
         except BrokenPipeError:
-            # Whoever read has seen enough. Python would complain again when it flushes.
+            # The reader has exited. Redirect stdout so that the final flush succeeds.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             return None
-        except (StoreUnavailable, DatabaseFailure) as error:
-            refuse_without_tables(all_queues())
-            raise CommandError(self._told(error)) from error
-        except VTRRError as error:
-            raise CommandError(self._told(error)) from error
-
-    def _told(self, error: Exception) -> str:
-        return told_of(error, self.what, self.did)
+        except (VTRRError, DatabaseFailure) as error:
+            if isinstance(error, (StoreUnavailable, DatabaseFailure)):
+                require_tables(all_queues())
+            raise CommandError(_describe_error(error, *self.progress)) from error
 
     def say(self, text: str, options: dict[str, Any]) -> None:
         """Print what was done, unless ``--verbosity 0``."""
@@ -107,65 +95,57 @@ def _number(kind: type[Number], text: str) -> Number:
 
 
 class EachQueue:
-    """Does things for several queues, one after the other; one that fails holds up no other.
-
-    With a queue for which something failed nothing more is done.
-
-    Args:
-        queues: those that were chosen.
-    """
+    """Runs steps on several queues. A queue that fails skips its remaining steps."""
 
     def __init__(self, queues: Sequence[Queue]) -> None:
         self._queues = queues
         self._failed: dict[Queue, str] = {}
-        self._first: Exception | None = None
+        self._first_error: Exception | None = None
 
-    def do(self, act: Callable[[Queue], object], what: str = "", did: str = "done") -> None:
-        """Do it for each; ``what`` and ``did`` are as in :class:`QueueCommand`."""
+    def do(self, step: Callable[[Queue], object], noun: str = "", verb: str = "done") -> None:
+        """Run a step on each queue. ``noun`` and ``verb`` describe its partial progress."""
         for queue in self._queues:
             if queue in self._failed:
                 continue
             try:
-                act(queue)
+                step(queue)
             except (VTRRError, DatabaseFailure) as error:
-                self._first = self._first or error
-                self._failed[queue] = self._why(queue, told_of(error, what, did))
+                self._first_error = self._first_error or error
+                self._failed[queue] = self._describe_failure(
+                    queue, _describe_error(error, noun, verb)
+                )
 
-    def _why(self, queue: Queue, told: str) -> str:
-        with contextlib.suppress(VTRRError):  # without an engine, as ``told`` says
+    def _describe_failure(self, queue: Queue, message: str) -> str:
+        with contextlib.suppress(VTRRError):  # The engine failed to load, as reported below.
             try:
-                refuse_without_tables([queue])
-            except CommandError as refusal:
-                return str(refusal)
-        # Where there is but one queue, everybody knows which.
-        return told if len(self._queues) == 1 else f"Queue {queue.name}: {told}"
+                require_tables([queue])
+            except CommandError as error:
+                return str(error)
+        return message if len(self._queues) == 1 else f"Queue {queue.name}: {message}"
 
     def complain(self) -> None:
-        """Say of which queues something failed, if any.
-
-        Raises:
-            CommandError: some did; what each had done before is told.
-        """
+        """Raise a CommandError that lists the failures, if there were any."""
         if self._failed:
-            raise CommandError("\n".join(dict.fromkeys(self._failed.values()))) from self._first
+            raise CommandError(
+                "\n".join(dict.fromkeys(self._failed.values()))
+            ) from self._first_error
 
 
-def told_of(error: Exception, what: str, did: str) -> str:
-    """Return what is said of an error, and how much was done before it."""
+def _describe_error(error: Exception, noun: str, verb: str) -> str:
     done = error.done if isinstance(error, VTRRError) else 0
-    amount = pluralize(done, what) if what else "successfully"
-    before = f"{did.capitalize()} {amount}, but then an error occurred. "
+    amount = pluralize(done, noun) if noun else "successfully"
+    before = f"{verb.capitalize()} {amount}, but then an error occurred. "
     return (before if done else "") + str(error).strip()
 
 
-def add_queues_argument(parser: CommandParser, what: str = "all configured queues") -> None:
+def add_queues_argument(parser: CommandParser, default: str = "all configured queues") -> None:
     """Add ``--queue``, for any number of queues."""
     parser.add_argument(
         "--queue",
         action="extend",
         nargs="+",
         metavar="NAME",
-        help=f"Queue names, separated by commas or spaces. Can be repeated. Default: {what}.",
+        help=f"Queue names, separated by commas or spaces. Can be repeated. Default: {default}.",
     )
 
 
@@ -190,31 +170,25 @@ def add_partition_argument(parser: CommandParser, *, required: bool = False) -> 
 
 
 def chosen_queues(names: str | Sequence[str] | None) -> list[Queue]:
-    """Return the queues of these names; None: all that are declared.
-
-    Raises:
-        UnknownQueueError: settings declare no queue of such a name; the nearest is named.
-    """
+    """Return the named queues, or all configured queues for None."""
     if names is None:
         return all_queues()
-    return [declared_queue(name) for name in _split_names(names)]
+    selected = _split_names(names)
+    for name in selected:
+        get_config(name)  # Raises UnknownQueueError.
+    return [get_queue(name) for name in selected]
 
 
 def _split_names(names: str | Sequence[str]) -> list[str]:
     """Split at commas and whitespace, which a queue's name cannot contain."""
-    given = [names] if isinstance(names, str) else names
-    split = " ".join(given).replace(",", " ").split()
+    values = [names] if isinstance(names, str) else names
+    split = " ".join(values).replace(",", " ").split()
     # A blank value is kept, so that it is reported as an unknown queue.
-    return list(dict.fromkeys(split or given))
+    return list(dict.fromkeys(split or values))
 
 
 def chosen_queue(name: str | None) -> Queue:
-    """Return the queue of that name; None: the only one.
-
-    Raises:
-        UnknownQueueError: settings declare no queue of that name.
-        CommandError: Several names were given, or none although several queues are configured.
-    """
+    """Return the named queue, or the only configured queue for None."""
     if name is not None:
         names = _split_names(name)
         if len(names) > 1:
@@ -222,7 +196,7 @@ def chosen_queue(name: str | None) -> Queue:
                 f"--queue: Must be one queue, not {len(names)} ({', '.join(names)}). Run this "
                 "command once for each queue."
             )
-        return declared_queue(names[0])
+        return chosen_queues(names)[0]
     queues = all_queues()
     if len(queues) > 1:
         raise CommandError(
@@ -232,22 +206,8 @@ def chosen_queue(name: str | None) -> Queue:
     return queues[0]
 
 
-def declared_queue(name: str) -> Queue:
-    """Return the queue of that name.
-
-    Raises:
-        UnknownQueueError: settings declare no queue of that name.
-    """
-    get_config(name)
-    return get_queue(name)
-
-
-def refuse_without_tables(queues: Iterable[Queue]) -> None:
-    """Refuse databases that were never migrated; leave those that do not answer alone.
-
-    Raises:
-        CommandError: a database has no tables of this app; the cure is named.
-    """
+def require_tables(queues: Iterable[Queue]) -> None:
+    """Raise CommandError if a database hasn't been migrated. Skip unavailable databases."""
     for alias in dict.fromkeys(queue.engine.transaction_alias for queue in queues):
         if alias is None:
             continue
@@ -259,7 +219,7 @@ def refuse_without_tables(queues: Iterable[Queue]) -> None:
                 )
 
 
-def of_partition(key: str | None, queue: Queue) -> str:
+def describe_scope(key: str | None, queue: Queue) -> str:
     """Return ``tenant KEY in queue NAME``, or ``queue NAME``."""
     return f"queue {queue.name}" if key is None else f"tenant {quoted(key)} in queue {queue.name}"
 
@@ -274,46 +234,29 @@ def shown(key: str) -> str:
     return key if key and key == key.strip() else quoted(key)
 
 
-def waiting(queue: Queue, key: str | None) -> tuple[int, int]:
-    """Return how many jobs of a queue, or of one partition, are ready and scheduled."""
+def count_waiting(queue: Queue, key: str | None) -> tuple[int, int]:
+    """Return the numbers of ready and scheduled jobs of a queue or tenant."""
     if key is None:
         stats = queue.stats()
         return stats["ready"], stats["scheduled"]
-    found = queue.partitions(key)
-    return sum(one.ready for one in found), sum(one.scheduled for one in found)
+    tenants = queue.partitions(key)
+    return sum(tenant.ready for tenant in tenants), sum(tenant.scheduled for tenant in tenants)
 
 
-def what_waits(queue: Queue, key: str | None) -> str:
-    """Return the same in words, after something was done: that it cannot be seen undoes nothing."""
+def describe_backlog(queue: Queue, key: str | None) -> str:
+    """Describe the waiting jobs after an action. A failure to count them isn't an error."""
     try:
-        ready, scheduled = waiting(queue, key)
+        ready, scheduled = count_waiting(queue, key)
     except StoreUnavailable as error:
         return f"Could not count the waiting jobs: {error}"
     return f"Waiting jobs: {ready:,} ready, {scheduled:,} scheduled."
 
 
-def in_force(queue: Queue, key: str) -> str:
-    """Return the settings of a partition that count now, and its jobs."""
-    known = queue.partitions(key)
-    if known:
-        one = known[0]
-    else:  # without jobs and settings of its own: what it would get
-        share = declared_shares(queue.config.shares, [key]).get(key, 1.0)
-        one = PartitionStats(partition_key=key, share=share, limit=queue.config.default_limit)
-    limit = "no concurrency limit" if one.limit is None else f"concurrency limit {one.limit:,}"
-    paused = ", paused" if one.paused else ""
-    return (
-        f"Tenant {quoted(key)} in queue {queue.name}: share {one.share:g}, {limit}{paused}. Jobs: "
-        f"{one.ready:,} ready, {one.scheduled:,} scheduled, {one.leased:,} running."
-    )
-
-
 PRUNED = ("finished job", "removed")
-"""What :func:`pruned` may be half way with."""
 
 
 def pruned(queue: Queue) -> str:
-    """Prune a queue's history; return what that removed."""
+    """Prune a queue's history and describe the result."""
     removed = queue.prune()
     return (
         f"Removed {pluralize(removed['completed'], 'completed job')} and "

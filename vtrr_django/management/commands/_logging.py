@@ -1,4 +1,4 @@
-"""Where the logs of commands go that run until they are told to end."""
+"""Default logging for long-running commands."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LEVELS = {0: logging.WARNING, 1: logging.INFO}
 
 @contextlib.contextmanager
 def log_to_stderr(verbosity: int) -> Iterator[None]:
-    """Show what the package logs, where the project has configured nothing for it."""
+    """Log to stderr if the project has no handler for this package's loggers."""
     package = logging.getLogger(PACKAGE)
     if package.hasHandlers():
         yield
@@ -38,8 +38,8 @@ def log_to_stderr(verbosity: int) -> Iterator[None]:
 
 @contextlib.contextmanager
 def crashes_to_stderr() -> Iterator[None]:
-    """Show errors that nobody foresaw, which by Django's default only ADMINS get, by mail."""
-    if settings.LOGGING or settings.DEBUG:  # with DEBUG it shows them itself
+    """Log unhandled request errors, which Django only emails to ADMINS by default."""
+    if settings.LOGGING or settings.DEBUG:  # With DEBUG, Django already prints them.
         yield
         return
     requests = logging.getLogger("django.request")

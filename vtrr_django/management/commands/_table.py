@@ -1,29 +1,26 @@
-"""Tables of plain text, and times for people."""
+"""Plain text tables for command output."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-LONGEST_CELL = 48
+MAX_CELL_WIDTH = 48
 
 
-def table(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
-    """Return an aligned table: numbers to the right, texts to the left."""
-    cells = [[cut(_text(value)) for value in row] for row in rows]
+def table(headers: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
+    """Format a table with numbers aligned right and text aligned left."""
+    cells = [[_truncate_middle(_text(value)) for value in row] for row in rows]
     right = [
         bool(rows) and all(isinstance(row[column], (int, float)) for row in rows)
-        for column in range(len(heads))
+        for column in range(len(headers))
     ]
-    widths = [
-        max(len(head), *(len(row[column]) for row in cells)) if cells else len(head)
-        for column, head in enumerate(heads)
-    ]
+    widths = [max(map(len, column)) for column in zip(headers, *cells, strict=True)]
     lines = [
         "  ".join(
             cell.rjust(width) if to_right else cell.ljust(width)
             for cell, width, to_right in zip(line, widths, right, strict=True)
         ).rstrip()
-        for line in [list(heads), *cells]
+        for line in [list(headers), *cells]
     ]
     return "\n".join(lines)
 
@@ -38,9 +35,8 @@ def _text(value: object) -> str:
     return str(value)
 
 
-def cut(text: str) -> str:
-    """Return ``text`` with its middle cut out where it is too long for a table."""
-    if len(text) <= LONGEST_CELL:
+def _truncate_middle(text: str) -> str:
+    if len(text) <= MAX_CELL_WIDTH:
         return text
-    half = (LONGEST_CELL - 3) // 2
-    return f"{text[: LONGEST_CELL - 3 - half]}...{text[-half:]}"
+    half = (MAX_CELL_WIDTH - 3) // 2
+    return f"{text[: MAX_CELL_WIDTH - 3 - half]}...{text[-half:]}"

@@ -1,4 +1,4 @@
-"""``vtrr_cancel``: remove jobs that wait, by id."""
+"""The ``vtrr_cancel`` command."""
 
 from __future__ import annotations
 
@@ -15,23 +15,21 @@ from vtrr_django.management.commands._base import (
 
 
 class Command(QueueCommand):
-    """Cancel jobs by id; ``vtrr_purge`` is for whole partitions."""
+    """Cancel waiting jobs by id."""
 
-    what, did = "job", "cancelled"
+    progress = ("job", "cancelled")
     help = (
         "Cancels waiting (ready or scheduled) jobs by id. Running jobs cannot be cancelled. Exits "
         "with status 1 if any job was not cancelled."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the arguments."""
         parser.add_argument(
             "ids", nargs="+", type=str.strip, metavar="ID", help="The ids of the jobs to cancel."
         )
         add_queue_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Cancel, and say how many."""
         queue = chosen_queue(options["queue"])
         done = queue.cancel(options["ids"])
         self.say(f"Cancelled {pluralize(len(done), 'job')} in queue {queue.name}.", options)

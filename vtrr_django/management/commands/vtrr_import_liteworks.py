@@ -1,4 +1,4 @@
-"""``vtrr_import_liteworks``: take over the jobs in a liteworks file."""
+"""The ``vtrr_import_liteworks`` command."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from django.core.management.base import CommandError, CommandParser, DjangoHelpF
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.contrib.liteworks.envelope import DATA_KEYS, TYPE_KEYS, Envelope
-from vtrr_django.contrib.liteworks.importer import Choices, Importer
-from vtrr_django.contrib.liteworks.messages import CHANGED, about_file, about_rows
-from vtrr_django.contrib.liteworks.report import Fate, Report
-from vtrr_django.contrib.liteworks.rows import Tenant
+from vtrr_django.contrib.liteworks.importer import Importer
+from vtrr_django.contrib.liteworks.report import Report, Status, import_warnings
+from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.management.commands._base import (
@@ -23,7 +22,12 @@ from vtrr_django.management.commands._base import (
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
 
-HEADS = ("table", "task", "rows", "to import", "already imported", "skipped")
+HEADERS = ("table", "task", "rows", "to import", "already imported", "skipped")
+
+FILE_CHANGED = (
+    "The file changed while it was being read, and the changes were not included. Stop the "
+    "liteworks server and its workers, and run this command again."
+)
 
 HELP = """\
 Imports waiting, failed and completed jobs from a liteworks SQLite file.
@@ -68,12 +72,11 @@ class _HelpFormatter(DjangoHelpFormatter, RawDescriptionHelpFormatter):
 
 
 class Command(QueueCommand):
-    """Look at a file and say what is missing here; with ``--apply``, take it over."""
+    """Import jobs from a liteworks file."""
 
     help = HELP
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the arguments."""
         parser.formatter_class = _HelpFormatter
         parser.add_argument(
             "file", metavar="FILE.db", help="The SQLite file of one liteworks queue."
@@ -84,8 +87,8 @@ class Command(QueueCommand):
             action="store_true",
             help="Import the jobs. Default: a dry run that only reports what would be imported.",
         )
-        what = parser.add_argument_group("tasks and payloads", PAYLOADS_HELP)
-        what.add_argument(
+        payloads = parser.add_argument_group("tasks and payloads", PAYLOADS_HELP)
+        payloads.add_argument(
             "--task",
             metavar="NAME",
             help=(
@@ -94,7 +97,7 @@ class Command(QueueCommand):
                 "payload."
             ),
         )
-        what.add_argument(
+        payloads.add_argument(
             "--map",
             action="append",
             default=[],
@@ -104,24 +107,24 @@ class Command(QueueCommand):
                 "repeated. By default, each type maps to the task or class of the same name."
             ),
         )
-        what.add_argument(
+        payloads.add_argument(
             "--type-key",
             metavar="KEY",
             help="The payload key that holds the type. Default: detected.",
         )
-        what.add_argument(
+        payloads.add_argument(
             "--data-key",
             metavar="KEY",
             help="The payload key that holds the message's fields. Default: detected.",
         )
-        whose = parser.add_argument_group("tenants").add_mutually_exclusive_group()
-        whose.add_argument(
+        tenants = parser.add_argument_group("tenants").add_mutually_exclusive_group()
+        tenants.add_argument(
             "--partition",
             default="",
             metavar="KEY",
             help='Assign every job to this tenant. Default: "" (no tenant).',
         )
-        whose.add_argument(
+        tenants.add_argument(
             "--partition-field",
             metavar="FIELD",
             help=(
@@ -166,55 +169,54 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Look; then, if told to, take over."""
-        queue, choices = chosen_queue(options["queue"]), _choices(options)
+        queue, import_options = chosen_queue(options["queue"]), _import_options(options)
         autodiscover_modules("tasks")
         with open_file(options["file"]) as source:
             self.warn_if_unknown(queue, options["partition"], options)
-            take_over = Importer(queue, source, choices)
-            for remark in about_file(source):
-                self.warn(remark, options)
-            report = take_over.look()
-            self.say(_table(report), options)
-            for remark in about_rows(queue, report, take_over.reader):
-                self.warn(remark, options)
+            importer = Importer(queue, source, import_options)
+            for warning in source.warnings:
+                self.warn(warning, options)
+            report = importer.dry_run()
+            rows = report.table_rows()
+            self.say(table(HEADERS, rows) if rows else "The file contains no jobs.", options)
+            for warning in import_warnings(queue, report, importer.parser):
+                self.warn(warning, options)
             if report.problems and not options["skip_unreadable"]:
-                raise CommandError(_refusal(report))
+                raise CommandError(
+                    "Nothing was imported. Fix the problems below, or add --skip-unreadable to "
+                    f"import the other rows.\n{_problems(report)}"
+                )
             if options["apply"]:
-                report = take_over.apply()
-            self.say(_told(queue, report, applied=options["apply"]), options)
+                report = importer.apply()
+            self.say(_summary(queue, report, applied=options["apply"]), options)
             if source.has_changed():
-                self.warn(CHANGED, options)
+                self.warn(FILE_CHANGED, options)
         if report.problems:
             self.warn(_problems(report), options)
 
 
-def _choices(options: dict[str, Any]) -> Choices:
+def _import_options(options: dict[str, Any]) -> ImportOptions:
     mapping = {}
-    for given in options["map"]:
-        type_name, equals, name = given.partition("=")
+    for pair in options["map"]:
+        type_name, equals, name = pair.partition("=")
         if not (type_name and equals and name):
-            raise CommandError(f"--map must have the form TYPE=NAME, not {given!r}.")
+            raise CommandError(f"--map must have the form TYPE=NAME, not {pair!r}.")
         mapping[type_name] = name
     if options["task"] and mapping:
         raise CommandError("--task and --map cannot be used together.")
-    key = check_partition_key(options["partition"], "--partition", required=False)
-    return Choices(
+    return ImportOptions(
         task=options["task"],
         mapping=mapping,
         envelope=Envelope(options["type_key"], options["data_key"]),
-        tenant=Tenant(key=key, field=options["partition_field"]),
+        partition=check_partition_key(options["partition"], "--partition", required=False),
+        partition_field=options["partition_field"],
         source=options["source"],
         prefix_ids=options["prefix_ids"],
         again=options["again"],
     )
 
 
-def _table(report: Report) -> str:
-    return table(HEADS, report.lines()) if report.lines() else "The file contains no jobs."
-
-
-def _told(queue: Queue, report: Report, *, applied: bool) -> str:
+def _summary(queue: Queue, report: Report, *, applied: bool) -> str:
     if applied:
         return f"Imported into queue {queue.name}: {report.summary()}."
     return (
@@ -224,17 +226,9 @@ def _told(queue: Queue, report: Report, *, applied: bool) -> str:
 
 
 def _problems(report: Report) -> str:
-    refused, more = report.total(Fate.REFUSED), ""
-    if refused > len(report.problems):
-        more = f"\n  ... and {refused - len(report.problems):,} more"
+    invalid, more = report.total(Status.INVALID), ""
+    if invalid > len(report.problems):
+        more = f"\n  ... and {invalid - len(report.problems):,} more"
     return (
-        f"{pluralize(refused, 'row')} cannot be imported:\n  " + "\n  ".join(report.problems) + more
-    )
-
-
-def _refusal(report: Report) -> str:
-    return (
-        "Nothing was imported. Fix the problems below, or add --skip-unreadable to import the "
-        "other rows.\n"
-        f"{_problems(report)}"
+        f"{pluralize(invalid, 'row')} cannot be imported:\n  " + "\n  ".join(report.problems) + more
     )

@@ -1,4 +1,4 @@
-"""``vtrr_prune``: trim the history of finished jobs."""
+"""The ``vtrr_prune`` command."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from vtrr_django.management.commands._base import (
 
 
 class Command(QueueCommand):
-    """Do once what every worker does each minute."""
+    """Prune the history of finished jobs."""
 
     help = (
         "Deletes the oldest completed and failed jobs that exceed COMPLETED_RETENTION and "
@@ -27,15 +27,9 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         add_queues_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Prune queue after queue.
-
-        Raises:
-            CommandError: it failed for a queue; the others were seen to.
-        """
         each = EachQueue(chosen_queues(options["queue"]))
         each.do(lambda queue: self.say(pruned(queue), options), *PRUNED)
         each.complain()

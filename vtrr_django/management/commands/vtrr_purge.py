@@ -1,4 +1,4 @@
-"""``vtrr_purge``: remove all jobs that wait."""
+"""The ``vtrr_purge`` command."""
 
 from __future__ import annotations
 
@@ -12,22 +12,21 @@ from vtrr_django.management.commands._base import (
     add_partition_argument,
     add_queue_argument,
     chosen_queue,
-    of_partition,
-    waiting,
+    count_waiting,
+    describe_scope,
 )
 
 
 class Command(QueueCommand):
-    """Purge a queue or one partition of it, once somebody has agreed to it."""
+    """Delete the waiting jobs of a queue or one tenant."""
 
-    what, did = "job", "deleted"
+    progress = ("job", "deleted")
     help = (
         "Permanently deletes all waiting (ready or scheduled) jobs of a queue or one tenant. "
         "Running jobs will finish. Completed and failed jobs are kept."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         add_queue_argument(parser)
         add_partition_argument(parser)
         parser.add_argument(
@@ -39,24 +38,23 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Ask, purge, and say how many are gone."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
         if options["interactive"]:
-            ready, scheduled = waiting(queue, key)
+            ready, scheduled = count_waiting(queue, key)
             if not ready + scheduled:
-                self.say(f"There are no waiting jobs for {of_partition(key, queue)}.", options)
+                self.say(f"There are no waiting jobs for {describe_scope(key, queue)}.", options)
                 return
-            self._ask(
+            self._confirm(
                 f"This will permanently delete {pluralize(ready + scheduled, 'job')} ({ready:,} "
-                f"ready, {scheduled:,} scheduled) from {of_partition(key, queue)}, plus any that "
+                f"ready, {scheduled:,} scheduled) from {describe_scope(key, queue)}, plus any that "
                 "are enqueued in the meantime."
             )
         removed = queue.purge(key)
-        self.say(f"Deleted {pluralize(removed, 'job')} from {of_partition(key, queue)}.", options)
+        self.say(f"Deleted {pluralize(removed, 'job')} from {describe_scope(key, queue)}.", options)
 
-    def _ask(self, what: str) -> None:
-        self.stdout.write(what)
+    def _confirm(self, warning: str) -> None:
+        self.stdout.write(warning)
         try:
             answer = input("Type 'yes' to continue, or 'no' to cancel: ")
         except EOFError:

@@ -23,11 +23,10 @@ BATCH = 1000
 class Command(QueueCommand):
     """Requeue failed jobs by id, by tenant or for a whole queue."""
 
-    what, did = "job", "requeued"
+    progress = ("job", "requeued")
     help = "Requeues failed jobs and resets their retry counts."
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the arguments."""
         parser.add_argument(
             "ids", nargs="*", type=str.strip, metavar="ID", help="The id of a failed job."
         )
@@ -48,7 +47,6 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Requeue the jobs and print their number."""
         ids, limit, key = options["ids"], options["limit"], options["partition"]
         if ids and (options["all"] or key is not None or limit is not None):
             raise CommandError("Job ids cannot be combined with --all, --partition or --limit.")
@@ -89,7 +87,7 @@ def _requeue_tenant(queue: Queue, key: str, limit: int | None) -> list[str]:
 
 
 def _requeue_all(queue: Queue, limit: int | None) -> list[str]:
-    # No more than are dead now: a job that fails again at once is not brought back again.
+    # Stop at the current count, so that jobs that fail again are not requeued forever.
     left = queue.stats()["failed"] if limit is None else limit
     done: list[str] = []
     with so_far(lambda: len(done)):

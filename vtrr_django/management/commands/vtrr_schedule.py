@@ -1,4 +1,4 @@
-"""``vtrr_schedule``: make the periodic tasks of django-celery-beat that look after queues."""
+"""The ``vtrr_schedule`` command."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vtrr_django.management.commands._base import QueueCommand
 
 
 class Command(QueueCommand):
-    """Do what ``migrate`` does at its end, and say more about it."""
+    """Update the periodic maintenance tasks in django-celery-beat."""
 
     help = (
         "Creates, updates and removes the django-celery-beat periodic tasks for queue maintenance "
@@ -21,7 +21,6 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         parser.add_argument(
             "--dry-run",
             action="store_true",
@@ -37,7 +36,6 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Make, change and remove rows."""
         if not apps.is_installed("django_celery_beat"):
             raise CommandError(
                 'This command requires django_celery_beat in INSTALLED_APPS. Install it with "pip '

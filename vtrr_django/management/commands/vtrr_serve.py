@@ -1,4 +1,4 @@
-"""``vtrr_serve``: serve the HTTP API."""
+"""The ``vtrr_serve`` command."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.api.auth import loopback_allowed
 from vtrr_django.conf import get_settings
-from vtrr_django.management.commands._base import QueueCommand, refuse_without_tables
+from vtrr_django.management.commands._base import QueueCommand, require_tables
 from vtrr_django.management.commands._logging import crashes_to_stderr, log_to_stderr
 from vtrr_django.queues.registry import all_queues
 
 
 class Command(QueueCommand):
-    """Run the server in this process and its children."""
+    """Serve the HTTP API."""
 
     help = (
         "Serves the HTTP API and the dashboard with gunicorn. The API is described at "
@@ -30,7 +30,6 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         parser.add_argument(
             "--host",
             default="127.0.0.1",
@@ -65,23 +64,24 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Serve until told to end.
-
-        Raises:
-            CommandError: it may not or cannot start.
-        """
-        _refuse_out_of_range("--port", options["port"], 0, 65535)
-        _refuse_out_of_range("--workers", options["workers"], 1, 256)
-        _refuse_out_of_range("--threads", options["threads"], 1, 256)
-        _refuse_without_secret(options["host"])
+        for name, low, high in (("port", 0, 65535), ("workers", 1, 256), ("threads", 1, 256)):
+            if not low <= options[name] <= high:
+                raise CommandError(
+                    f"--{name} must be an integer from {low} to {high}, not {options[name]}."
+                )
+        if get_settings().secret is None and not is_loopback(options["host"]):
+            raise CommandError(
+                f"Listening on {options['host']!r} requires VTRR['SECRET']. Set it to a long "
+                "random string, or omit --host to listen on loopback only."
+            )
         require_gunicorn()
         from vtrr_django.api.server import ApiServer  # noqa: PLC0415 - optional
 
-        refuse_without_tables(all_queues())
+        require_tables(all_queues())
         if get_settings().secret is None:
             loopback_allowed.set()
             self.stderr.write(self.no_secret_warning)
-        serving = ApiServer(
+        server = ApiServer(
             host=options["host"],
             port=options["port"],
             workers=options["workers"],
@@ -91,11 +91,11 @@ class Command(QueueCommand):
         )
         with log_to_stderr(options["verbosity"]), crashes_to_stderr():
             try:
-                serving.run()
+                server.run()
             except (OSError, UnicodeError) as error:
-                why = getattr(error, "strerror", None) or error
+                reason = getattr(error, "strerror", None) or error
                 raise CommandError(
-                    f"Cannot listen on {serving.host!r} port {serving.port}: {why}. Choose "
+                    f"Cannot listen on {server.host!r} port {server.port}: {reason}. Choose "
                     "another address with --host and --port."
                 ) from error
 
@@ -110,19 +110,6 @@ def require_gunicorn() -> None:
         raise CommandError(
             'The server requires gunicorn. Install it with "pip install gunicorn" (the '
             "vtrr-django[server] extra)."
-        )
-
-
-def _refuse_out_of_range(option: str, value: int, least: int, most: int) -> None:
-    if not least <= value <= most:
-        raise CommandError(f"{option} must be an integer from {least} to {most}, not {value}.")
-
-
-def _refuse_without_secret(host: str) -> None:
-    if get_settings().secret is None and not is_loopback(host):
-        raise CommandError(
-            f"Listening on {host!r} requires VTRR['SECRET']. Set it to a long random string, or "
-            "omit --host to listen on loopback only."
         )
 
 

@@ -1,4 +1,4 @@
-"""``vtrr_share``: see or set what a partition is due."""
+"""The ``vtrr_share`` command."""
 
 from __future__ import annotations
 
@@ -6,27 +6,29 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
+from vtrr_django.domain.job import PartitionStats
 from vtrr_django.exceptions import so_far
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
     add_queue_argument,
     chosen_queue,
-    in_force,
+    quoted,
 )
+from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.validation import declared_shares
 
 
 class Command(QueueCommand):
-    """Set a partition's share and limit, and print what is in force."""
+    """Show or change a tenant's share and concurrency limit."""
 
-    did = "saved"
+    progress = ("", "saved")
     help = (
         "Shows or changes a tenant's share and concurrency limit. Changes also apply to jobs that "
         "are already waiting."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         add_queue_argument(parser)
         add_partition_argument(parser, required=True)
         share = parser.add_mutually_exclusive_group()
@@ -61,15 +63,29 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Set what was given; print what is in force now."""
         queue, key = chosen_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
-        given = {
+        changes = {
             name: None if options[f"unset_{name}"] else options[name]
             for name in ("share", "limit")
             if options[f"unset_{name}"] or options[name] is not None
         }
-        if given:
-            queue.set_partition(key, **given)
-        with so_far(lambda: 1 if given else 0):
-            self.stdout.write(in_force(queue, key))
+        if changes:
+            queue.set_partition(key, **changes)
+        with so_far(lambda: 1 if changes else 0):
+            self.stdout.write(_describe_tenant(queue, key))
+
+
+def _describe_tenant(queue: Queue, key: str) -> str:
+    known = queue.partitions(key)
+    if known:
+        stats = known[0]
+    else:  # The tenant has no jobs or overrides, so show its defaults.
+        share = declared_shares(queue.config.shares, [key]).get(key, 1.0)
+        stats = PartitionStats(partition_key=key, share=share, limit=queue.config.default_limit)
+    limit = "no concurrency limit" if stats.limit is None else f"concurrency limit {stats.limit:,}"
+    paused = ", paused" if stats.paused else ""
+    return (
+        f"Tenant {quoted(key)} in queue {queue.name}: share {stats.share:g}, {limit}{paused}. "
+        f"Jobs: {stats.ready:,} ready, {stats.scheduled:,} scheduled, {stats.leased:,} running."
+    )

@@ -1,4 +1,4 @@
-"""``vtrr_worker``: run jobs."""
+"""The ``vtrr_worker`` command."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
     chosen_queues,
-    refuse_without_tables,
+    require_tables,
 )
 from vtrr_django.management.commands._logging import log_to_stderr
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import known_queues
 from vtrr_django.worker import Worker, WorkerSummary, replace_process
 
-LONGEST_POLL = 2.0
+BACKOFF_INTERVAL = 2.0
 RELOAD_SECONDS = 5.0
-"""How long a process that is reloaded waits until its leases are released."""
+"""How long to wait for leases to be released before reloading."""
 
 _OUTCOMES = {"lost": "lost the lease", "died": "exited unexpectedly", "stuck": "timed out"}
 
@@ -47,7 +47,6 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the options."""
         add_queues_argument(parser, "all configured queues without a CELERY_QUEUE")
         parser.add_argument(
             "--concurrency",
@@ -101,11 +100,10 @@ class Command(QueueCommand):
         )
 
     def get_check_kwargs(self, options: Any) -> Any:
-        """Check nothing yet: :meth:`_prepare` does, when the tasks are there to be checked."""
+        """Defer the system checks until :meth:`_prepare` has loaded the tasks."""
         return {"tags": set()}
 
     def handle(self, *args: Any, **options: Any) -> None:
-        """Run the worker, in this thread or under the reloader."""
         if options["reload"] and (options["burst"] or options["max_jobs"] is not None):
             raise CommandError("--reload cannot be combined with --burst or --max-jobs.")
         queues = _queues(options["queue"])
@@ -125,37 +123,37 @@ class Command(QueueCommand):
         autodiscover_modules("tasks")
         if not options["skip_checks"]:
             self.check()
-        refuse_without_tables(queues)
-        _say_what_is_known(queues)
-        _say_what_pools_lack(queues, options["concurrency"])
+        require_tables(queues)
+        _log_registered_tasks(queues)
+        _warn_about_small_pools(queues, options["concurrency"])
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
                 connection.close()  # the worker's threads have their own
 
     def _work(self, worker: Worker, options: dict[str, Any]) -> None:
         summary = worker.run()
-        self.say(_sentence(summary), options)
+        self.say(_format_summary(summary), options)
 
     def _work_and_reload(
         self, queues: Sequence[Queue], worker: Worker, options: dict[str, Any]
     ) -> None:
-        began, ended = threading.Event(), threading.Event()
+        started, finished = threading.Event(), threading.Event()
 
         def work() -> None:
-            began.set()
+            started.set()
             try:
                 self._prepare(queues, options)
                 self._work(worker, options)
             finally:
-                ended.set()
+                finished.set()
 
         try:
             autoreload.run_with_reloader(work)
         finally:
-            # A file has changed, or Ctrl-C: the process ends, in the midst of its jobs.
+            # The process is exiting because of a code change or Ctrl-C, so release its jobs.
             worker.abort()
-            if began.is_set():
-                ended.wait(RELOAD_SECONDS)
+            if started.is_set():
+                finished.wait(RELOAD_SECONDS)
 
 
 def _worker(queues: Sequence[Queue], options: dict[str, Any]) -> Worker:
@@ -164,7 +162,7 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any]) -> Worker:
         worker_id=options["worker_id"],
         concurrency=options["concurrency"],
         poll_interval=options["poll_interval"],
-        backoff_interval=max(LONGEST_POLL, options["poll_interval"]),
+        backoff_interval=max(BACKOFF_INTERVAL, options["poll_interval"]),
         burst=options["burst"],
         max_jobs=options["max_jobs"],
         hooks=DjangoHooks(),
@@ -185,11 +183,11 @@ def _queues(names: Sequence[str] | None) -> list[Queue]:
     return queues
 
 
-def _say_what_pools_lack(queues: Sequence[Queue], concurrency: int) -> None:
-    """Warn of connection pools in which a renewal may wait until its lease has run out."""
+def _warn_about_small_pools(queues: Sequence[Queue], concurrency: int) -> None:
+    """Warn if a lease could expire while its renewal waits for a pooled connection."""
     stores = {(queue.config.place, queue.config.database) for queue in queues}
     for alias in sorted({alias for _, alias in stores}):
-        # Each job may hold one, and so does each store's upkeep, and what renews and hands in.
+        # One per job, one for each store's maintenance, and two for renewals and outcomes.
         needed = concurrency + 2 + [history for _, history in stores].count(alias)
         size = pool_size(connections[alias])
         if size is not None and size < needed:
@@ -201,7 +199,7 @@ def _say_what_pools_lack(queues: Sequence[Queue], concurrency: int) -> None:
             )
 
 
-def _say_what_is_known(queues: Sequence[Queue]) -> None:
+def _log_registered_tasks(queues: Sequence[Queue]) -> None:
     for queue in queues:
         names = sorted(queue.runnables)
         if names:
@@ -222,14 +220,14 @@ def _say_what_is_known(queues: Sequence[Queue]) -> None:
                 )
 
 
-def _sentence(summary: WorkerSummary) -> str:
-    ends = [
+def _format_summary(summary: WorkerSummary) -> str:
+    outcomes = [
         f"{getattr(summary, field.name):,} {_OUTCOMES.get(field.name, field.name)}"
         for field in fields(summary)
         if field.name not in {"jobs", "released", "aborted"} and getattr(summary, field.name)
     ]
-    told = f"Finished {pluralize(summary.jobs, 'job run')}"
-    told += f": {', '.join(ends)}." if ends else "."
+    text = f"Finished {pluralize(summary.jobs, 'job run')}"
+    text += f": {', '.join(outcomes)}." if outcomes else "."
     if summary.released:
-        told += f" Returned {pluralize(summary.released, 'job')} to the queue."
-    return told
+        text += f" Returned {pluralize(summary.released, 'job')} to the queue."
+    return text
