@@ -3,7 +3,7 @@
 import pytest
 
 from tests import services
-from tests.api.making_up import STRESS, configured, expect_no_problem
+from tests.api.fuzzing import STRESS, configured, expect_no_problem
 from tests.api.signing import SECRET
 
 pytestmark = pytest.mark.slow

@@ -4,7 +4,7 @@ import pytest
 from django.core.management import CommandError
 
 from tests.management.manage import call
-from tests.management.test_steering import bury, put
+from tests.management.test_queue_commands import bury, put
 
 
 def test_mistyped_tenant_gets_a_warning_every_time(only_mails, capsys):

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from django.test import override_settings
 
-from tests.contrib.liteworks.calling import apply, call, counts, drain, is_empty, refusal
 from tests.contrib.liteworks.files import START, File, SendEmail, envelope
+from tests.contrib.liteworks.helpers import apply, call, counts, drain, is_empty, refusal
 from tests.management import manage
 from tests.management.output import line_with, numbers
 from vtrr_django import get_queue

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.contrib.liteworks.calling import apply, counts, drain, is_empty, refusal, rejected
 from tests.contrib.liteworks.files import envelope
+from tests.contrib.liteworks.helpers import apply, counts, drain, is_empty, refusal, rejected
 from tests.management.output import line_with, numbers
 from vtrr_django.models import FailedJob
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.contrib.liteworks.calling import apply, call, counts, drain, is_empty, refusal, rejected
 from tests.contrib.liteworks.files import File, envelope
+from tests.contrib.liteworks.helpers import apply, call, counts, drain, is_empty, refusal, rejected
 from tests.management.output import line_with, numbers
 from vtrr_django.contrib.liteworks.importer import Importer
 from vtrr_django.contrib.liteworks.source import open_file

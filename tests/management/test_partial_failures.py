@@ -11,7 +11,7 @@ from tests.aging import age_history
 from tests.management.faults import WHY, fail_after, fail_at
 from tests.management.manage import call
 from tests.management.output import error_of, line_with, numbers
-from tests.management.test_steering import bury, expire, put
+from tests.management.test_queue_commands import bury, expire, put
 from vtrr_django import Queue
 from vtrr_django.engines.sql import engine as orm
 from vtrr_django.engines.sql import history

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from tests.contrib.liteworks.calling import apply, call, counts, drain, imported, refusal, rejected
 from tests.contrib.liteworks.files import SMALL_BATCH, File, envelope
+from tests.contrib.liteworks.helpers import apply, call, counts, drain, imported, refusal, rejected
 from tests.races.threads import Background, Halt, together
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue

@@ -8,7 +8,8 @@ import os
 import pytest
 from django.core.management import CommandError
 
-from tests.contrib.liteworks.calling import (
+from tests.contrib.liteworks.files import File, SendEmail, envelope
+from tests.contrib.liteworks.helpers import (
     apply,
     call,
     counts,
@@ -18,7 +19,6 @@ from tests.contrib.liteworks.calling import (
     refusal,
     rejected,
 )
-from tests.contrib.liteworks.files import File, SendEmail, envelope
 from tests.management.output import line_with, numbers
 
 pytestmark = pytest.mark.stores("sqlite")
