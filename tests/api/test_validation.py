@@ -37,7 +37,7 @@ BODIES = {
     "too big in bytes": job(f'["{"é" * (BIG // 2)}"]'),
     "too many, too small": job("[" + "1," * BIG + "1]"),
 }
-"""Invalid jobs. Malformed JSON is tested in test_body.py."""
+"""Invalid jobs. Malformed JSON is tested in test_parsing.py."""
 
 NAMES: dict[str, Any] = {
     "number": -1.5,

@@ -153,8 +153,8 @@ CLAIM = _component(
         limit=integer(
             1,
             transport.MAX_CLAIMED,
-            f"The maximum number of jobs. The server caps it at {transport.MAX_CLAIMED_BYTES:,} "
-            "divided by MAX_PAYLOAD_BYTES. Default: 1.",
+            "The maximum number of jobs. The server caps it at "
+            f"{transport.MAX_CLAIMED_BYTES:,} divided by MAX_PAYLOAD_BYTES. Default: 1.",
         ),
         visibility_timeout=_VISIBILITY_TIMEOUT,
         wait=seconds(
