@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from vtrr_django.client.leases import RemoteLeases
-from vtrr_django.worker.worker import Worker, WorkerSummary
+from vtrr_django.worker import Worker, WorkerSummary
 
 DEFAULT_WAIT: Final = 2.0
 """Seconds that an idle worker long-polls. It is well below Docker's stop timeout of 10.
