@@ -32,34 +32,25 @@ from typing import NoReturn
 
 import django
 
-from benchmarks import (
-    databases,
-    enqueueing,
-    in_redis,
-    leasing,
-    pages,
-    peers,
-    with_celery,
-    working,
-)
+from benchmarks import celery_runner, databases, enqueue, lease, pages, peers, redis_engine, worker
 from benchmarks.agents import AgentFailed
-from benchmarks.measuring import Bench, Figure, table
+from benchmarks.results import Bench, Result, table
 
-Measurement = Callable[[Bench], Iterator[Figure]]
+Measurement = Callable[[Bench], Iterator[Result]]
 
 MEASUREMENTS: dict[str, Measurement] = {
-    "enqueue": enqueueing.measure,
-    "lease": leasing.measure,
-    "backlog": leasing.measure_backlog,
-    "work": working.measure,
-    "fairness": working.measure_fairness,
+    "enqueue": enqueue.measure,
+    "lease": lease.measure,
+    "backlog": lease.measure_backlog,
+    "work": worker.measure,
+    "fairness": worker.measure_fairness,
     "pages": pages.measure,
-    "redis-lease": in_redis.measure_lease,
-    "redis-enqueue": in_redis.measure_enqueue,
-    "redis-memory": in_redis.measure_memory,
-    "redis-backlog": in_redis.measure_backlog,
-    "redis-blocking": in_redis.measure_blocking,
-    "celery": with_celery.measure,
+    "redis-lease": redis_engine.measure_lease,
+    "redis-enqueue": redis_engine.measure_enqueue,
+    "redis-memory": redis_engine.measure_memory,
+    "redis-backlog": redis_engine.measure_backlog,
+    "redis-blocking": redis_engine.measure_blocking,
+    "celery": celery_runner.measure,
 }
 SQL_ONLY = {"enqueue", "lease", "backlog"}
 REDIS_ONLY = {name for name in MEASUREMENTS if name.startswith("redis-")} | {"celery"}
@@ -90,7 +81,7 @@ def main() -> int:
     kinds = _usable(options.database)
     names = [name for name in options.names if name != "profile"]
     peer = _peer() if NEED_PEER.intersection(names) else None
-    results: list[Figure] = []
+    results: list[Result] = []
     failed: list[str] = []
     print(
         f"Python {platform.python_version()}, Django {django.__version__}, "
@@ -189,7 +180,7 @@ def _peer() -> Path | None:
         return None
 
 
-def _summary(results: Sequence[Figure], seconds: float) -> str:
+def _summary(results: Sequence[Result], seconds: float) -> str:
     judged = [result for result in results if result.verdict]
     short = [result for result in judged if result.verdict != "met"]
     lines = [f"{len(judged) - len(short)} of {len(judged)} targets met in {seconds:.0f} s."]
@@ -203,7 +194,7 @@ def _summary(results: Sequence[Figure], seconds: float) -> str:
 def _profile(
     options: argparse.Namespace,
     kinds: Sequence[str],
-    results: Sequence[Figure],
+    results: Sequence[Result],
     made: databases.Databases,
 ) -> None:
     """Print the requested profiles, and those of benchmarks that missed their targets."""
@@ -221,7 +212,7 @@ def _profiles_of(kind: str) -> list[str]:
 
 def _profile_one(bench: Bench, name: str) -> str:
     if name == CELERY_PROFILE:
-        return with_celery.profile(bench)
+        return celery_runner.profile(bench)
     with bench.in_redis() if name in REDIS_PROFILES else bench.vtrr() as agent:
         agent.call("prepare")
         return str(agent.call(name, n=(PROFILES | REDIS_PROFILES)[name]))

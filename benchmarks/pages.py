@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from benchmarks.agents import Agent
-from benchmarks.measuring import Bench, Figure, Target
+from benchmarks.results import Bench, Result, Target
 
 MAX_QUERIES, MAX_MS = 15, 1000
 """The limits for an admin page."""
@@ -19,7 +19,7 @@ MAX_POST_SECONDS = 30
 QUEUES = ("uploads", "emails", "reports", "exports")
 
 
-def measure(bench: Bench) -> Iterator[Figure]:
+def measure(bench: Bench) -> Iterator[Result]:
     # Leases must outlast the benchmark.
     queue: dict[str, Any] = {"COMPLETED_RETENTION": None, "LEASE_SECONDS": 6 * 3600}
     rounds = 1 if bench.quick else 3
@@ -40,7 +40,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
     yield from _of_run(bench.kind, run)
 
 
-def _of_pages(kind: str, rows: Sequence[dict[str, Any]]) -> Iterator[Figure]:
+def _of_pages(kind: str, rows: Sequence[dict[str, Any]]) -> Iterator[Result]:
     busiest = max(rows, key=lambda row: row["queries"])
     slowest = max(rows, key=lambda row: row["ms"])
     print(
@@ -48,7 +48,7 @@ def _of_pages(kind: str, rows: Sequence[dict[str, Any]]) -> Iterator[Figure]:
         f"slowest {slowest['ms']:,.0f} ms, {slowest['best']:,.0f} at best ({slowest['page']})",
         flush=True,
     )
-    yield Figure(
+    yield Result(
         database=kind,
         what=f"most queries of {len(rows)} pages",
         ours=f"{busiest['queries']}",
@@ -56,7 +56,7 @@ def _of_pages(kind: str, rows: Sequence[dict[str, Any]]) -> Iterator[Figure]:
         ratios=[busiest["queries"]],
         target=Target(bound=MAX_QUERIES, at="most"),
     )
-    yield Figure(
+    yield Result(
         database=kind,
         what="slowest page",
         ours=f"{slowest['ms']:,.0f} ms",
@@ -66,9 +66,9 @@ def _of_pages(kind: str, rows: Sequence[dict[str, Any]]) -> Iterator[Figure]:
     )
 
 
-def _of_metrics(kind: str, tenants: int, found: dict[str, Any]) -> Iterator[Figure]:
+def _of_metrics(kind: str, tenants: int, found: dict[str, Any]) -> Iterator[Result]:
     what = f"/metrics, {tenants} tenant series"
-    yield Figure(
+    yield Result(
         database=kind,
         what=what,
         ours=f"{found['ms']:,.0f} ms",
@@ -76,7 +76,7 @@ def _of_metrics(kind: str, tenants: int, found: dict[str, Any]) -> Iterator[Figu
         ratios=[found["ms"]],
         target=Target(bound=MAX_SCRAPE_MS, at="most"),
     )
-    yield Figure(
+    yield Result(
         database=kind,
         what=what,
         ours=f"{found['bytes'] / 1000:,.1f} kB",
@@ -85,14 +85,14 @@ def _of_metrics(kind: str, tenants: int, found: dict[str, Any]) -> Iterator[Figu
     )
 
 
-def _of_run(kind: str, found: dict[str, Any]) -> Iterator[Figure]:
+def _of_run(kind: str, found: dict[str, Any]) -> Iterator[Result]:
     for name, one in found["fairness"].items():
         places = ", ".join(f"{key} as number {n}" for key, n in one["places"].items())
         print(
             f"{kind}: {name}, {one['tenants']:,} tenants, after it: two that wait are at most "
             f"{one['apart']:g} jobs apart; {places or 'it is not the turn of the small ones yet'}"
         )
-    yield Figure(
+    yield Result(
         database=kind,
         what=f"requeue all of {found['failed']:,}: slowest POST",
         ours=f"{found['slowest_ms']:,.0f} ms",
@@ -101,7 +101,7 @@ def _of_run(kind: str, found: dict[str, Any]) -> Iterator[Figure]:
         target=Target(bound=MAX_POST_SECONDS, at="most"),
     )
     apart = max(one["apart"] for one in found["fairness"].values())
-    yield Figure(
+    yield Result(
         database=kind,
         what="  jobs by which tenants that wait are apart after it",
         ours=f"{apart:g}",

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from django.db.models import BigIntegerField, F, Value
 
-from vtrr_django.engines.sql.history import SPARED
+from vtrr_django.engines.sql.history import MIN_RETENTION_SECONDS
 from vtrr_django.engines.sql.models import CompletedJob, FailedJob
 
 
@@ -15,7 +15,9 @@ def bigint(number: float) -> Value:
     return Value(round(number), BigIntegerField())
 
 
-def age_history(queue: str, database: str = "default", seconds: float = SPARED + 1) -> None:
+def age_history(
+    queue: str, database: str = "default", seconds: float = MIN_RETENTION_SECONDS + 1
+) -> None:
     """Have all that is in the history of a queue ended so much earlier."""
     earlier = timedelta(seconds=seconds)
     for rows, column in (

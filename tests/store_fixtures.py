@@ -16,7 +16,7 @@ from tests import services
 from tests.contract.redis_store import FakeRedisEngine
 from tests.contract.stores import STORES
 from tests.own_redis import PROGRAM, OwnRedis
-from tests.races.processes import Crew
+from tests.races.processes import ProcessGroup
 from vtrr_django import get_queue
 
 
@@ -93,7 +93,7 @@ def make_queue(store, settings):
 
 
 @pytest.fixture
-def make_crew(settings, tmp_path):
+def make_process_group(settings, tmp_path):
     """A function that returns a group of child processes for a queue. They end with the test."""
     crews = []
 
@@ -102,7 +102,7 @@ def make_crew(settings, tmp_path):
             services.need("redis")  # Other processes can't reach fakeredis.
         folder = tmp_path / f"crew{len(crews)}"
         folder.mkdir()
-        crews.append(Crew(folder, settings.VTRR, queue.name))
+        crews.append(ProcessGroup(folder, settings.VTRR, queue.name))
         return crews[-1]
 
     yield make

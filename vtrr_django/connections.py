@@ -21,7 +21,7 @@ from vtrr_django.engines.sql import failover
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
 
-KEPT: Final = 60
+SERVER_CONN_MAX_AGE: Final = 60
 """The HTTP server's default ``CONN_MAX_AGE``."""
 
 View = TypeVar("View", bound=Callable[..., Any])
@@ -147,7 +147,7 @@ class PersistentConnections:
         """
         for settings in connections.settings.values():
             if settings["CONN_MAX_AGE"] == 0 and not settings["OPTIONS"].get("pool"):
-                settings |= {"CONN_MAX_AGE": KEPT, "CONN_HEALTH_CHECKS": True}
+                settings |= {"CONN_MAX_AGE": SERVER_CONN_MAX_AGE, "CONN_HEALTH_CHECKS": True}
         connection_created.connect(self._track)
 
     def _track(self, connection: BaseDatabaseWrapper, **_: Any) -> None:

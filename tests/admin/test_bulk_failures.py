@@ -182,8 +182,10 @@ def continue_and_die(part, url, action, after):
     ],
     indirect=["store"],
 )
-def test_killed_process_loses_no_jobs(queue, make_crew, root, limits, action, after, expected):
-    job_ids, crew = fail_jobs(queue, 7), make_crew(queue)
+def test_killed_process_loses_no_jobs(
+    queue, make_process_group, root, limits, action, after, expected
+):
+    job_ids, crew = fail_jobs(queue, 7), make_process_group(queue)
     response = start(root, action)
     options = {"url": response.url, "action": action, "after": after}
     process = crew.start(f"{__name__}:continue_and_die", **options)

@@ -13,7 +13,7 @@ from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.stats.reader import REST, Minute, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, Minute, Tenant
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
 START = datetime(2026, 11, 30, 17, tzinfo=UTC)
@@ -156,7 +156,7 @@ def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
 
 def test_those_who_waited_longest_have_the_bars():
     last_hour = {f"t{n:02}": Tenant(waits=waits(*[2.0**n / 100] * 9)) for n in range(15)}
-    last_hour[REST] = Tenant(waits=waits(1000))
+    last_hour[OTHER_TENANTS] = Tenant(waits=waits(1000))
     last_hour["never"] = Tenant()
 
     plot = charts.wait_time(last_hour, TenantNames())
@@ -171,7 +171,9 @@ def test_worker_time_is_set_against_what_is_due():
     rows = [row("a", 60, 100, 0.25), row("b", 30, 100, 0.75)]
     last_hour = {"a": Tenant(worker_seconds=60), "b": Tenant(worker_seconds=30)}
 
-    plot = charts.worker_time(rows, last_hour | {REST: Tenant(worker_seconds=10)}, TenantNames())
+    plot = charts.worker_time(
+        rows, last_hour | {OTHER_TENANTS: Tenant(worker_seconds=10)}, TenantNames()
+    )
 
     assert [numbers(" ".join(r[1:])) for r in plot.rows] == [[60, 25, 60], [30, 75, 30], [10, 10]]
     assert len(Page(plot.svg).select("line")) == 2, "what all others are due is not known"

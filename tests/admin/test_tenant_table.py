@@ -13,7 +13,7 @@ from vtrr_django.admin.queues.tenant_table import sort_rows
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.health.status import tenant_state
-from vtrr_django.stats.reader import REST, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -36,7 +36,7 @@ def test_due_is_what_a_share_is_among_those_that_were_active(make_queue):
         "b": Tenant(worker_seconds=20, leases=1),
         "gone": Tenant(worker_seconds=10, leases=1),
         "snoozed": Tenant(leases=1),
-        REST: Tenant(worker_seconds=10, leases=1),
+        OTHER_TENANTS: Tenant(worker_seconds=10, leases=1),
     }
 
     rows = by_key(tenant_rows(queue, found, last_hour, NOW))

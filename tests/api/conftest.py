@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.api.asking import Api
+from tests.api.api_client import Api
 from tests.api.server import (
     running_server,
 )

@@ -14,12 +14,12 @@ from tests.races.waiting import until
 
 # Limits that have no setting. Modules that import a limit are listed after the one that defines it.
 LIMITS = {
-    "max_wait": "vtrr_django.domain.transport.MAX_WAIT",
+    "max_wait": "vtrr_django.domain.http_protocol.MAX_WAIT",
     "lock_timeout": "vtrr_django.api.endpoint.LOCK_TIMEOUT",
     "read_timeout": "vtrr_django.api.request_buffer.READ_TIMEOUT",
-    "idle_timeout": "vtrr_django.api.threads.IDLE_TIMEOUT",
-    "write_timeout": "vtrr_django.api.threads.WRITE_TIMEOUT",
-    "max_buffered": "vtrr_django.api.threads.MAX_BUFFERED_BYTES",
+    "idle_timeout": "vtrr_django.api.gunicorn_worker.IDLE_TIMEOUT",
+    "write_timeout": "vtrr_django.api.gunicorn_worker.WRITE_TIMEOUT",
+    "max_buffered": "vtrr_django.api.gunicorn_worker.MAX_BUFFERED_BYTES",
     "shutdown_timeout": "vtrr_django.api.server.GRACEFUL_TIMEOUT",
     "bind_timeout": "vtrr_django.api.server.BIND_TIMEOUT",
 }

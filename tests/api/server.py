@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
-from tests.api.asking import Answer
+from tests.api.api_client import Answer
 from tests.api.signing import SECRET, encoded, headers
 from tests.management.manage import manage
 from tests.races.waiting import PATIENCE, until

@@ -18,7 +18,7 @@ from tests.api.server import (
 from tests.api.signing import SECRET, encoded, headers
 from tests.races.faults import database_server
 from tests.races.waiting import until
-from vtrr_django.connections import KEPT, PersistentConnections
+from vtrr_django.connections import SERVER_CONN_MAX_AGE, PersistentConnections
 
 CLAIM = encoded({"worker_id": "w", "limit": 1})
 
@@ -86,7 +86,7 @@ def test_a_database_that_was_restarted_costs_no_request_its_answer(start, store)
 @pytest.mark.parametrize(
     ("said", "age", "health"),
     [
-        ({}, KEPT, True),
+        ({}, SERVER_CONN_MAX_AGE, True),
         ({"CONN_MAX_AGE": 5}, 5, False),
         ({"CONN_MAX_AGE": None}, None, False),
         ({"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}, None, True),
@@ -111,13 +111,13 @@ def test_connections_of_threads_that_have_ended_are_closed():
         connections["default"].ensure_connection()
         found.append(connections["default"])
 
-    connection_created.connect(kept._note)
+    connection_created.connect(kept._track)
     try:
         thread = threading.Thread(target=use)
         thread.start()
         thread.join()
     finally:
-        connection_created.disconnect(kept._note)
+        connection_created.disconnect(kept._track)
     assert found[0].connection is not None
     kept.close()
     assert found[0].connection is None

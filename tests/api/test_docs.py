@@ -10,7 +10,7 @@ from typing import Any
 
 from tests import services
 from tests.docs.pages import blocks, read
-from vtrr_django.api.operations import ENDPOINTS
+from vtrr_django.api.routes import ENDPOINTS
 from vtrr_django.domain.signature import canonical, sign
 
 HTTP = read("http")

@@ -8,7 +8,7 @@ import pytest
 from django.test import Client
 
 from tests.api.signing import SECRET, SignedClient, send
-from vtrr_django.api.operations import ENDPOINTS
+from vtrr_django.api.routes import ENDPOINTS
 
 pytestmark = pytest.mark.django_db
 

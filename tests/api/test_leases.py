@@ -9,7 +9,7 @@ from urllib.parse import quote
 import pytest
 from django.utils import timezone
 
-from tests.api.asking import Answer, Api
+from tests.api.api_client import Answer, Api
 
 pytestmark = pytest.mark.stores("sqlite")
 

@@ -22,9 +22,8 @@ from tests.races.threads import together
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.api import maintenance
-from vtrr_django.engines.sql import lock_timeout as patience_module
-from vtrr_django.engines.sql.lock_timeout import SHORT_TIMEOUT, lock_timeout
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql import store as sql_store
+from vtrr_django.engines.sql.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Job, Nonce
 
@@ -57,7 +56,7 @@ def default_file() -> object:
 @pytest.fixture(autouse=True)
 def _open_again():
     yield
-    patience_module._locked.clear()
+    sql_store._locked.clear()
 
 
 @pytest.mark.slow
@@ -116,7 +115,7 @@ def test_a_store_is_as_patient_as_its_caller_and_no_more_patient_later():
                 write()
         assert Job.objects.count() == 0  # WAL: reading goes on
     assert busy_timeout() == before
-    assert patience_module.patience_with("default") is None
+    assert sql_store.current_lock_timeout("default") is None
     get_queue("default").put_all([{"task": "t"}])
 
 
@@ -125,7 +124,7 @@ def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written(
 
     def waits() -> float | None:
         with lock_timeout(5.0):
-            return patience_module.patience_with("default")
+            return sql_store.current_lock_timeout("default")
 
     with locked(default_file()):
         with pytest.raises(StoreUnavailable), lock_timeout(SHORT_TIMEOUT):
@@ -136,7 +135,7 @@ def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written(
         assert waits() == SHORT_TIMEOUT
         store.read("SELECT 1")
         assert waits() == SHORT_TIMEOUT
-    assert patience_module.patience_with("default") is None  # whoever is in no hurry
+    assert sql_store.current_lock_timeout("default") is None  # whoever is in no hurry
     with lock_timeout(5.0):
         store.transact(lambda cursor: None)
     assert waits() == 5.0
@@ -144,12 +143,13 @@ def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written(
 
 def test_chores_are_for_after_the_answer_and_wait_for_nobody(monkeypatch, caplog):
     queue, done = get_queue("default"), []
-    monkeypatch.setattr(queue, "archive", lambda: done.append("archive"))
+    monkeypatch.setattr(queue, "reclaim_and_dispatch", lambda: done.append("reclaim"))
+    monkeypatch.setattr("vtrr_django.maintenance.FIRST_MEASURE", 0.0)
     response: Any = HttpResponse()
-    maintenance.tend_after(response, queue)
+    maintenance.maintain_after(response, queue)
     assert done == []
     with locked(default_file()):
         response.close()
     assert response.closed
-    assert done == ["archive"]
+    assert done == ["reclaim"]
     assert [(one.levelno, one.queue) for one in caplog.records] == [(logging.WARNING, "default")]

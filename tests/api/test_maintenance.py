@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.api.asking import Api
+from tests.api.api_client import Api
 from tests.clock import Clock
 from tests.races.waiting import until
 from vtrr_django import Queue

@@ -13,7 +13,7 @@ from django.urls.exceptions import Resolver404
 from tests import services
 from vtrr_django.api import urls
 from vtrr_django.api.openapi import document
-from vtrr_django.api.operations import ENDPOINTS
+from vtrr_django.api.routes import ENDPOINTS
 
 
 @pytest.fixture

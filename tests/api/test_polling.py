@@ -8,7 +8,7 @@ import socket
 import pytest
 from django.db import connections, transaction
 
-from tests.api.asking import Api
+from tests.api.api_client import Api
 from tests.clock import Clock
 from tests.management.faults import fail_after
 from tests.races.threads import Background
@@ -151,7 +151,7 @@ def test_how_many_threads_of_a_server_may_wait(
     api, settings, clock, monkeypatch, threads, setting, limit
 ):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": setting}
-    monkeypatch.setattr(polling.waits, "threads", threads)
+    monkeypatch.setattr(polling.polls, "threads", threads)
     bodies = []
 
     def claim():

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from django.utils import timezone
 
-from tests.api.asking import Api
+from tests.api.api_client import Api
 from vtrr_django import Queue
 
 pytestmark = pytest.mark.stores("sqlite")

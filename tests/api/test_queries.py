@@ -7,13 +7,12 @@ from typing import Any
 
 import pytest
 
-from tests.api.asking import Api
-from tests.api.everywhere import every_store, same_everywhere
+from tests.api.all_stores import every_store, same_everywhere
+from tests.api.api_client import Api
 from tests.api.server import (
     closed_port,
 )
 from tests.races.waiting import until
-from vtrr_django.api import maintenance
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -112,7 +111,7 @@ def test_partitions(api, queue):
 
 def test_minutes(api, queue, monkeypatch):
     # Not after a request, should this take long: the first in a minute notes how a queue stands.
-    monkeypatch.setattr(maintenance, "FIRST_MEASURE", 3600.0)
+    monkeypatch.setattr("vtrr_django.maintenance.FIRST_MEASURE", 3600.0)
     api.publish({"partition_key": "a"}, {"partition_key": "a"}, {"partition_key": "b"})
     [job] = api.claim()
     api.ack(job)
@@ -157,7 +156,7 @@ def test_metrics_and_health(api, queue):
 
 
 def test_metrics_without_prometheus_client(api, monkeypatch):
-    monkeypatch.setattr("vtrr_django.api.operations.METRICS", "vtrr_django.contrib.nothere.metrics")
+    monkeypatch.setattr("vtrr_django.api.routes.METRICS", "vtrr_django.contrib.nothere.metrics")
     found = api.send("GET", "/metrics")
     assert found.status == 404
     assert "vtrr-django[metrics]" in found.body["error"]

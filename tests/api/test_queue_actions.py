@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.api.asking import Api
+from tests.api.api_client import Api
 from tests.management.faults import fail_after
 from vtrr_django import Queue
 

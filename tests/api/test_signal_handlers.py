@@ -45,7 +45,7 @@ def test_a_second_signal_in_the_midst_of_the_first_finds_no_lock():
 
 
 def test_a_process_that_is_to_end_at_once_takes_no_lock_of_its_pool():
-    from vtrr_django.api.threads import BufferingWorker
+    from vtrr_django.api.gunicorn_worker import BufferingWorker
 
     def shut_down(**_: Any) -> None:
         raise AssertionError("the main loop may hold its lock")

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.api.asking import Api
-from tests.api.everywhere import every_store, same_everywhere
+from tests.api.all_stores import every_store, same_everywhere
+from tests.api.api_client import Api
 
 pytestmark = pytest.mark.stores("sqlite")
 

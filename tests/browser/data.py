@@ -119,4 +119,4 @@ def measure_now(queue: Queue) -> None:
     queue.measure("worker-1")
     minute = to_microseconds(floor(queue.figures.totals().now, MINUTE))
     keeper = Writer(queue.name, Store(queue.config.database))
-    keeper.note(minute, queue.depth(), queue.partitions(limit=TOP_BACKLOGS))
+    keeper.save_sample(minute, queue.depth(), queue.partitions(limit=TOP_BACKLOGS))

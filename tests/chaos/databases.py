@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests import services
 from tests.ports import claim_port, give_back
-from tests.races.standing import stand_still
+from tests.races.suspend import suspend
 from tests.races.waiting import PATIENCE, until
 
 
@@ -80,7 +80,7 @@ class DatabaseServer:
 
     def kill(self):
         """SIGKILL the server and its child processes."""
-        stand_still(self._process.pid)  # It must not fork while its children are listed.
+        suspend(self._process.pid)  # It must not fork while its children are listed.
         children = {pid for pid, parent in _parent_pids().items() if parent == self._process.pid}
         for pid in children:
             os.kill(pid, signal.SIGKILL)

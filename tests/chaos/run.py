@@ -8,7 +8,7 @@ from contextlib import closing
 from tests.chaos import workload
 from tests.chaos.ledger import Ledger
 from tests.chaos.scenarios import QUEUE
-from tests.races.processes import Crew
+from tests.races.processes import ProcessGroup
 from tests.races.waiting import until
 
 JOBS_PER_SECOND = 300
@@ -45,18 +45,18 @@ class Run:
         """Run the scenario. Return its row of the results table and a list of problems."""
         with self.scenario.setup(self.folder) as self.store:
             vtrr = {"QUEUES": {QUEUE: QUEUE_SETTINGS | self.store.queue}}
-            with closing(Crew(self.folder, vtrr, QUEUE)) as self.crew:
-                self.crew.join(self._start(workload.prepare))
+            with closing(ProcessGroup(self.folder, vtrr, QUEUE)) as self.group:
+                self.group.join(self._start(workload.prepare))
                 self._start_workers()
                 self._apply_load(jobs, kills, faults)
                 self._drain()
-                self.crew.join(self._start(workload.export))
+                self.group.join(self._start(workload.export))
                 self._update()
-                [(history, stats)] = self.crew.journal.said("exported")
+                [(history, stats)] = self.group.journal.said("exported")
         return self._evaluate(history, stats)
 
     def _start(self, function, **options):
-        return self.crew.start(
+        return self.group.start(
             "tests.chaos.workload:main",
             function=function,
             database=self.store.database,
@@ -79,8 +79,8 @@ class Run:
         )
 
     def _update(self):
-        self.crew.check()
-        self.ledger.update(self.crew.journal.entries())
+        self.group.check()
+        self.ledger.update(self.group.journal.entries())
 
     def _wait(self, condition, what):
         def check():
@@ -114,13 +114,13 @@ class Run:
         for job_count, action, chance in sorted(schedule, key=lambda step: step[0]):
             self._wait_for_jobs(job_count)
             if action == self._kill_worker and len(self.ledger.accepted) > job_count + MAX_LAG:
-                self.crew.flag("slow")
+                self.group.flag("slow")
             action(chance)
-            self.crew.clear_flag("slow")
+            self.group.clear_flag("slow")
         self._wait_for_jobs(jobs)
         self._wait(lambda: self.ledger.stale_contested, "a stale ack of a running job")
-        self.crew.flag("enough")
-        self.crew.join(*producers)
+        self.group.flag("enough")
+        self.group.join(*producers)
 
     def _kill_worker(self, chance):
         """SIGKILL a worker in the middle of a job, and replace it."""
@@ -129,13 +129,13 @@ class Run:
             busy = self._wait(lambda: [*filter(running.get, self._killable)], "a running job")
             worker_id = busy[int(chance * len(busy))]
             # Stopping it first keeps the job from finishing between the check and the kill.
-            self.crew.stop(self._workers[worker_id])
+            self.group.stop(self._workers[worker_id])
             self._update()
             if not running[worker_id]:
-                self.crew.resume(self._workers[worker_id])
+                self.group.resume(self._workers[worker_id])
                 continue
-            self.crew.kill(self._workers.pop(worker_id))
-            self.crew.journal.say("killed", worker_id)
+            self.group.kill(self._workers.pop(worker_id))
+            self.group.journal.say("killed", worker_id)
             self._killable[self._killable.index(worker_id)] = self._start_worker()
             self._update()
             self.kills += bool(running[worker_id])
@@ -151,22 +151,22 @@ class Run:
             lambda: ledger.running[SURVIVOR] and ledger.accepted - ledger.runs.keys(),
             "both running and waiting jobs",
         )
-        self.crew.journal.say("fault began", time.time())
+        self.group.journal.say("fault began", time.time())
         self.store.disrupt(outage)
-        self.crew.journal.say("fault ended", time.time())
+        self.group.journal.say("fault ended", time.time())
         self.faults += 1
         self._wait_for_more(lambda: len(ledger.accepted), "the producers to recover")
         self._wait_for_more(lambda: ledger.acks_by_worker[SURVIVOR], "the worker to recover")
 
     def _drain(self):
-        self.crew.join(self._start(workload.wait_until_empty), seconds=float("inf"))
+        self.group.join(self._start(workload.wait_until_empty), seconds=float("inf"))
         self._wait(
-            lambda: self._workers.keys() <= {*self.crew.journal.first_words("begun")},
+            lambda: self._workers.keys() <= {*self.group.journal.first_words("begun")},
             "the workers to install their signal handlers",
         )
         for process in self._workers.values():
             process.terminate()
-        self.crew.join(*self._workers.values())
+        self.group.join(*self._workers.values())
         codes = {worker_id: process.exitcode for worker_id, process in self._workers.items()}
         assert not any(codes.values()), f"A worker crashed. Exit codes: {codes}"
 

@@ -15,7 +15,7 @@ import pytest
 from tests.chaos.audit import Audit
 from tests.chaos.journaled_queue import JournaledQueue
 from tests.contract.stores import Store
-from tests.races.processes import Crew
+from tests.races.processes import ProcessGroup
 from tests.races.threads import Background
 from tests.races.waiting import until
 from vtrr_django import Queue
@@ -36,8 +36,8 @@ LEASE = 1.0
 class Conductor:
     """Starts processes, and ends and stops them without a warning."""
 
-    def __init__(self, crew: Crew, seed: str, *, kills: bool) -> None:
-        self.crew = crew
+    def __init__(self, group: ProcessGroup, seed: str, *, kills: bool) -> None:
+        self.group = group
         self.kills = kills
         self.seed = seed
         self.rng = random.Random(seed)
@@ -50,7 +50,7 @@ class Conductor:
         options: dict[str, Any] = {"seed": seed}
         if role == "run_random_client":
             options |= {"open_keys": OPEN, "steered": STEERED}
-        self._staff[self.crew.start(f"tests.chaos.roles:{role}", **options)] = role
+        self._staff[self.group.start(f"tests.chaos.roles:{role}", **options)] = role
 
     def reign(self, seconds: float) -> None:
         """Let chaos reign for a while."""
@@ -59,43 +59,43 @@ class Conductor:
         while time.monotonic() < end:
             pause.wait(self.rng.uniform(0, 0.3))
             self._wake()
-            self.crew.check()
+            self.group.check()
             victim = self.rng.choice([*self._staff])
             if self.kills and self.rng.random() < 0.3:
                 self._replace(victim)
             elif victim not in self._asleep:
-                self.crew.stop(victim)
+                self.group.stop(victim)
                 longest = self.rng.choice([0.1, 0.1, 0.1, 1.5 * LEASE])
                 self._asleep[victim] = time.monotonic() + self.rng.uniform(0, longest)
 
     def _wake(self, *, all: bool = False) -> None:
         for process, when in [*self._asleep.items()]:
             if all or when <= time.monotonic():
-                self.crew.resume(process)
+                self.group.resume(process)
                 del self._asleep[process]
 
     def _replace(self, victim: Any) -> None:
-        self.crew.kill(victim)
-        self.crew.journal.say("killed", victim.pid)
+        self.group.kill(victim)
+        self.group.journal.say("killed", victim.pid)
         self._asleep.pop(victim, None)
         self.hire(self._staff.pop(victim))
 
     def dismiss(self) -> None:
         """Have all come to an end by themselves."""
         self._wake(all=True)
-        self.crew.flag("enough")
+        self.group.flag("enough")
         for process, role in self._staff.items():
             if role == "work":
                 until(lambda process=process: self._has_begun(process), "a worker to begin")
                 process.terminate()
-        self.crew.join(*self._staff)
+        self.group.join(*self._staff)
         assert {process.exitcode for process in self._staff} == {0}
 
     def _has_begun(self, process: Any) -> bool:
         """Return whether it takes signals as a wish."""
         return any(
             entry.what == "begun" and entry.pid == process.pid
-            for entry in self.crew.journal.entries()
+            for entry in self.group.journal.entries()
         )
 
 
@@ -147,19 +147,19 @@ def _drain(store: Store, queue: Queue, journaled: JournaledQueue) -> None:
 
 
 @pytest.mark.slow
-def test_everything_adds_up(store, make_queue, make_crew, seed, seconds):
+def test_everything_adds_up(store, make_queue, make_process_group, seed, seconds):
     rng = random.Random(seed)
     config, kills = rng.choice(CONFIGS), rng.random() < 0.7
     queue = make_queue(LEASE_SECONDS=LEASE, MAX_TIMEOUTS=3, COMPLETED_RETENTION=None, **config)
     for key, limit in LIMITS.items():
         queue.set_partition(key, limit=limit)
-    crew = make_crew(queue)
-    conductor = Conductor(crew, seed, kills=kills)
+    group = make_process_group(queue)
+    conductor = Conductor(group, seed, kills=kills)
     with _limits_watched(queue) as over_limit:
         for role in ("run_random_client", "run_random_client", "run_random_client", "work"):
             conductor.hire(role)
         until(
-            lambda: any(rows for _, rows in crew.journal.said("leased")), "something to be leased"
+            lambda: any(rows for _, rows in group.journal.said("leased")), "something to be leased"
         )
         conductor.reign(seconds)
         conductor.dismiss()
@@ -168,8 +168,8 @@ def test_everything_adds_up(store, make_queue, make_crew, seed, seconds):
     if kills:
         queue.reclaim()  # makes good what they have left half done
     assert [p for p in queue.partitions() if _is_stranded(p)] == []
-    _drain(store, queue, JournaledQueue(queue, crew.journal.say, "drain"))
-    audit = Audit(crew.journal.entries())
+    _drain(store, queue, JournaledQueue(queue, group.journal.say, "drain"))
+    audit = Audit(group.journal.entries())
     left = store.history(queue.name), store.live(queue.name), queue.stats()
     assert audit.problems(*left, _fixed_limits(queue)) == []
     assert audit.jobs, "nothing was leased"

@@ -466,10 +466,10 @@ def celery_app(monkeypatch):
 
     def load(**facts: Any) -> None:
         good = {"fallback": False, "default_queue": "celery", "visibility_timeout": 3600.0}
-        found = app_facts.AppFacts(**{**good, **facts})
-        monkeypatch.setattr(app_facts, "app_facts", lambda: found)
+        found = app_info.AppInfo(**{**good, **facts})
+        monkeypatch.setattr(app_info, "app_info", lambda: found)
 
-    from vtrr_django.contrib.celery import inspect as app_facts
+    from vtrr_django.contrib.celery import inspect as app_info
 
     load()
     return load
@@ -490,7 +490,7 @@ def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch):
     def broken() -> None:
         raise ModuleNotFoundError("No module named 'packaging'")
 
-    monkeypatch.setattr(facts, "app_facts", broken)
+    monkeypatch.setattr(facts, "app_info", broken)
     with queue(CELERY_QUEUE="c"):
         message = only()
     assert message.id == "vtrr.E015"

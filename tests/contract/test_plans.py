@@ -16,7 +16,7 @@ from vtrr_django.domain.job import OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.dialect import dialect_of
 from vtrr_django.engines.sql.models import JOB, PARTITION
-from vtrr_django.engines.sql.orphans import strays
+from vtrr_django.engines.sql.orphans import find_orphans
 from vtrr_django.engines.sql.store import Store as Database
 
 EXPLAIN = {
@@ -177,7 +177,7 @@ def check_queue_overview(store, filled):
     depth = filled.depth()
     with plans_of(store) as plans:
         assert not filled.due(depth).held
-        [left] = strays(Database(store.alias), ["another"])
+        [left] = find_orphans(Database(store.alias), ["another"])
     assert (left.queue, left.ready, left.leased) == (filled.name, depth.ready, depth.leased)
     vendor = connections[store.alias].vendor
     *looks, (_, walk) = plans

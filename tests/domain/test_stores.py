@@ -44,8 +44,8 @@ def test_who_is_silent_is_silent_to_all_and_who_refuses_is_not():
     silent = RuntimeError()
     silent.__cause__ = ValueError()
     silent.__cause__.__context__ = TimeoutError()
-    assert place.lost(silent) == "all of them"
-    assert place.lost(RuntimeError()) == "one database"
-    assert place.lost(ssl.SSLError()) == "one database"
-    assert place.known({"all of them": "gone"}) == "gone"
-    assert place.known({"another": "gone"}) is None
+    assert place.outage_key(silent) == "all of them"
+    assert place.outage_key(RuntimeError()) == "one database"
+    assert place.outage_key(ssl.SSLError()) == "one database"
+    assert place.find_outage({"all of them": "gone"}) == "gone"
+    assert place.find_outage({"another": "gone"}) is None

@@ -21,7 +21,7 @@ from tests import services
 from tests.example.site_process import ServeProcess, run_demo, run_python, serve
 from tests.own_redis import PROGRAM
 from tests.ports import claim_port
-from tests.races.standing import stand_still_at_rest
+from tests.races.suspend import suspend_when_unlocked
 from tests.races.waiting import PATIENCE, until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="what runs is read from /proc")
@@ -70,7 +70,7 @@ def test_nothing_runs_yet_then_all_of_it_then_nothing(tmp_path, free_place):
         assert len(pids(site, PROGRAM)) == 1
 
         # A worker that does not react any more: it is killed, its pool too.
-        stand_still_at_rest(*pool, file=tmp_path / "db.sqlite3")
+        suspend_when_unlocked(*pool, file=tmp_path / "db.sqlite3")
         browser.upload([TEXT])
         assert site.stop() == 0
         assert site.started() == {}

@@ -27,7 +27,7 @@ def work(part):
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb", "redis"])
-def test_worker_that_hangs_recovers_and_is_killed(make_queue, make_crew, no_grace_period):
+def test_worker_that_hangs_recovers_and_is_killed(make_queue, make_process_group, no_grace_period):
     def wait_until_seen():
         until(lambda: findings(queue)["workers"].facts["alive"] == 1, "the worker to be seen")
 
@@ -36,7 +36,7 @@ def test_worker_that_hangs_recovers_and_is_killed(make_queue, make_crew, no_grac
         return findings(queue)["workers"].facts["alive"] == 0
 
     queue = make_queue()
-    crew = make_crew(queue)
+    crew = make_process_group(queue)
     for number in range(2):
         queue.publish(Note(number), partition_key="acme")
     worker = crew.start(f"{__name__}:work")

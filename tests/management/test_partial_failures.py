@@ -35,7 +35,7 @@ def progress(*arguments):
 def test_the_steps_before_one_that_failed_are_told(
     only_mails, monkeypatch, small_batches, arguments, method, done
 ):
-    monkeypatch.setattr(orm, "_CANCEL_CHUNK", 2)
+    monkeypatch.setattr(orm, "_BATCH_SIZE", 2)
     requeues = method == "_requeue"
     ids = bury(only_mails, 6) if requeues else put(only_mails, 6)
     fail_at(monkeypatch, orm.SQLEngine, method, 3 if requeues else 2)

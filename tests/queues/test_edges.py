@@ -25,7 +25,7 @@ from vtrr_django.connections import DjangoHooks, pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import CompletedJob, Job, Partition
 from vtrr_django.signals import job_finished
-from vtrr_django.worker.process import WorkerError
+from vtrr_django.worker import WorkerError
 
 pytestmark = pytest.mark.stores("sqlite")
 

@@ -60,12 +60,13 @@ settings.configure(
 django.setup()
 from vtrr_django import get_queue
 a, b = get_queue("a"), get_queue("b")
-from vtrr_django import registry
-from vtrr_django.api import polling, upkeep
+from vtrr_django.queues import registry
+from vtrr_django.api import polling, maintenance
 from vtrr_django.standalone import queues
-upkeep.tend(a)
+maintenance.maintain(a)
 def locks():
-    owners = [a, b.dispatcher, registry, polling.waits, upkeep, *upkeep._known.values(), queues]
+    owners = [a, b.dispatcher, registry, polling.polls, maintenance, queues]
+    owners += maintenance._known.values()
     return [one for owner in owners for one in vars(owner).values() if hasattr(one, "locked")]
 held, go = threading.Event(), threading.Event()
 def hold():

@@ -18,14 +18,14 @@ from typing import Any
 from tests.races import child
 from tests.races.child import Plan
 from tests.races.journal import Journal
-from tests.races.standing import go_on, stand_still
+from tests.races.suspend import resume, suspend
 from tests.races.waiting import PATIENCE, until
 
 _context = multiprocessing.get_context("forkserver")
 _context.set_forkserver_preload(["tests.races.child"])
 
 
-class Crew:
+class ProcessGroup:
     """The processes of one test, their journal, and the flags that guide them.
 
     Args:
@@ -78,13 +78,13 @@ class Crew:
     def stop(process: ForkServerProcess) -> None:
         """SIGSTOP it, and wait until it stands still."""
         assert process.pid is not None
-        stand_still(process.pid)
+        suspend(process.pid)
 
     @staticmethod
     def resume(process: ForkServerProcess) -> None:
         """SIGCONT it."""
         assert process.pid is not None
-        go_on(process.pid)
+        resume(process.pid)
 
     # -- listening -----------------------------------------------------------------
 

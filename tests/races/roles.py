@@ -18,7 +18,7 @@ from tests.races.child import Part
 from tests.races.faults import shorten_timeouts
 from vtrr_django import RetryPolicy, StoreUnavailable
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.worker.worker import WorkerSummary
+from vtrr_django.worker import WorkerSummary
 
 
 @dataclass

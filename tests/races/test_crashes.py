@@ -80,24 +80,24 @@ def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known
 
 @pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @heals
-def test_a_process_killed_at_the_commit_of_its_enqueue(store, make_queue, make_crew, heal):
+def test_a_process_killed_at_the_commit_of_its_enqueue(store, make_queue, make_process_group, heal):
     queue = make_queue()
-    crew = make_crew(queue)
-    process = crew.start("publish_and_die", partition_key="a")
+    group = make_process_group(queue)
+    process = group.start("publish_and_die", partition_key="a")
     until(lambda: process.exitcode is not None, "the process to be killed")
     assert process.exitcode == -signal.SIGKILL
-    (job_id,) = crew.journal.first_words("published")
+    (job_id,) = group.journal.first_words("published")
     assert [partition.candidate for partition in queue.partitions()] == [False]
     assert job_id in heal(queue)
 
 
 @pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @heals
-def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_crew, heal):
+def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_process_group, heal):
     queue = make_queue(PARTITION_LIMIT=1)
-    crew = make_crew(queue)
+    group = make_process_group(queue)
     first, second = _publish(queue), _publish(queue)
-    process = crew.start("ack_and_die")
+    process = group.start("ack_and_die")
     until(lambda: process.exitcode is not None, "the process to be killed")
     assert process.exitcode == -signal.SIGKILL
     assert [row["id"] for row in store.history(queue.name)["completed"]] == [first]

@@ -67,9 +67,9 @@ def _most_at_once(journal: Journal) -> Counter[str]:
 
 
 @pytest.mark.slow
-def test_no_partition_ever_holds_more_than_its_limit(store, make_queue, make_crew, size):
+def test_no_partition_ever_holds_more_than_its_limit(store, make_queue, make_process_group, size):
     queue = make_queue(LEASE_SECONDS=LONG, COMPLETED_RETENTION=None, PARTITION_LIMIT=LIMIT)
-    crew = make_crew(queue)
+    group = make_process_group(queue)
     rng = random.Random(1)
     ids = [
         queue.publish(Note(), partition_key=rng.choices(PARTITIONS, [4, 1])[0])
@@ -79,32 +79,32 @@ def test_no_partition_ever_holds_more_than_its_limit(store, make_queue, make_cre
 
     def hire() -> tuple[str, Any]:
         worker_id = f"w{next(hired)}"
-        return worker_id, crew.start(
+        return worker_id, group.start(
             "hold_and_hang", worker_id=worker_id, n=LIMIT + 2, seconds=0.01
         )
 
     with _watched(queue) as most:
         staff = [hire() for _ in range(LEASERS)]
         for turn in range(1, size(2, 20) + 1):
-            crew.heard("start", turn * len(ids) // size(4, 30))
+            group.heard("start", turn * len(ids) // size(4, 30))
             worker_id, victim = staff.pop(0)
-            crew.kill(victim)
-            crew.journal.say("killed", victim.pid)
+            group.kill(victim)
+            group.journal.say("killed", victim.pid)
             store.lapse(queue.name, worker_id)
             staff.append(hire())
             queue.set_partition("big", share=rng.uniform(0.5, 2), limit=rng.choice([1, 2, LIMIT]))
         queue.set_partition("big", limit=None)
-        crew.flag("drain")
-        crew.join(*[process for _, process in staff], seconds=250)
+        group.flag("drain")
+        group.join(*[process for _, process in staff], seconds=250)
 
-    said = _most_at_once(crew.journal)
+    said = _most_at_once(group.journal)
     assert max(most.values()) <= LIMIT
     assert max(said.values()) == LIMIT
     assert all(partition.leased == 0 for partition in queue.partitions())
     assert store.live(queue.name) == {}
     assert sorted(row["id"] for row in store.history(queue.name)["completed"]) == sorted(ids)
-    starts = Counter(crew.journal.first_words("start"))
-    acks = Counter(crew.journal.first_words("acked"))
+    starts = Counter(group.journal.first_words("start"))
+    acks = Counter(group.journal.first_words("acked"))
     assert max(acks.values()) == 1
     again = starts - Counter(ids)
     assert again <= starts - acks  # only what a killed process had begun

@@ -42,21 +42,21 @@ def _in_a_transaction(queue: Queue, options: dict[str, str]) -> str:
     [(_at_once, "msg_id"), (_in_a_transaction, "id"), (_in_a_transaction, "both")],
 )
 def test_ten_threads_publish_the_same_job_while_workers_run_it(
-    store, make_queue, make_crew, size, publish, ids
+    store, make_queue, make_process_group, size, publish, ids
 ):
     queue = make_queue(COMPLETED_RETENTION=None)
-    crew = make_crew(queue)
-    crew.start("consume", n=3)
-    crew.start("consume_in_one_trip", n=3)
+    group = make_process_group(queue)
+    group.start("consume", n=3)
+    group.start("consume_in_one_trip", n=3)
     published = []
     for number in range(size(10, 100)):
         answers = set(together(*[partial(publish, queue, IDS[ids](number))] * PUBLISHERS))
         # Who enqueues behind the commit has made up an id before.
         assert len(answers) == 1 or (publish is _in_a_transaction and not store.joins)
         published.append(answers)
-    crew.flag("drain")
-    crew.join()
-    runs = Counter(crew.journal.first_words("run"))
+    group.flag("drain")
+    group.join()
+    runs = Counter(group.journal.first_words("run"))
     assert set(runs.values()) == {1}
     assert [len(answers & runs.keys()) for answers in published] == [1] * len(published)
     keys = Counter(row["partition_key"] for row in store.history(queue.name)["completed"])

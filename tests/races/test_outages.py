@@ -15,11 +15,11 @@ LEASE = 300.0
 
 @pytest.mark.slow
 @pytest.mark.disrupts_store
-def test_workers_outlive_an_outage_of_their_store(store, make_queue, make_crew, size):
+def test_workers_outlive_an_outage_of_their_store(store, make_queue, make_process_group, size):
     queue = make_queue(LEASE_SECONDS=LEASE, RECLAIM_INTERVAL=0.1, COMPLETED_RETENTION=None)
-    crew = make_crew(queue)
-    workers = [crew.start("work_through_outages", concurrency=2) for _ in range(2)]
-    crew.heard("begun", 2)
+    group = make_process_group(queue)
+    workers = [group.start("work_through_outages", concurrency=2) for _ in range(2)]
+    group.heard("begun", 2)
     server, rng = store.server(), random.Random(1)
     numbers: list[int] = []
     for turn in range(1, size(2, 15) + 1):
@@ -27,26 +27,26 @@ def test_workers_outlive_an_outage_of_their_store(store, make_queue, make_crew, 
         for _ in range(40):
             numbers.append(len(numbers))
             queue.publish(Note(numbers[-1]), partition_key=rng.choice("abc"))
-        done = len(crew.journal.said("run"))
+        done = len(group.journal.said("run"))
         queue.resume()
-        crew.heard("run", done + 5)
+        group.heard("run", done + 5)
         with server.away():
-            crew.heard("away", len(crew.journal.said("away")) + turn % 2 + 1)
+            group.heard("away", len(group.journal.said("away")) + turn % 2 + 1)
         # A lease whose answer got lost is nobody's, until it runs out.
         until(lambda: not queue.stats()["ready"], "all jobs to be leased")
     for worker in workers:
         worker.terminate()
-    crew.join()
+    group.join()
     assert [worker.exitcode for worker in workers] == [0, 0]
 
     # What a worker had leased and not begun, it has released.
     lost = {job for job, row in store.live(queue.name).items() if row["state"] == "leased"}
     store.advance(queue.name, LEASE + 1)
-    heir = crew.start("work_through_outages", concurrency=2)
+    heir = group.start("work_through_outages", concurrency=2)
     until(lambda: not store.live(queue.name), "all jobs to end")
     heir.terminate()
-    crew.join(heir)
-    assert sorted(crew.journal.first_words("run")) == numbers
+    group.join(heir)
+    assert sorted(group.journal.first_words("run")) == numbers
     completed = store.history(queue.name)["completed"]
     assert len(completed) == len(numbers)
     assert {row["delivery_count"] for row in completed} == {0}
@@ -54,17 +54,19 @@ def test_workers_outlive_an_outage_of_their_store(store, make_queue, make_crew, 
 
 
 @pytest.mark.disrupts_store
-def test_who_uses_a_queue_by_hand_is_told_and_may_go_on_afterwards(store, make_queue, make_crew):
+def test_who_uses_a_queue_by_hand_is_told_and_may_go_on_afterwards(
+    store, make_queue, make_process_group
+):
     queue = make_queue()
-    crew = make_crew(queue)
-    process = crew.start("use_through_an_outage")
-    crew.heard("in")
+    group = make_process_group(queue)
+    process = group.start("use_through_an_outage")
+    group.heard("in")
     with store.server().away():
-        crew.flag("away")
-        crew.heard("refused")
-    crew.flag("back")
-    crew.join(process)
-    ran = crew.journal.said("run")
+        group.flag("away")
+        group.heard("refused")
+    group.flag("back")
+    group.join(process)
+    ran = group.journal.said("run")
     assert ran
     assert all(acked for _, acked in ran)
     assert store.live(queue.name) == {}

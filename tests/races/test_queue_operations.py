@@ -11,7 +11,7 @@ import pytest
 from django.db import transaction
 
 from tests.contract.stores import Store
-from tests.races.processes import Crew
+from tests.races.processes import ProcessGroup
 from tests.races.roles import Note, enqueue_notes
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt, together
@@ -55,56 +55,58 @@ def _stranded(queue: Queue) -> list[str]:
 
 
 @pytest.fixture
-def busy(make_queue, make_crew):
+def busy(make_queue, make_process_group):
     """A queue that two processes lease from."""
 
-    def make(**config: Any) -> tuple[Queue, Crew]:
+    def make(**config: Any) -> tuple[Queue, ProcessGroup]:
         queue = make_queue(COMPLETED_RETENTION=None, **config)
-        crew = make_crew(queue)
-        crew.start("consume", n=2)
-        crew.start("consume_in_one_trip", n=5)
-        return queue, crew
+        group = make_process_group(queue)
+        group.start("consume", n=2)
+        group.start("consume_in_one_trip", n=5)
+        return queue, group
 
     return make
 
 
-def _audit(store: Store, queue: Queue, crew: Crew, ids: list[str], gone: list[str]) -> None:
+def _audit(
+    store: Store, queue: Queue, group: ProcessGroup, ids: list[str], gone: list[str]
+) -> None:
     """Each job ran once or was removed, and never both."""
-    crew.flag("drain")
-    crew.join()
+    group.flag("drain")
+    group.join()
     store.advance(queue.name, 1)  # what was delayed is due
     rest = _drain(queue)
     assert store.live(queue.name) == {}
-    ran = Counter(crew.journal.first_words("run")) + Counter(rest)
+    ran = Counter(group.journal.first_words("run")) + Counter(rest)
     assert set(ran.values()) <= {1}
     assert sorted([*ran, *gone]) == sorted(ids)
 
 
 @pytest.mark.slow
 def test_cancelling_what_is_being_leased(store, busy, size):
-    queue, crew = busy()
+    queue, group = busy()
     ids, gone = [], []
     for _ in range(size(10, 200)):
         fresh = _fill(queue, 20)
         ids += fresh
         gone += queue.cancel(fresh[1::2])
     assert gone
-    _audit(store, queue, crew, ids, gone)
+    _audit(store, queue, group, ids, gone)
 
 
 @pytest.mark.slow
 def test_purging_what_is_being_leased(store, busy, size):
-    queue, crew = busy()
+    queue, group = busy()
     total = removed = 0
     for turn in range(size(2, 40)):
         for key in PARTITIONS:
             total += len(enqueue_notes(queue, key, size(300, 5000)))
         removed += queue.purge("a") + queue.purge(None if turn % 2 else "b")
     assert removed
-    crew.flag("drain")
-    crew.join()
+    group.flag("drain")
+    group.join()
     assert _drain(queue) == []
-    ran = Counter(crew.journal.first_words("run"))
+    ran = Counter(group.journal.first_words("run"))
     assert set(ran.values()) <= {1}
     assert len(ran) + removed == total
     assert store.live(queue.name) == {}
@@ -148,15 +150,17 @@ STEER: dict[str, Callable[[Queue, random.Random], Any]] = {
 
 
 @pytest.mark.slow
-def test_pauses_limits_and_shares_that_change_all_the_time(store, make_queue, make_crew, size):
+def test_pauses_limits_and_shares_that_change_all_the_time(
+    store, make_queue, make_process_group, size
+):
     queue, rng = make_queue(COMPLETED_RETENTION=None), random.Random(1)
     ids, ran = [], []
     for _ in range(size(2, 20)):
-        crew = make_crew(queue)
+        group = make_process_group(queue)
         processes = [
-            crew.start("consume", n=2),
-            crew.start("consume", n=1),
-            crew.start("consume_in_one_trip", n=5),
+            group.start("consume", n=2),
+            group.start("consume", n=1),
+            group.start("consume_in_one_trip", n=5),
         ]
         steerers = [
             Background(lambda seed=seed: _steer(queue, seed, size(30, 300))) for seed in range(2)
@@ -165,12 +169,12 @@ def test_pauses_limits_and_shares_that_change_all_the_time(store, make_queue, ma
             ids += _fill(queue, 10, rng.random())
         for steerer in steerers:
             steerer.result()
-        crew.flag("enough")
-        crew.join(*processes)
+        group.flag("enough")
+        group.join(*processes)
         assert _stranded(queue) == []
         _wake(queue)
         assert _stranded(queue) == []
-        ran += crew.journal.first_words("run")
+        ran += group.journal.first_words("run")
     store.advance(queue.name, 1)
     ran += _drain(queue)
     assert store.live(queue.name) == {}
@@ -187,7 +191,7 @@ def _steer(queue: Queue, seed: int, count: int) -> None:
 def test_letters_that_others_hold_keep_nobody_from_those_behind_them(
     store, make_queue, monkeypatch
 ):
-    monkeypatch.setattr("vtrr_django.queues.enqueue._CHUNK", 2)
+    monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
     queue = make_queue(SHARES={"a": 2.0})
     for _ in range(7):
         queue.publish(Note(), partition_key="a")
@@ -201,11 +205,11 @@ def test_letters_that_others_hold_keep_nobody_from_those_behind_them(
 
 
 @pytest.mark.slow
-def test_requeueing_what_fails_at_the_same_time(store, make_queue, make_crew, size):
+def test_requeueing_what_fails_at_the_same_time(store, make_queue, make_process_group, size):
     queue = make_queue(COMPLETED_RETENTION=None, PARTITION_LIMIT=2)
-    crew = make_crew(queue)
+    group = make_process_group(queue)
     for seed in range(3):
-        crew.start("consume_and_fail", n=3, seed=seed)
+        group.start("consume_and_fail", n=3, seed=seed)
     ids: list[str] = []
     back: Counter[str] = Counter()
     for turn in range(size(8, 200)):
@@ -215,10 +219,10 @@ def test_requeueing_what_fails_at_the_same_time(store, make_queue, make_crew, si
         ):
             back.update(requeued)
     until(lambda: back.update(queue.requeue(limit=5)) or back, "a job that failed")
-    crew.flag("enough")
-    crew.join()
+    group.flag("enough")
+    group.join()
     assert _stranded(queue) == []
-    runs = Counter(crew.journal.first_words("run"))
+    runs = Counter(group.journal.first_words("run"))
     store.advance(queue.name, 1)
     back.update(queue.requeue(limit=1_000_000))
     runs.update(_drain(queue))

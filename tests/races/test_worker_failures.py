@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.contract.stores import Store
-from tests.races.processes import Crew
+from tests.races.processes import ProcessGroup
 from tests.races.roles import Note
 from tests.races.threads import Background
 from tests.races.waiting import until
@@ -23,7 +23,7 @@ def _gone(process: object) -> Callable[[], bool]:
     return lambda: getattr(process, "exitcode", None) == -signal.SIGKILL
 
 
-def _stop_at_rest(crew: Crew, process: Any, store: Store, queue: Queue) -> None:
+def _stop_at_rest(group: ProcessGroup, process: Any, store: Store, queue: Queue) -> None:
     """Stop a process that runs a job of partition "a" while its upkeep holds no lock."""
 
     def touch_everything() -> None:
@@ -33,11 +33,11 @@ def _stop_at_rest(crew: Crew, process: Any, store: Store, queue: Queue) -> None:
         store.advance(queue.name, 0)
 
     def stopped() -> bool:
-        crew.stop(process)
+        group.stop(process)
         probe = Background(touch_everything)
         unlocked = probe.finishes_within(2)
         if not unlocked:
-            crew.resume(process)
+            group.resume(process)
         probe.result()
         return unlocked
 
@@ -45,47 +45,47 @@ def _stop_at_rest(crew: Crew, process: Any, store: Store, queue: Queue) -> None:
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb", "redis"])
-def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make_crew):
+def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make_process_group):
     queue = make_queue(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1)
-    crew = make_crew(queue)
+    group = make_process_group(queue)
     job_id = queue.publish(Note(), partition_key="a")
-    victim = crew.start("work")
-    crew.heard("run")
+    victim = group.start("work")
+    group.heard("run")
     expiry = store.live(queue.name)[job_id]["lease_expires_at"]
     until(
         lambda: store.live(queue.name)[job_id]["lease_expires_at"] > expiry,
         "the lease to be renewed",
     )
-    crew.kill(victim)
-    heir = crew.start("work")
-    assert [pid for _, pid in crew.heard("run", 2)] == [victim.pid, heir.pid]
-    crew.flag("finish")
+    group.kill(victim)
+    heir = group.start("work")
+    assert [pid for _, pid in group.heard("run", 2)] == [victim.pid, heir.pid]
+    group.flag("finish")
     until(lambda: not store.live(queue.name), "the job to end")
     (row,) = store.history(queue.name)["completed"]
     assert (row["id"], row["timeouts"], row["delivery_count"]) == (job_id, 1, 0)
     assert f":{heir.pid}:" in row["worker_id"]
     heir.terminate()
-    crew.join(heir)
+    group.join(heir)
     assert heir.exitcode == 0
 
 
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
-def test_the_result_of_a_worker_that_stood_still_is_dropped(store, make_queue, make_crew):
+def test_the_result_of_a_worker_that_stood_still_is_dropped(store, make_queue, make_process_group):
     queue = make_queue(LEASE_SECONDS=LEASE)
-    crew = make_crew(queue)
+    group = make_process_group(queue)
     job_id = queue.publish(Note(), partition_key="a")
-    sleeper = crew.start("work", max_jobs=1)
-    crew.heard("run")
-    _stop_at_rest(crew, sleeper, store, queue)
+    sleeper = group.start("work", max_jobs=1)
+    group.heard("run")
+    _stop_at_rest(group, sleeper, store, queue)
     store.advance(queue.name, LEASE + 1)
-    heir = crew.start("work", max_jobs=1)
-    crew.heard("run", 2)
-    crew.flag("finish")
+    heir = group.start("work", max_jobs=1)
+    group.heard("run", 2)
+    group.flag("finish")
     until(lambda: not store.live(queue.name), "the job to end")
-    crew.resume(sleeper)
-    crew.join()
+    group.resume(sleeper)
+    group.join()
     summaries = {
-        entry.pid: entry.words for entry in crew.journal.entries() if entry.what == "summary"
+        entry.pid: entry.words for entry in group.journal.entries() if entry.what == "summary"
     }
     assert summaries == {sleeper.pid: (1, 0, 1), heir.pid: (1, 1, 0)}  # jobs, succeeded, lost
     (row,) = store.history(queue.name)["completed"]
@@ -94,20 +94,20 @@ def test_the_result_of_a_worker_that_stood_still_is_dropped(store, make_queue, m
 
 
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
-def test_a_job_that_kills_every_worker_becomes_a_dead_letter(store, make_queue, make_crew):
+def test_a_job_that_kills_every_worker_becomes_a_dead_letter(store, make_queue, make_process_group):
     queue = make_queue(LEASE_SECONDS=LEASE, MAX_TIMEOUTS=3)
-    crew = make_crew(queue)
+    group = make_process_group(queue)
     killer = queue.publish(Note(13), partition_key="a")
     for life in range(1, 4):
-        victim = crew.start("work_and_die", killer=13)
+        victim = group.start("work_and_die", killer=13)
         until(_gone(victim), "a worker to be killed by its job")
-        assert len(crew.journal.said("run")) == life
+        assert len(group.journal.said("run")) == life
         store.advance(queue.name, LEASE + 1)
     peaceful = queue.publish(Note(1), partition_key="a")
-    survivor = crew.start("work_and_die", killer=13)
+    survivor = group.start("work_and_die", killer=13)
     until(lambda: store.history(queue.name)["completed"], "the worker to run the next job")
     survivor.terminate()
-    crew.join(survivor)
+    group.join(survivor)
     assert survivor.exitcode == 0
     history = store.history(queue.name)
     (dead,) = history["failed"]

@@ -8,7 +8,7 @@ from tests.stats.jobs import LEASE_SECONDS, end, lease
 from vtrr_django.engines.sql.store import Cursor, Store
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.stats.recorder import Counts, Recorder
-from vtrr_django.stats.writer import Told, Writer
+from vtrr_django.stats.writer import StatsReport, Writer
 
 
 def did(*partition_keys: str, worker_id: str = "w") -> Counts:
@@ -20,7 +20,7 @@ def did(*partition_keys: str, worker_id: str = "w") -> Counts:
     return recorder.take()
 
 
-def add(stats_writer: Writer, report: Told) -> int | None:
+def add(stats_writer: Writer, report: StatsReport) -> int | None:
     """Add what is told, however long the others are at it without a pause."""
 
     def attempt() -> list[int | None]:
@@ -41,18 +41,18 @@ def measure(part: Part, *, rounds: int, partition_keys: list[str]) -> None:
     for _ in range(rounds):
         counted = did(*partition_keys, worker_id=worker_id)
         minute = add(
-            stats_writer, Told(counted=counted, holding={}, worker_id=worker_id, beat=True)
+            stats_writer, StatsReport(counted=counted, holding={}, worker_id=worker_id, beat=True)
         )
         if minute is not None:
             part.say("minute", minute)
 
 
-def stand_still_while_writing(part: Part) -> None:
+def hold_writer_lock(part: Part) -> None:
     """Lock what writers of figures lock, and stay there."""
     stats_writer = Writer(part.queue.name, Store(part.queue.config.database))
 
     def work(cursor: Cursor) -> None:
-        assert stats_writer._add(cursor, Told(counted=did("stopped"), holding={}))
+        assert stats_writer._add(cursor, StatsReport(counted=did("stopped"), holding={}))
         part.say("locked")
         part.wait_for("go on")
 

@@ -17,9 +17,9 @@ from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.stats import recorder as module
 from vtrr_django.stats.recorder import (
     COUNTERS,
+    MAX_PARTITIONS,
     MAX_WORKERS,
-    MOST_PARTITIONS,
-    REST,
+    OTHER_TENANTS,
     Counts,
     Recorder,
 )
@@ -133,7 +133,7 @@ def test_the_end_of_a_lease_that_began_elsewhere_has_no_tenant(recorder):
 
 def test_a_lease_taken_over_has_one(recorder, clock):
     job = lease("b")
-    recorder.took_over(job, "w", LEASE_SECONDS)
+    recorder.adopt_lease(job, "w", LEASE_SECONDS)
     assert recorder.holding() == {"w": 1}
     clock.now += 2.0
     recorder.finished([end(job)], [True])
@@ -166,7 +166,7 @@ def test_renewals_of_others_leases_and_lost_ones_count_nothing(recorder):
 
 
 def test_looking_is_noted_and_is_idle(recorder):
-    recorder.looked()
+    recorder.record_reclaim()
     counted = recorder.take()
     assert (counted.reclaim_ran, counted.is_idle) == (True, True)
     assert not recorder.take().reclaim_ran
@@ -206,12 +206,12 @@ def test_a_lease_nobody_ends_is_forgotten_long_after_it_ran_out(recorder, clock)
 
 
 def test_partitions_beyond_the_most_are_counted_together(recorder):
-    jobs = [lease(f"t{n}") for n in range(MOST_PARTITIONS + 50)]
-    leased(recorder, *jobs, lease("t0"), lease(f"t{MOST_PARTITIONS}"))
+    jobs = [lease(f"t{n}") for n in range(MAX_PARTITIONS + 50)]
+    leased(recorder, *jobs, lease("t0"), lease(f"t{MAX_PARTITIONS}"))
     recorder.finished([end(job, runtime=1.0) for job in jobs], [True] * len(jobs))
     counted = recorder.take()
-    assert len(counted.tenants) == MOST_PARTITIONS + 1
-    rest = counted.tenants[REST]
+    assert len(counted.tenants) == MAX_PARTITIONS + 1
+    rest = counted.tenants[OTHER_TENANTS]
     assert (rest.leases, rest.completed, rest.worker_seconds) == (51, 50, 50.0)
     assert counted.tenants["t0"].leases == 2
     assert sum(tenant.leases for tenant in counted.tenants.values()) == counted.leases
@@ -247,11 +247,11 @@ def test_leases_that_nobody_ends_are_bounded(recorder):
 def test_what_was_put_back_is_told_with_what_came_since(recorder):
     first, second = lease("a", waited=1.0), lease("b", waited=2.0)
     leased(recorder, first)
-    recorder.looked()
+    recorder.record_reclaim()
     taken = recorder.take()
     leased(recorder, second, worker_id="v")
     recorder.finished([end(first, runtime=3.0), end(second, OutcomeKind.FAIL)], [True, False])
-    recorder.put_back(taken)
+    recorder.restore(taken)
     counted = recorder.take()
     assert counters(counted) == {"leases": 2, "completed": 1, "refused": 1}
     assert counted.waits.total == pytest.approx(3.0)
@@ -266,11 +266,11 @@ def test_put_back_again_and_again_it_stays_bounded(recorder):
     """As where the tables are missing for days, and tenants come and go."""
     for batch in range(5):
         leased(recorder, *[lease(f"t{batch}-{n}") for n in range(800)], worker_id=f"w{batch}")
-        recorder.put_back(recorder.take())
+        recorder.restore(recorder.take())
     counted = recorder.take()
     assert counted.leases == 4000
-    assert len(counted.tenants) == MOST_PARTITIONS + 1
-    assert counted.tenants[REST].leases == 4000 - MOST_PARTITIONS
+    assert len(counted.tenants) == MAX_PARTITIONS + 1
+    assert counted.tenants[OTHER_TENANTS].leases == 4000 - MAX_PARTITIONS
 
 
 def test_threads_count_at_the_same_time_and_nothing_is_lost():
@@ -287,7 +287,7 @@ def test_threads_count_at_the_same_time_and_nothing_is_lost():
         for number in range(rounds):
             counted = recorder.take()
             if number % 2:
-                recorder.put_back(counted)
+                recorder.restore(counted)
             else:
                 taken.append(counted)
 

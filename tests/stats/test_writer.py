@@ -27,17 +27,17 @@ from vtrr_django.models import (
     WorkerSighting,
 )
 from vtrr_django.stats import writer
-from vtrr_django.stats.pruning import KEPT, TENANTS_KEPT
+from vtrr_django.stats.pruning import RETENTION, TENANT_RETENTION
 from vtrr_django.stats.reader import Reader
 from vtrr_django.stats.recorder import (
     COUNTERS,
+    MAX_PARTITIONS,
     MAX_WORKERS,
-    MOST_PARTITIONS,
-    REST,
+    OTHER_TENANTS,
     Counts,
     Recorder,
 )
-from vtrr_django.stats.writer import MINUTE, Told, Writer, floor
+from vtrr_django.stats.writer import MINUTE, StatsReport, Writer, floor
 
 SAMPLES: tuple[Any, ...] = (QueueSample, PartitionSample)
 
@@ -52,7 +52,9 @@ class Figures:
 
     def add(self, counted: Counts | None = None, worker_id: str = "", **more: Any) -> int | None:
         holding = more.pop("holding", {})
-        report = Told(counted=counted or Counts(), holding=holding, worker_id=worker_id, **more)
+        report = StatsReport(
+            counted=counted or Counts(), holding=holding, worker_id=worker_id, **more
+        )
         return self.stats_writer.add(report)
 
     def rows(self, model: Any) -> Any:
@@ -88,7 +90,7 @@ def everything() -> Counts:
     recorder.finished([end(job, kind, 2.0) for kind, job in jobs.items()], [True] * len(jobs))
     recorder.finished([end(lease())], [False])
     recorder.reclaimed([reclaimed(lease("b"), dead=True)])
-    recorder.looked()
+    recorder.record_reclaim()
     return recorder.take()
 
 
@@ -168,22 +170,22 @@ def test_a_clock_that_was_put_back_stops_no_gauges(figures):
 
 
 @pytest.mark.parametrize("kind", ["threads", pytest.param("processes", marks=pytest.mark.slow)])
-def test_writers_at_the_same_time(figures, store, settings, make_crew, kind):
+def test_writers_at_the_same_time(figures, store, settings, make_process_group, kind):
     """Four of them, one queue, the same tenants: nothing is lost, and no minute told twice."""
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
     rounds, keys = 5, [f"t{number}" for number in range(10)]
     if kind == "processes":
-        crew = make_crew(Queue(figures.name))
+        group = make_process_group(Queue(figures.name))
         for _ in range(4):
-            crew.start("tests.stats.roles:measure", rounds=rounds, partition_keys=keys)
-        crew.heard("ready", 4)
-        crew.flag("go")
-        crew.join()
-        report = [minute for (minute,) in crew.journal.said("minute")]
+            group.start("tests.stats.roles:measure", rounds=rounds, partition_keys=keys)
+        group.heard("ready", 4)
+        group.flag("go")
+        group.join()
+        report = [minute for (minute,) in group.journal.said("minute")]
     else:
 
         def write() -> list[int | None]:
-            report = Told(counted=did(*keys), holding={}, worker_id="w", beat=True)
+            report = StatsReport(counted=did(*keys), holding={}, worker_id="w", beat=True)
             return [add(figures.stats_writer, report) for _ in range(rounds)]
 
         found = together(write, write, write, write)
@@ -217,23 +219,23 @@ def test_writers_of_many_queues_do_not_meet(figures, store):
 
 @pytest.mark.stores("postgres", slow=["mariadb"])
 def test_nobody_waits_for_a_writer_that_stands_still(
-    figures, store, settings, make_crew, monkeypatch
+    figures, store, settings, make_process_group, monkeypatch
 ):
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
     figures.add(did("a"), "w")
     take_the_gauges(figures)
-    crew = make_crew(Queue(figures.name))
-    process = crew.start("tests.stats.roles:stand_still_while_writing")
-    crew.heard("locked")
-    crew.stop(process)
+    group = make_process_group(Queue(figures.name))
+    process = group.start("tests.stats.roles:hold_writer_lock")
+    group.heard("locked")
+    group.stop(process)
     monkeypatch.setattr(writer, "_LOCK_TIMEOUT", 0.05)
     with pytest.raises(StoreUnavailable):
         figures.add(did("a"))
     for worker_id in ("v", "v", "x"):  # beside that writer's, new and known
         assert figures.add(Counts(), worker_id) is None
-    crew.resume(process)
-    crew.flag("go on")
-    crew.join(process)
+    group.resume(process)
+    group.flag("go on")
+    group.join(process)
     monkeypatch.undo()
     figures.add(did("a"))
     assert figures.counts == {"leases": 3, "completed": 3}
@@ -295,17 +297,17 @@ def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figu
     assert {f"t{number}" for number in range(2500, 3000)} <= found.keys()
     assert sum(tenant.leases for tenant in found.values()) == 3500 + 5
     assert sum(tenant.waits.count for tenant in found.values()) == 3000 + 5
-    assert len(found) == MOST_PARTITIONS + 1
+    assert len(found) == MAX_PARTITIONS + 1
     assert "new" not in found
-    assert found[REST].leases > 1900
+    assert found[OTHER_TENANTS].leases > 1900
 
 
 def test_what_is_old_is_trimmed_and_nothing_else(figures, store):
     other = Figures(store, f"{figures.name}-b")  # type: ignore[arg-type]
     for one in (figures, other):
         one.add(did("a"), "w")
-        one.set_back(KEPT + timedelta(minutes=5), QueueSample, WorkerSighting)
-        one.set_back(TENANTS_KEPT + timedelta(minutes=10), PartitionSample)
+        one.set_back(RETENTION + timedelta(minutes=5), QueueSample, WorkerSighting)
+        one.set_back(TENANT_RETENTION + timedelta(minutes=10), PartitionSample)
     figures.add(did("b", worker_id="v"))
     note(figures, 0)  # that minute is trimmed too
     assert [one.leases for one in figures.rows(QueueSample)] == [1]
@@ -408,7 +410,7 @@ def note(figures: Figures, minute: int, ready: int = 7) -> None:
     longest = [
         PartitionStats(partition_key=key, ready=count) for key, count in (("ä🦊", ready), ("b", 0))
     ]
-    figures.stats_writer.note(minute, stats, longest)
+    figures.stats_writer.save_sample(minute, stats, longest)
 
 
 def test_gauges_join_the_counts_of_their_minute(figures):

@@ -15,7 +15,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.domain import durations
-from vtrr_django.queues.overview import COUNTED
+from vtrr_django.queues.overview import MAX_HISTORY_COUNT
 
 MAX_NAME_LENGTH: Final = 48
 
@@ -62,9 +62,9 @@ def number(value: float | None) -> str:
 
 def capped_count(value: int | None) -> str:
     """Format a result of ``count_history()``, such as ``100,000+``."""
-    if value is None or value <= COUNTED:
+    if value is None or value <= MAX_HISTORY_COUNT:
         return number(value)
-    return f"{COUNTED:,}+"
+    return f"{MAX_HISTORY_COUNT:,}+"
 
 
 def state_label(state: str) -> str:

@@ -20,7 +20,7 @@ from django.utils.html import format_html
 from django.views.decorators.csrf import csrf_exempt, ensure_csrf_cookie
 
 from vtrr_django.api.auth import Caller, authenticate
-from vtrr_django.api.responses import Refused
+from vtrr_django.api.responses import ApiError
 from vtrr_django.connections import outside_transactions
 
 SCRIPTS: Final = (
@@ -85,7 +85,7 @@ def dashboard(request: HttpRequest) -> HttpResponse:
     """Return the page, which includes whether a secret is needed and a CSRF token for staff."""
     if request.method not in {"GET", "HEAD"}:
         message = f"Method {request.method} is not allowed. Allowed methods: GET, HEAD."
-        return Refused(405, message, headers={"Allow": "GET, HEAD"}).answer()
+        return ApiError(405, message, headers={"Allow": "GET, HEAD"}).response()
     caller = _caller(request)
     if caller is None:
         return _page(_META)
@@ -98,7 +98,7 @@ def _caller(request: HttpRequest) -> Caller | None:
     """Return the authenticated caller, or None."""
     try:
         return authenticate(request, b"")
-    except Refused:
+    except ApiError:
         return None
     except Exception as error:  # noqa: BLE001 - the sessions may be in a database that is down
         logger.warning("Could not authenticate the request (%s).", type(error).__name__)

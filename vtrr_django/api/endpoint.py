@@ -28,12 +28,12 @@ from django.views.decorators.csrf import csrf_exempt
 from vtrr_django.api import parsing
 from vtrr_django.api.auth import Caller, authenticate, authorize
 from vtrr_django.api.fields import Field, Object
-from vtrr_django.api.maintenance import tend_after
+from vtrr_django.api.maintenance import maintain_after
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
 from vtrr_django.domain.values import check_job_id, check_queue_name
-from vtrr_django.engines.sql.lock_timeout import lock_timeout
+from vtrr_django.engines.sql.store import lock_timeout
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
@@ -66,27 +66,6 @@ class ApiCall:
     def may_see_payloads(self) -> bool:
         """Whether the caller may see job arguments, and error messages that could quote them."""
         return self.caller is not None and self.caller.has_perm("vtrr_django.see_payloads")
-
-    # begin transitional
-    @property
-    def values(self) -> dict[str, Any]:
-        return self.data
-
-    def has(self, name: str) -> bool:
-        return name in self.data
-
-    def choice(self, name: str, *_: Any, default: Any) -> Any:
-        return self.data.get(name, default)
-
-    whole = choice
-
-
-Call = ApiCall
-
-
-def endpoint(**_: Any) -> Callable[[Any], Any]:
-    """Return the handler unchanged."""
-    return lambda handler: handler  # end transitional
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -138,7 +117,7 @@ class Endpoint:
         is_response = isinstance(result, HttpResponseBase)
         response: HttpResponseBase = result if is_response else json_response(result, self.status)
         if queue is not None:
-            tend_after(response, queue)
+            maintain_after(response, queue)
         return response
 
 

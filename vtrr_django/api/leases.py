@@ -10,12 +10,12 @@ from typing import Any
 from django.http import HttpResponse
 
 from vtrr_django.api.endpoint import ApiCall
-from vtrr_django.api.maintenance import tend
-from vtrr_django.api.polling import waits
+from vtrr_django.api.maintenance import maintain
+from vtrr_django.api.polling import polls
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import decode_token, encode_token
+from vtrr_django.domain.http_protocol import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.transport import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.values import MAX_DELAY
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK, storable
@@ -27,7 +27,7 @@ Data = dict[str, Any]
 def claim(call: ApiCall) -> HttpResponse:
     """Lease jobs, and wait for them if requested."""
     queue, data = call.queue, call.data
-    jobs, retry_after = waits.poll(lambda: _lease(queue, data), data.get("wait", 0), call.request)
+    jobs, retry_after = polls.poll(lambda: _lease(queue, data), data.get("wait", 0), call.request)
     return _jobs_response(queue, jobs, retry_after)
 
 
@@ -55,7 +55,7 @@ def finish(call: ApiCall) -> Any:
 
     retry_after = None
     if not jobs and claim.get("wait"):
-        jobs, retry_after = waits.poll(lease, claim["wait"], call.request)
+        jobs, retry_after = polls.poll(lease, claim["wait"], call.request)
     return _jobs_response(queue, jobs, retry_after, done=_align(requested, done))
 
 
@@ -92,7 +92,7 @@ def _lease(queue: Queue, claim: Data) -> list[LeasedJob]:
     queue.recorder.seen(worker_id)
     jobs = queue.lease(_limit(queue, claim), worker_id, lease_seconds=seconds)
     if not jobs and claim.get("wait"):
-        tend(queue)
+        maintain(queue)
     return jobs
 
 
@@ -145,7 +145,7 @@ def _track_lease(queue: Queue, client_token: str, worker_id: str) -> str | None:
     lease = decode_token(client_token)
     if lease is None:
         return None
-    queue.recorder.heard_of(
+    queue.recorder.track_lease(
         lease.token,
         lease.partition_key,
         worker_id,

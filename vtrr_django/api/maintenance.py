@@ -12,7 +12,7 @@ from typing import Final
 from django.http.response import HttpResponseBase
 
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.engines.sql.lock_timeout import SHORT_TIMEOUT, lock_timeout
+from vtrr_django.engines.sql.store import SHORT_TIMEOUT, lock_timeout
 from vtrr_django.maintenance import create_steps
 from vtrr_django.queues.queue import Queue
 
@@ -55,20 +55,20 @@ _known: dict[str, RequestMaintenance] = {}
 at_fork(after_in_child=_known.clear)  # Threads of the parent may hold their locks.
 
 
-def tend_after(response: HttpResponseBase, queue: Queue) -> None:
+def maintain_after(response: HttpResponseBase, queue: Queue) -> None:
     """Maintain a queue after the server has sent the response."""
     close = response.close
 
     def maintain_and_close() -> None:
         try:
-            tend(queue)
+            maintain(queue)
         finally:
             close()
 
     response.close = maintain_and_close  # type: ignore[method-assign]
 
 
-def tend(queue: Queue) -> None:
+def maintain(queue: Queue) -> None:
     """Run the maintenance that is due. Errors are logged."""
     if queue.name not in _known:
         _known.setdefault(queue.name, RequestMaintenance(queue))

@@ -9,12 +9,10 @@ from typing import Final
 from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.signature import WINDOW
-from vtrr_django.engines.sql.known import MAX_KEYS
-from vtrr_django.engines.sql.lock_timeout import SHORT_TIMEOUT, lock_timeout
 from vtrr_django.engines.sql.models import Nonce
-from vtrr_django.engines.sql.store import Cursor, Store
+from vtrr_django.engines.sql.store import MAX_KEYS, SHORT_TIMEOUT, Cursor, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
 
 logger = logging.getLogger("vtrr_django.api")
@@ -73,5 +71,5 @@ def _delete_expired(cursor: Cursor) -> None:
         [cutoff, PRUNE_BATCH],
     )
     nonces = [row[0] for row in rows]
-    for batch in parts(nonces, MAX_KEYS):
+    for batch in batched(nonces, MAX_KEYS):
         cursor.delete(TABLE, "nonce", batch)

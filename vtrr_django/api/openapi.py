@@ -9,11 +9,11 @@ from django.conf import settings
 
 from vtrr_django import __version__
 from vtrr_django.api.endpoint import Endpoint
-from vtrr_django.api.operations import ENDPOINTS
 from vtrr_django.api.parsing import DEFAULT_BODY_BYTES, MAX_BODY_BYTES
 from vtrr_django.api.request_schemas import REQUEST_SCHEMAS
 from vtrr_django.api.response_schemas import RESPONSE_SCHEMAS, RETRY_AFTER
 from vtrr_django.api.responses import JSON
+from vtrr_django.api.routes import ENDPOINTS
 from vtrr_django.api.schema import JOB_ID, QUEUE_NAME, Schema, nullable, ref
 from vtrr_django.conf import get_settings
 from vtrr_django.domain import signature

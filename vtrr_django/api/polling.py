@@ -101,5 +101,5 @@ def _is_disconnected(request: HttpRequest) -> bool:
         return True
 
 
-waits = LongPolls()
-at_fork(after_in_child=waits.reset)
+polls = LongPolls()
+at_fork(after_in_child=polls.reset)

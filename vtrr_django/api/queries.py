@@ -5,17 +5,12 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any, Final
 
-from vtrr_django.api.endpoint import Call, endpoint
+from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.transport import with_unix_times
-from vtrr_django.domain.values import check_partition_key
+from vtrr_django.domain.http_protocol import with_unix_times
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
-
-MOST_PARTITIONS: Final = 1000
-PARTITIONS: Final = 100
-"""The maximum and default number of tenants in a response."""
 
 MINUTE_FIELDS: Final = (
     *("at", "leases", "completed", "failed", "ready", "leased", "scheduled", "oldest_wait"),
@@ -26,10 +21,9 @@ MINUTE_FIELDS: Final = (
 HIDDEN: Final = "(hidden: requires the see_payloads permission)"
 
 
-@endpoint(read=True, query=("include",))
-def queues(call: Call) -> Any:
+def queues(call: ApiCall) -> Any:
     """Return all queues with their counts. Like liteworks, ``vtrr serve`` defaults to names."""
-    wants_counts = call.choice("include", ["counts"], default="")
+    wants_counts = "include" in call.data
     if get_settings().standalone and not wants_counts:
         return list(get_settings().queues)
     return {"queues": [_serialize(overview) for overview in overviews(all_queues())]}
@@ -56,8 +50,7 @@ def _serialize(overview: Overview) -> dict[str, Any]:
     }
 
 
-@endpoint(read=True)
-def stats(call: Call) -> Any:
+def stats(call: ApiCall) -> Any:
     """Return the counts of a queue, and its most recent runs and failures."""
     data = call.queue.stats()
     if not call.may_see_payloads:
@@ -65,19 +58,14 @@ def stats(call: Call) -> Any:
     return with_unix_times(data) if get_settings().standalone else data
 
 
-@endpoint(read=True, query=("partition_key", "limit"))
-def partitions(call: Call) -> Any:
+def partitions(call: ApiCall) -> Any:
     """Return partitions with live jobs or settings, most ready jobs first."""
-    limit = call.whole("limit", 1, MOST_PARTITIONS, default=PARTITIONS)
-    key = None
-    if call.has("partition_key"):
-        key = check_partition_key(call.values["partition_key"], "partition_key", required=False)
+    key, limit = call.data.get("partition_key"), call.data["limit"]
     found = call.queue.partitions(key, limit=limit)
     return {"partitions": [asdict(tenant) | {"state": tenant_state(tenant)} for tenant in found]}
 
 
-@endpoint(read=True)
-def minutes(call: Call) -> Any:
+def minutes(call: ApiCall) -> Any:
     """Return every minute of the last hour, oldest first."""
     rows = call.queue.figures.minutes()
     return {"minutes": [{name: getattr(row, name) for name in MINUTE_FIELDS} for row in rows]}

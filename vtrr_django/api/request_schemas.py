@@ -9,8 +9,8 @@ from vtrr_django.api import fields, schema
 from vtrr_django.api.fields import Cleaner, Field, Object, array, choice, integer, seconds, text
 from vtrr_django.api.schema import Schema, ref
 from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
+from vtrr_django.domain import http_protocol, values
 from vtrr_django.domain import job as limits
-from vtrr_django.domain import transport, values
 from vtrr_django.domain.job_options import ITEM_KEYS
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
@@ -118,8 +118,8 @@ _RUNTIME = seconds("Seconds that the job has run. Default: the time since it was
 _DELAY = seconds("Seconds until a retried or snoozed job is ready. Default: 0.")
 _VISIBILITY_TIMEOUT = seconds(
     "Seconds until the lease expires. Default: the queue's LEASE_SECONDS.",
-    transport.MIN_LEASE_SECONDS,
-    transport.MAX_LEASE_SECONDS,
+    http_protocol.MIN_LEASE_SECONDS,
+    http_protocol.MAX_LEASE_SECONDS,
 )
 _LEASE = {"id": _key(schema.JOB_ID, clean=values.check_job_id), "token": TOKEN, "runtime": _RUNTIME}
 _ERROR = {
@@ -152,15 +152,15 @@ CLAIM = _component(
         worker_id=_worker_id("A name for the worker, shown in the admin and the history."),
         limit=integer(
             1,
-            transport.MAX_CLAIMED,
+            http_protocol.MAX_CLAIMED,
             "The maximum number of jobs. The server caps it at "
-            f"{transport.MAX_CLAIMED_BYTES:,} divided by MAX_PAYLOAD_BYTES. Default: 1.",
+            f"{http_protocol.MAX_CLAIMED_BYTES:,} divided by MAX_PAYLOAD_BYTES. Default: 1.",
         ),
         visibility_timeout=_VISIBILITY_TIMEOUT,
         wait=seconds(
             "Seconds to wait for a job if none is available (long polling). VTRR['LONG_POLLS'] "
             "limits how many requests can wait. Default: 0.",
-            maximum=transport.MAX_WAIT,
+            maximum=http_protocol.MAX_WAIT,
         ),
     ),
 )
@@ -168,7 +168,7 @@ FINISH = _component(
     "Finish",
     Object(
         ["outcomes"],
-        outcomes=array(_OUTCOME, 0, transport.MAX_OUTCOMES, "The outcome of each job."),
+        outcomes=array(_OUTCOME, 0, http_protocol.MAX_OUTCOMES, "The outcome of each job."),
         claim=Field(
             CLAIM.schema, CLAIM.clean, "Also lease more jobs. Default: no jobs are leased."
         ),
@@ -180,7 +180,7 @@ RENEW = _component(
         ["leases"],
         worker_id=_worker_id("The worker that holds the leases. It is recorded as active."),
         leases=array(
-            Object(["id", "token"], **_LEASE), 1, transport.MAX_RENEWALS, "The leases to renew."
+            Object(["id", "token"], **_LEASE), 1, http_protocol.MAX_RENEWALS, "The leases to renew."
         ),
         visibility_timeout=_VISIBILITY_TIMEOUT,
     ),

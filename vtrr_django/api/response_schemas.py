@@ -17,7 +17,8 @@ from vtrr_django.api.schema import (
     ref,
 )
 from vtrr_django.health import STATUSES
-from vtrr_django.queues.overview import COUNTED
+from vtrr_django.health.status import QUEUE_STATES, TENANT_STATES
+from vtrr_django.queues.overview import MAX_HISTORY_COUNT
 
 RETRY_AFTER: Final = (
     "Seconds to wait before polling again. Present only if no job was available and the request "
@@ -71,6 +72,8 @@ def _claim_result(**extra: Schema) -> Schema:
     schema["properties"]["retry_after"] = _COUNT | {"description": RETRY_AFTER}
     return schema
 
+
+_COUNT_LIMIT = f"{MAX_HISTORY_COUNT + 1:,}"
 
 RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
     "Error": {
@@ -127,9 +130,11 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         scheduled=nullable(_SCHEDULED),
         partitions_waiting=nullable(_TENANTS),
         oldest_wait_seconds=nullable(_OLDEST_WAIT),
-        failed=doc(nullable(_COUNT), f"Failed jobs in the history, up to {COUNTED + 1:,}."),
-        completed=doc(nullable(_COUNT), f"Completed jobs in the history, up to {COUNTED + 1:,}."),
+        failed=doc(nullable(_COUNT), f"Failed jobs in the history, up to {_COUNT_LIMIT}."),
+        completed=doc(nullable(_COUNT), f"Completed jobs in the history, up to {_COUNT_LIMIT}."),
         workers=nullable(_COUNT | {"description": "Workers seen in the last minute."}),
+        state={"type": "string", "enum": [*QUEUE_STATES], "description": "The queue's state."},
+        note={"type": "string", "description": "An explanation of the state. It can be empty."},
         trouble=doc(
             nullable(_TEXT),
             "The error if the queue or its history is unavailable. The affected fields are then "
@@ -171,6 +176,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         oldest_ready_at=_OLDEST_AT,
         virtual_time=doc(_NUMBER, "The tenant's position in the fair order. The lowest is next."),
         lag=doc(_NUMBER, "How far the tenant's virtual time is ahead of the queue's."),
+        state={"type": "string", "enum": [*TENANT_STATES], "description": "The tenant's state."},
         candidate=doc(_BOOLEAN, "Whether the scheduler considers the tenant for the next lease."),
     ),
     "Partitions": _object(partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")),

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from django.http import HttpResponse
 
-from vtrr_django.domain.transport import time_to_text
+from vtrr_django.domain.http_protocol import time_to_text
 
 JSON: Final = "application/json"
 
@@ -34,11 +34,6 @@ class ApiError(Exception):
             # Django would otherwise email ADMINS about every request during an outage.
             response._has_been_logged = True  # type: ignore[attr-defined]
         return response
-
-    answer = response  # transitional
-
-
-Refused = ApiError  # transitional
 
 
 def json_response(body: Mapping[str, Any] | list[Any], status: int = 200) -> HttpResponse:

@@ -19,7 +19,7 @@ from gunicorn.app.base import BaseApplication
 from gunicorn.arbiter import Arbiter
 
 from vtrr_django.api import maintenance, polling
-from vtrr_django.api.threads import STOP_SIGNALS, BufferingWorker
+from vtrr_django.api.gunicorn_worker import STOP_SIGNALS, BufferingWorker
 from vtrr_django.connections import PersistentConnections
 
 GRACEFUL_TIMEOUT: Final = 30
@@ -85,7 +85,7 @@ class ApiServer(BaseApplication):  # type: ignore[misc]
         return WSGIHandler()
 
     def _on_worker_init(self, worker: BufferingWorker) -> None:
-        polling.waits.threads = self.threads
+        polling.polls.threads = self.threads
         self._connections.begin()
         if worker.age == 1:
             host, port = worker.sockets[0].getsockname()[:2]

@@ -10,7 +10,7 @@ from django.urls.converters import PathConverter
 from vtrr_django.api.dashboard import dashboard
 from vtrr_django.api.endpoint import Endpoint, as_view
 from vtrr_django.api.openapi import document
-from vtrr_django.api.operations import ENDPOINTS
+from vtrr_django.api.routes import ENDPOINTS
 
 app_name = "vtrr_api"
 

@@ -58,7 +58,7 @@ def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
     if not queues or find_spec("celery") is None:
         return []
     try:
-        facts = import_string("vtrr_django.contrib.celery.inspect.app_facts")()
+        facts = import_string("vtrr_django.contrib.celery.inspect.app_info")()
     except Exception as error:  # noqa: BLE001 - broker clients raise many kinds of error
         return [
             checks.Error(

@@ -49,7 +49,7 @@ def _check_engine(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
 
 def check_redis(**kwargs: Any) -> list[CheckMessage]:
     """E012, W007, W008: The Redis connection settings are unsuitable. This doesn't connect."""
-    return _run_redis_check("check_way")
+    return _run_redis_check("check_connection")
 
 
 def check_redis_servers(**kwargs: Any) -> list[CheckMessage]:

@@ -9,9 +9,9 @@ from typing import Any
 
 from vtrr_django.client.serialization import batches, dump, dump_list
 from vtrr_django.client.transport import Flow, Transport
-from vtrr_django.domain import transport as limits
+from vtrr_django.domain import http_protocol as limits
+from vtrr_django.domain.http_protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
-from vtrr_django.domain.transport import outcome_to_json
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.worker_id import process_worker_id

@@ -15,9 +15,9 @@ from vtrr_django.client.serialization import batches, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.http_protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.job_options import JobOptions
 from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.transport import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.values import (
     Duration,
     Key,

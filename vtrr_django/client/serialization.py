@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final, TypeVar
 
-from vtrr_django.domain.batches import packed
+from vtrr_django.domain.batches import batched_by_size
+from vtrr_django.domain.http_protocol import job_from_json, time_from_text, time_to_text
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job_options import JOB_OPTIONS
-from vtrr_django.domain.transport import job_from_json, time_from_text, time_to_text
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")
@@ -25,7 +25,7 @@ _REQUIRED_COUNTS: Final = ("ready", "claimed", "scheduled", "failed", "completed
 
 def batches(items: Iterable[bytes], max_items: int) -> Iterator[list[bytes]]:
     """Split encoded items into groups that each fit in one request."""
-    return packed(items, len, largest=BATCH_BYTES, most=max_items)
+    return batched_by_size(items, len, max_size=BATCH_BYTES, max_items=max_items)
 
 
 def dump(body: object) -> bytes:

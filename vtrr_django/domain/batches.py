@@ -8,16 +8,16 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def parts(values: Sequence[T], most: int) -> Iterator[Sequence[T]]:
-    """Yield consecutive slices of up to ``most`` values."""
-    for start in range(0, len(values), most):
-        yield values[start : start + most]
+def batched(values: Sequence[T], max_items: int) -> Iterator[Sequence[T]]:
+    """Yield consecutive slices of up to ``max_items`` values."""
+    for start in range(0, len(values), max_items):
+        yield values[start : start + max_items]
 
 
-def packed(
-    items: Iterable[T], size: Callable[[T], int], *, largest: int, most: int | None = None
+def batched_by_size(
+    items: Iterable[T], size: Callable[[T], int], *, max_size: int, max_items: int | None = None
 ) -> Iterator[list[T]]:
-    """Yield batches of up to ``most`` items whose sizes total at most ``largest``.
+    """Yield batches of up to ``max_items`` items whose sizes total at most ``max_size``.
 
     An oversized item gets its own batch. The input is read one item ahead.
     """
@@ -25,7 +25,7 @@ def packed(
     total = 0
     for item in items:
         item_size = size(item)
-        if batch and (total + item_size > largest or len(batch) == most):
+        if batch and (total + item_size > max_size or len(batch) == max_items):
             yield batch
             batch, total = [], 0
         batch.append(item)

@@ -59,12 +59,12 @@ class QueueConfig:
 
     def effective_limit(self, own: int | None) -> int | None:
         """Return the limit in force for a partition whose own limit is ``own``."""
-        limit, cap = self.partition_limit if own is None else own, self.most_of_one
+        limit, cap = self.partition_limit if own is None else own, self.partition_cap
         if cap is None:
             return limit
         return cap if limit is None else min(limit, cap)
 
     @property
-    def most_of_one(self) -> int | None:
+    def partition_cap(self) -> int | None:
         """The cap that ``RESERVE`` puts on every partition's limit, if it is set."""
         return max(1, self.max_concurrency - self.reserve) if self.reserve else None

@@ -22,11 +22,11 @@ class StoreKey(NamedTuple):
     store: Hashable
     server: Hashable
 
-    def known(self, outages: Mapping[Hashable, T]) -> T | None:
+    def find_outage(self, outages: Mapping[Hashable, T]) -> T | None:
         """Return the recorded outage of this store or its server, if any."""
         return next((outages[key] for key in self if key in outages), None)
 
-    def lost(self, error: BaseException) -> Hashable:
+    def outage_key(self, error: BaseException) -> Hashable:
         """Return the key under which to record this error as an outage."""
         return self.server if _is_network_error(error) else self.store
 

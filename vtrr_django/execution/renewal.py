@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Sequence
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import Renewal
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import Outage, label, logger
@@ -42,7 +42,7 @@ class RenewalSchedule:
             if not lease.overdue and now - lease.renewed_at >= self._interval / 2
         ]
         try:
-            for batch in parts(leases, RENEWALS_PER_CALL):
+            for batch in batched(leases, RENEWALS_PER_CALL):
                 self._renew(batch, now)
         except BaseException as exc:  # noqa: BLE001 - other queues still need their renewals
             pause = self._outage.failed(exc)

@@ -16,7 +16,7 @@ from vtrr_django.domain.stores import StoreKey
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
-from vtrr_django.health import rows
+from vtrr_django.health import beat_schedule
 from vtrr_django.queues.overview import has_waiting_jobs
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, depths, store_key
@@ -70,7 +70,7 @@ class ProbeSession:
 
     def run(self, key: StoreKey, query: Callable[[], T], operation: str) -> tuple[T | None, str]:
         """Return the result of a query and "", or None and an error message."""
-        if (outage := key.known(self._outages)) is not None:
+        if (outage := key.find_outage(self._outages)) is not None:
             return None, outage
         try:
             result = query()
@@ -89,16 +89,16 @@ class ProbeSession:
         if len(message) > _MAX_ERROR_LENGTH:
             message = message[:_MAX_ERROR_LENGTH] + "…"
         if isinstance(error, _CONNECTION_ERRORS):
-            return self._outages.setdefault(key.lost(error), message)
+            return self._outages.setdefault(key.outage_key(error), message)
         return message
 
     @cached_property
     def beat_intervals(self) -> tuple[dict[str, float] | None, str]:
         """The intervals of this app's django-celery-beat tasks, or an error message."""
-        alias = rows.database()
+        alias = beat_schedule.database()
         if alias is None:
             return {}, ""
-        query = partial(rows.read, alias)
+        query = partial(beat_schedule.read, alias)
         return self.run(_database_key(alias), query, "reading beat's periodic tasks")
 
     def busy_workers(self, since: datetime) -> set[str] | None:

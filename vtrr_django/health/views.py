@@ -29,13 +29,13 @@ def health(request: HttpRequest) -> JsonResponse:
 
     The overall status is public. Only staff with the view_queuestate permission see the findings.
     """
-    return answer(tells=_can_view_findings(request))
+    return health_response(detailed=_can_view_findings(request))
 
 
-def answer(*, tells: bool) -> JsonResponse:
+def health_response(*, detailed: bool) -> JsonResponse:
     """Run the health check and return its response, with or without the findings."""
     report = check_health()
-    data = report.as_dict() if tells else {"status": report.status}
+    data = report.as_dict() if detailed else {"status": report.status}
     return JsonResponse(data, status=503 if report.status == "critical" else 200)
 
 

@@ -8,8 +8,8 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.store import Store
-from vtrr_django.engines.sql.transactions import allow_on_commit, in_transaction, is_manual
+from vtrr_django.engines.sql.store import Store, in_transaction, is_manual
+from vtrr_django.engines.sql.transactions import allow_on_commit
 from vtrr_django.queues import events
 from vtrr_django.queues.base import BaseQueue
 from vtrr_django.queues.dispatch import dispatch_on_commit

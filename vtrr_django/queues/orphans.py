@@ -34,7 +34,7 @@ def in_databases(aliases: Iterable[str]) -> list[OrphanedJobs]:
     found: list[OrphanedJobs] = []
     for alias in dict.fromkeys(aliases):
         try:
-            found += rows.strays(
+            found += rows.find_orphans(
                 Store(alias), [q.name for q in all_queues() if _uses_database(q, alias)]
             )
         except OUTAGE_ERRORS:

@@ -19,7 +19,7 @@ from vtrr_django.queues.registry import depths, dues
 from vtrr_django.stats.reader import ALIVE, HOUR, Minute
 from vtrr_django.stats.writer import MINUTE, floor
 
-COUNTED: Final = 100_000
+MAX_HISTORY_COUNT: Final = 100_000
 """History counts stop at one more than this. Counting a million rows takes half a second."""
 
 OUTAGE_ERRORS: Final = (StoreUnavailable, ConfigurationError)
@@ -102,8 +102,8 @@ def count_history(store: Store, names: Sequence[str]) -> dict[str, Activity]:
     """Count the finished jobs of several queues in one query, without minutes or workers."""
     count = "(SELECT COUNT(*) FROM (SELECT 1 FROM {} WHERE queue = %s LIMIT {}) t)"
     columns = [
-        count.format(CompletedJob._meta.db_table, COUNTED + 1),
-        count.format(FailedJob._meta.db_table, COUNTED + 1),
+        count.format(CompletedJob._meta.db_table, MAX_HISTORY_COUNT + 1),
+        count.format(FailedJob._meta.db_table, MAX_HISTORY_COUNT + 1),
         f"(SELECT unknown_at FROM {QueueTotals._meta.db_table} WHERE queue = %s)",  # noqa: S608
     ]
     params = [name for name in names for _ in columns]
@@ -126,7 +126,9 @@ def _load_activity(store: Store, names: Sequence[str]) -> dict[str, Activity]:
     now = result[names[0]].now
     start = floor(now, MINUTE) - HOUR
     samples = QueueSample.objects.using(store.alias).filter(queue__in=names, at__gte=start)
-    rows = store.persist(lambda: list(samples.values_list("queue", "at", "completed", "failed")))
+    rows = store.with_retries(
+        lambda: list(samples.values_list("queue", "at", "completed", "failed"))
+    )
     counts = {(name, at): (completed, failed) for name, at, completed, failed in rows}
     for name, activity in result.items():
         for n in range(HOUR // MINUTE + 1):
@@ -140,6 +142,6 @@ def _load_activity(store: Store, names: Sequence[str]) -> dict[str, Activity]:
         .values_list("queue")
         .annotate(active=Count("pk", filter=Q(seen_at__gte=now - ALIVE)), last=Max("seen_at"))
     )
-    for name, active, seen_at in store.persist(lambda: list(workers)):
+    for name, active, seen_at in store.with_retries(lambda: list(workers)):
         result[name].workers, result[name].worker_seen_at = active, seen_at
     return result

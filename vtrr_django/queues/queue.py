@@ -11,7 +11,7 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.ids import new_job_id, new_job_ids
 from vtrr_django.domain.job import (
     JobInfo,
@@ -36,7 +36,7 @@ from vtrr_django.queues import events
 from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.enqueue import lock_for_writing, store, store_once
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
-from vtrr_django.stats.held import goes_on, holds_back
+from vtrr_django.stats.unblocking import is_blocked, is_unblocked
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
 from vtrr_django.tasks.task import Task
 from vtrr_django.tasks.validation import jobs_from_items, new_job
@@ -143,7 +143,7 @@ class Queue(BaseQueue, FinishMixin):
             new_job(name, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
             for (key, item), fresh_id in zip(items, new_job_ids(len(items)), strict=True)
         ]
-        return [job_id for batch in parts(jobs, BATCH) for job_id in store(self, batch, None)]
+        return [job_id for batch in batched(jobs, BATCH) for job_id in store(self, batch, None)]
 
     def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
         """Atomically enqueue jobs for any tasks and tenants, and return their ids.
@@ -301,7 +301,7 @@ class Queue(BaseQueue, FinishMixin):
     def reclaim(self) -> int:
         """Reclaim expired leases and make due jobs ready. Return the number of expired leases."""
         reclaimed = self.engine.reclaim()
-        self.recorder.looked()
+        self.recorder.record_reclaim()
         return len(reclaimed)
 
     def reclaim_and_dispatch(self) -> int:
@@ -344,7 +344,7 @@ class Queue(BaseQueue, FinishMixin):
                 for the next call.
         """
         # This module can be imported before models are available.
-        from vtrr_django.stats.writer import TOP_BACKLOGS, Told, Writer
+        from vtrr_django.stats.writer import TOP_BACKLOGS, StatsReport, Writer
 
         worker_id = (
             checks.check_worker_id(worker_id, "worker_id") if checks.as_text(worker_id) else ""
@@ -354,14 +354,14 @@ class Queue(BaseQueue, FinishMixin):
         counted = self.recorder.take()
         try:
             minute = writer.add(
-                Told(counted=counted, holding=holding, worker_id=worker_id, beat=beat)
+                StatsReport(counted=counted, holding=holding, worker_id=worker_id, beat=beat)
             )
         except BaseException:
-            self.recorder.put_back(counted)
+            self.recorder.restore(counted)
             raise
         if minute is not None:
             engine = self.engine
-            writer.note(minute, engine.depth(), engine.partitions(limit=TOP_BACKLOGS))
+            writer.save_sample(minute, engine.depth(), engine.partitions(limit=TOP_BACKLOGS))
 
     # Administration
 
@@ -375,7 +375,7 @@ class Queue(BaseQueue, FinishMixin):
         """Resume the queue, or one tenant, after :meth:`pause`."""
         key, _ = _checked_key(partition_key), self.dispatcher
         lock_for_writing(self.engine)
-        was_blocked = holds_back(self.engine, key)
+        was_blocked = is_blocked(self.engine, key)
         self.engine.resume(key, shares=self._shares_of(key))
         self._after_resume(key, was_blocked=was_blocked)
 
@@ -400,7 +400,7 @@ class Queue(BaseQueue, FinishMixin):
         key = checks.check_partition_key(partition_key, "partition_key", required=False)
         _ = self.dispatcher
         lock_for_writing(self.engine)
-        was_blocked = not isinstance(limit, Unset) and holds_back(self.engine, key)
+        was_blocked = not isinstance(limit, Unset) and is_blocked(self.engine, key)
         self.engine.set_partition(key, share=share, limit=limit, shares=self._shares_of(key))
         self._after_resume(key, was_blocked=was_blocked)
 
@@ -414,8 +414,8 @@ class Queue(BaseQueue, FinishMixin):
         from vtrr_django.stats.writer import Writer  # as in measure()
 
         try:
-            if goes_on(self.engine, key):
-                Writer(self.name, self._database()).note_resumed()
+            if is_unblocked(self.engine, key):
+                Writer(self.name, self._database()).record_resume()
         except StoreUnavailable as error:
             # The queue has resumed, but health checks may briefly report idle workers.
             logger.warning(

@@ -71,14 +71,14 @@ def _query_each(
     unavailable: dict[Hashable, StoreUnavailable] = {}
     for engines in groups:
         place, names = store_key(engines[0].config), [engine.name for engine in engines]
-        known = place.known(unavailable)
+        known = place.find_outage(unavailable)
         if known is not None:
             results |= dict.fromkeys(names, known)
             continue
         try:
             results |= zip(names, query(engines), strict=True)
         except StoreUnavailable as error:
-            unavailable[place.lost(error)] = error
+            unavailable[place.outage_key(error)] = error
             results |= dict.fromkeys(names, error)
         except ConfigurationError as error:
             results |= dict.fromkeys(names, error)

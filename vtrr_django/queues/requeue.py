@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Final
 
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payload import load_payload
 from vtrr_django.engines.base import Engine
@@ -36,7 +36,7 @@ def requeue_failed(
         if ids is None:
             batches = _oldest(engine, limit, requeued)
         else:
-            batches = (engine.dead_letters(batch) for batch in parts(ids, _CHUNK))
+            batches = (engine.dead_letters(batch) for batch in batched(ids, _CHUNK))
         for jobs in filter(None, batches):
             declared = declared_shares(shares, {job.partition_key for job in jobs})
             requeued += engine.requeue([job.id for job in jobs], shares=declared)

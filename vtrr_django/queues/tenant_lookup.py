@@ -107,7 +107,7 @@ def _is_used(queue: Queue, key: str, found: Iterable[PartitionStats]) -> bool:
         model.objects.using(store.alias).filter(queue=queue.name, partition_key=key)
         for model, _ in _HISTORY
     )
-    return store.persist(lambda: completed.exists() or failed.exists()) or bool(
+    return store.with_retries(lambda: completed.exists() or failed.exists()) or bool(
         queue.figures.tenants([key])
     )
 
@@ -131,4 +131,4 @@ def _sample(queue: Queue, *, idle: bool) -> Iterator[str]:
     for model, newest_first in _HISTORY:
         rows = model.objects.using(store.alias).filter(queue=queue.name).order_by(newest_first)
         keys = rows.values_list("partition_key", flat=True)[:SAMPLE_SIZE]
-        yield from store.persist(partial(list, keys))
+        yield from store.with_retries(partial(list, keys))

@@ -5,15 +5,15 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Final
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.engines.sql.store import MAX_KEYS, Cursor
 from vtrr_django.stats.recorder import MAX_WORKERS
 from vtrr_django.stats.statements import ATTEMPTS, MICROSECOND, MINUTES, TENANTS, WORKERS
 
-KEPT: Final = timedelta(hours=24)
+RETENTION: Final = timedelta(hours=24)
 """The retention of per-minute samples and of workers."""
 
-TENANTS_KEPT: Final = timedelta(hours=2)
+TENANT_RETENTION: Final = timedelta(hours=2)
 
 ATTEMPT_RETENTION: Final = timedelta(days=7)
 
@@ -26,9 +26,9 @@ def trim(cursor: Cursor, queue: str) -> None:
     """Delete a limited number of expired rows. This runs once a minute."""
     now = cursor.now()
     for table, column, retention in (
-        (MINUTES, "at", KEPT),
-        (TENANTS, "at", TENANTS_KEPT),
-        (WORKERS, "seen_at", KEPT),
+        (MINUTES, "at", RETENTION),
+        (TENANTS, "at", TENANT_RETENTION),
+        (WORKERS, "seen_at", RETENTION),
         (ATTEMPTS, "at", ATTEMPT_RETENTION),
     ):
         _delete_before(cursor, queue, table, column, now - retention // MICROSECOND)
@@ -50,6 +50,6 @@ def _delete_before(cursor: Cursor, queue: str, table: str, column: str, cutoff: 
         f"SELECT id FROM {table} WHERE queue = %s AND {column} < %s LIMIT %s",
         [queue, cutoff, _MAX_ROWS],
     )
-    for ids in parts([row[0] for row in rows], MAX_KEYS):
+    for ids in batched([row[0] for row in rows], MAX_KEYS):
         cursor.delete(table, "id", ids, f" AND {column} < {cutoff}")
     return len(rows)

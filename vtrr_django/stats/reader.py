@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from django.db.models import Case, Sum, When
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.models import (
@@ -22,7 +22,7 @@ from vtrr_django.engines.sql.models import (
     WorkerSighting,
 )
 from vtrr_django.engines.sql.store import MAX_KEYS, Store
-from vtrr_django.stats.recorder import COUNTERS, MAX_WORKERS, REST, Tenant
+from vtrr_django.stats.recorder import COUNTERS, MAX_WORKERS, OTHER_TENANTS, Tenant
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 HOUR: Final = timedelta(hours=1)
@@ -93,7 +93,7 @@ class Reader:
 
     def totals(self) -> Totals:
         """Return the cumulative counters and the times of the latest events."""
-        row = self.store.persist(self._rows(QueueTotals).first) or QueueTotals()
+        row = self.store.with_retries(self._rows(QueueTotals).first) or QueueTotals()
         return Totals(
             counts={name: getattr(row, name) for name in COUNTERS},
             waits=Histogram.load(row.waits),
@@ -112,7 +112,9 @@ class Reader:
         first = floor(last - past, MINUTE)
         samples = self._rows(QueueSample).filter(at__gte=first, at__lte=last)
         minutes = {}
-        for row in self.store.persist(lambda: list(samples.values(*Minute.__dataclass_fields__))):
+        for row in self.store.with_retries(
+            lambda: list(samples.values(*Minute.__dataclass_fields__))
+        ):
             row["waiting"] = json.loads(row["waiting"] or "{}")
             minutes[row["at"]] = Minute(**row)
         starts = (first + n * MINUTE for n in range((last - first) // MINUTE + 1))
@@ -123,7 +125,7 @@ class Reader:
     ) -> dict[str, Tenant]:
         """Return each tenant's activity during roughly the last ``past``, up to two hours.
 
-        Without ``partition_keys``, this returns all tenants, including ``REST``.
+        Without ``partition_keys``, this returns all tenants, including ``OTHER_TENANTS``.
         """
         columns = ("partition_key", "leases", "completed", "failed", "worker_seconds", "waits")
         samples = self._samples(past)
@@ -131,7 +133,7 @@ class Reader:
         for rows in (
             [samples] if partition_keys is None else _filter_in_batches(partition_keys, samples)
         ):
-            found: list[Any] = self.store.persist(partial(list, rows.values_list(*columns)))
+            found: list[Any] = self.store.with_retries(partial(list, rows.values_list(*columns)))
             for key, leases, completed, failed, seconds, waits in found:
                 tenant = tenants.get(key)
                 if tenant is None:
@@ -150,18 +152,18 @@ class Reader:
         samples, total_seconds = self._samples(past).order_by(), Sum("worker_seconds")
         keys = list(dict.fromkeys(partition_keys))
         if not keys:
-            found = self.store.persist(lambda: samples.aggregate(sum=total_seconds))
+            found = self.store.with_retries(lambda: samples.aggregate(sum=total_seconds))
             return {}, found["sum"] or 0.0
         first, more = keys[:MAX_KEYS], keys[MAX_KEYS:]
         # Other tenants are grouped under NULL, so that one scan also gives the total.
         name = Case(When(partition_key__in=first, then="partition_key"))
         sums = samples.annotate(name=name).values_list("name").annotate(sum=total_seconds)
-        seconds: dict[Any, float] = self.store.persist(partial(dict, sums))
+        seconds: dict[Any, float] = self.store.with_retries(partial(dict, sums))
         total = sum(seconds.values(), 0.0)
         seconds.pop(None, None)
         for rows in _filter_in_batches(more, samples):
             sums = rows.values_list("partition_key").annotate(sum=total_seconds)
-            seconds |= self.store.persist(partial(dict, sums))
+            seconds |= self.store.with_retries(partial(dict, sums))
         return seconds, total
 
     def _samples(self, past: timedelta) -> Any:
@@ -171,13 +173,13 @@ class Reader:
     def attempts(self, job_id: str) -> list[FailedAttempt]:
         """Return a job's most recent failed attempts that were retried, newest first."""
         newest = self._rows(FailedAttempt).filter(job_id=job_id).order_by("-at", "-pk")
-        return self.store.persist(lambda: list(newest[:MAX_ATTEMPTS]))
+        return self.store.with_retries(lambda: list(newest[:MAX_ATTEMPTS]))
 
     def workers(self) -> list[SeenWorker]:
         """Return the workers of the last 24 hours, most recently seen first."""
         names = tuple(SeenWorker.__dataclass_fields__)
         rows = self._rows(WorkerSighting).order_by("-seen_at", "worker_id")
-        found = self.store.persist(lambda: list(rows.values(*names)[:MAX_WORKERS]))
+        found = self.store.with_retries(lambda: list(rows.values(*names)[:MAX_WORKERS]))
         return [SeenWorker(**row) for row in found]
 
 
@@ -186,12 +188,12 @@ def busy_workers(store: Store, queues: Sequence[str], since: datetime) -> set[st
     rows = WorkerSighting.objects.using(store.alias).filter(
         queue__in=queues, seen_at__gte=since, holding__gt=0
     )
-    return store.persist(lambda: set(rows.values_list("worker_id", flat=True)))
+    return store.with_retries(lambda: set(rows.values_list("worker_id", flat=True)))
 
 
 def _filter_in_batches(partition_keys: Sequence[str], samples: Any) -> Iterator[Any]:
-    for keys in parts(list(dict.fromkeys(partition_keys)), MAX_KEYS):
+    for keys in batched(list(dict.fromkeys(partition_keys)), MAX_KEYS):
         yield samples.filter(partition_key__in=keys)
 
 
-__all__ = ["HOUR", "REST", "Minute", "Reader", "SeenWorker", "Tenant", "Totals"]
+__all__ = ["HOUR", "OTHER_TENANTS", "Minute", "Reader", "SeenWorker", "Tenant", "Totals"]

@@ -23,10 +23,10 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 
-REST: Final = "\x1f"
-"""The key that combines all tenants beyond ``MOST_PARTITIONS``. It is not a valid tenant key."""
+OTHER_TENANTS: Final = "\x1f"
+"""The key that combines all tenants beyond ``MAX_PARTITIONS``. It is not a valid tenant key."""
 
-MOST_PARTITIONS: Final = 1000
+MAX_PARTITIONS: Final = 1000
 """The number of tenants tracked separately, per process and per sample."""
 
 MAX_WORKERS: Final = 500
@@ -109,8 +109,8 @@ class Counts:
         """Return a tenant's counters, creating them if necessary."""
         found = self.tenants.get(partition_key)
         if found is None:
-            if len(self.tenants) >= MOST_PARTITIONS:
-                partition_key = REST
+            if len(self.tenants) >= MAX_PARTITIONS:
+                partition_key = OTHER_TENANTS
             found = self.tenants.setdefault(partition_key, Tenant())
         return found
 
@@ -194,14 +194,14 @@ class Recorder:
                 if wait > 0.0:  # Clock differences can make it negative.
                     waits.total += wait
 
-    def took_over(self, job: LeasedJob, worker_id: str, lease_seconds: float) -> None:
+    def adopt_lease(self, job: LeasedJob, worker_id: str, lease_seconds: float) -> None:
         """Track a lease that another process handed to this one."""
         now = time.monotonic()
         until = now + lease_seconds
         with self._lock:
             self._held[job.token] = job.partition_key, worker_id, now, until, 0.0, job.task_name
 
-    def heard_of(
+    def track_lease(
         self, token: str, partition_key: str, worker_id: str, *, age: float, lease_seconds: float
     ) -> None:
         """Track a lease granted ``age`` seconds ago, unless this process already knows it."""
@@ -289,7 +289,7 @@ class Recorder:
                     lost = Attempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
                     counted.attempts.append(lost)
 
-    def looked(self) -> None:
+    def record_reclaim(self) -> None:
         """Record that reclaim ran."""
         with self._lock:
             self._counted.reclaim_ran = True
@@ -304,7 +304,7 @@ class Recorder:
         counted.sum_tenants()
         return counted
 
-    def put_back(self, counted: Counts) -> None:
+    def restore(self, counted: Counts) -> None:
         """Restore counts that could not be saved."""
         with self._lock:
             counted.merge(self._counted)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Final
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.engines.sql.models import (
     FailedAttempt,
     PartitionSample,
@@ -52,7 +52,7 @@ class Upsert:
             # SQLite prepares the statement once and steps it for each row.
             cursor.run_each(self._sql(cursor, 1), rows)
             return
-        for chunk in parts(rows, _MAX_ROWS):
+        for chunk in batched(rows, _MAX_ROWS):
             cursor.run(self._sql(cursor, len(chunk)), [value for row in chunk for value in row])
 
     def _update(self, cursor: Cursor, row: Sequence[Any]) -> bool:

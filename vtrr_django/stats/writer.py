@@ -23,7 +23,7 @@ from vtrr_django.engines.sql.store import (
 )
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.stats.pruning import trim
-from vtrr_django.stats.recorder import COUNTERS, MOST_PARTITIONS, REST, Counts, Tenant
+from vtrr_django.stats.recorder import COUNTERS, MAX_PARTITIONS, OTHER_TENANTS, Counts, Tenant
 from vtrr_django.stats.statements import (
     ADD_ATTEMPT,
     ADD_MINUTE,
@@ -60,7 +60,7 @@ def _floor(microseconds: int, step: timedelta) -> int:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Told:
+class StatsReport:
     """One process's counts since its last save.
 
     ``holding`` counts current leases by worker id. ``worker_id`` is the reporting worker, if any,
@@ -80,7 +80,7 @@ class Writer:
         self.name = name
         self.store = store
 
-    def add(self, report: Told) -> int | None:
+    def add(self, report: StatsReport) -> int | None:
         """Save a report, or raise StoreUnavailable and save nothing.
 
         Return the current minute to the one caller that should sample it, and None to the others.
@@ -111,7 +111,7 @@ class Writer:
                 )
             time.sleep(random.uniform(0.0, _MAX_POLL_INTERVAL))  # noqa: S311 - spreads writers only
 
-    def note_resumed(self) -> None:
+    def record_resume(self) -> None:
         """Record that waiting jobs were unblocked. Raise StoreUnavailable after a short wait."""
         with lock_timeout(SHORT_TIMEOUT):
             self._transact_when_unlocked(self._save_resumed, SHORT_TIMEOUT)
@@ -123,7 +123,7 @@ class Writer:
         cursor.run(f"UPDATE {TOTALS} SET resumed_at = %s WHERE queue = %s", [row[0], self.name])
         return True
 
-    def _add_idle(self, report: Told) -> bool:
+    def _add_idle(self, report: StatsReport) -> bool:
         """Record only the workers, without locking the totals. Return False if more is needed."""
         dialect = self.store.dialect
         rows = self.store.read(
@@ -141,7 +141,7 @@ class Writer:
         self.store.call(lambda cursor: self._save_workers(cursor, now, report))
         return True
 
-    def _add(self, cursor: Cursor, report: Told) -> tuple[int, bool] | None:
+    def _add(self, cursor: Cursor, report: StatsReport) -> tuple[int, bool] | None:
         """Return the minute and whether it needs a sample, or None if the totals are locked."""
         row = self._lock(cursor)
         if row is None:
@@ -207,22 +207,24 @@ class Writer:
         """Update the tenants' rows. Near the limit, only the busiest tenants get new rows."""
         sql = f"SELECT partition_key, waits FROM {TENANTS} WHERE queue = %s AND at = %s"
         known: dict[str, str] = dict(
-            cursor.rows_in(f"{sql} AND partition_key IN", [self.name, at], [*tenants, REST])
+            cursor.rows_in(
+                f"{sql} AND partition_key IN", [self.name, at], [*tenants, OTHER_TENANTS]
+            )
         )
-        new_keys = [key for key in tenants if key not in known and key != REST]
+        new_keys = [key for key in tenants if key not in known and key != OTHER_TENANTS]
         overflow: set[str] = set()
         if new_keys:
             [(count,)] = cursor.rows(
                 f"SELECT COUNT(*) FROM {TENANTS} WHERE queue = %s AND at = %s "
                 "AND partition_key <> %s",
-                [self.name, at, REST],
+                [self.name, at, OTHER_TENANTS],
             )
             new_keys.sort(key=lambda key: -tenants[key].leases)
-            overflow.update(new_keys[max(0, MOST_PARTITIONS - count) :])
+            overflow.update(new_keys[max(0, MAX_PARTITIONS - count) :])
         separate = {key: tenant for key, tenant in tenants.items() if key not in overflow}
         if overflow:
-            separate[REST] = rest = Tenant()
-            for key in overflow | (tenants.keys() & {REST}):
+            separate[OTHER_TENANTS] = rest = Tenant()
+            for key in overflow | (tenants.keys() & {OTHER_TENANTS}):
                 rest.merge(tenants[key])
         # All writers lock rows in key order.
         ADD_TENANTS.run(
@@ -250,7 +252,7 @@ class Writer:
             ],
         )
 
-    def _save_workers(self, cursor: Cursor, now: int, report: Told) -> None:
+    def _save_workers(self, cursor: Cursor, now: int, report: StatsReport) -> None:
         leases = {report.worker_id: 0} if report.worker_id else {}
         leases |= report.counted.workers
         rows = [
@@ -267,7 +269,9 @@ class Writer:
         ]
         SAVE_WORKERS.run(cursor, rows)
 
-    def note(self, minute: int, stats: QueueStats, busiest: Iterable[PartitionStats]) -> None:
+    def save_sample(
+        self, minute: int, stats: QueueStats, busiest: Iterable[PartitionStats]
+    ) -> None:
         """Save a minute's queue depth and delete expired statistics."""
         waiting = {tenant.partition_key: tenant.ready for tenant in busiest if tenant.ready}
         gauges = (stats.ready, stats.scheduled, stats.leased, stats.oldest_wait_seconds)

@@ -20,8 +20,8 @@ from vtrr_django.models import (
     QueueTotals,
     WorkerSighting,
 )
-from vtrr_django.stats.pruning import KEPT, TENANTS_KEPT
-from vtrr_django.stats.recorder import COUNTERS, MOST_PARTITIONS, REST
+from vtrr_django.stats.pruning import RETENTION, TENANT_RETENTION
+from vtrr_django.stats.recorder import COUNTERS, MAX_PARTITIONS, OTHER_TENANTS
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 ENTRIES = 5000
@@ -44,7 +44,7 @@ def fill_stats(scale: float) -> None:
         totals = {"waits": histograms[0].dump(), "runs": histograms[1].dump()}
         totals |= dict.fromkeys(COUNTERS, round(COMPLETED * scale))
         QueueTotals.objects.update_or_create(queue=name, defaults=totals)
-        day: list[Any] = [now - n * KEPT / _SEEN for n in range(_SEEN)]
+        day: list[Any] = [now - n * RETENTION / _SEEN for n in range(_SEEN)]
         WorkerSighting.objects.bulk_create(
             WorkerSighting(queue=name, worker_id=worker(n), started_at=at, seen_at=at, jobs=900)
             for n, at in enumerate(day)
@@ -71,7 +71,7 @@ def _histogram(sampler: Sampler) -> Histogram:
 
 def _minutes(sampler: Sampler, name: str, now: datetime, pace: int) -> Iterator[QueueSample]:
     last: Any = floor(now, MINUTE)
-    for ago in range(KEPT // MINUTE + 1):
+    for ago in range(RETENTION // MINUTE + 1):
         lines = {key: sampler.random.randrange(9000) for key in sampler.tenants[name][:10]}
         yield QueueSample(
             queue=name,
@@ -91,8 +91,8 @@ def _samples(
     sampler: Sampler, name: str, now: datetime, waits: Sequence[str]
 ) -> Iterator[PartitionSample]:
     last: Any = floor(now, TENANT_STEP)
-    for ago in range(TENANTS_KEPT // TENANT_STEP + 1):
-        for key in (*sampler.tenants[name][:MOST_PARTITIONS], REST):
+    for ago in range(TENANT_RETENTION // TENANT_STEP + 1):
+        for key in (*sampler.tenants[name][:MAX_PARTITIONS], OTHER_TENANTS):
             yield PartitionSample(
                 queue=name,
                 at=last - ago * TENANT_STEP,

@@ -161,11 +161,11 @@ def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(que
         ("_insert_history", 1),
     ],
 )
-def test_a_process_killed_half_way(store, make_queue, make_crew, file, step, batch):
+def test_a_process_killed_half_way(store, make_queue, make_process_group, file, step, batch):
     queue = make_queue()
     ids = file.jobs(*[{}] * 14)
     letters = file.add("failed_jobs", *[{}] * 6)
-    crew = make_crew(queue)
+    crew = make_process_group(queue)
     process = crew.start(f"{ROLES}:import_and_die", file=str(file.path), step=step, batch=batch)
     until(lambda: process.exitcode is not None, "the process to be killed")
     crew.check()
@@ -183,11 +183,11 @@ def test_a_process_killed_half_way(store, make_queue, make_crew, file, step, bat
 
 
 @pytest.mark.stores(slow=["sqlite", "postgres", "mariadb", "redis"])
-def test_several_at_once(store, make_queue, make_crew, file):
+def test_several_at_once(store, make_queue, make_process_group, file):
     queue = make_queue()
     ids = file.jobs(*({"msg_id": f"m{i}"} for i in range(30)))
     letters = file.add("failed_jobs", *[{}] * 3)
-    crew = make_crew(queue)
+    crew = make_process_group(queue)
     for _ in range(3):
         crew.start(f"{ROLES}:import_all", file=str(file.path))
     crew.heard("ready", 3)

@@ -177,7 +177,7 @@ def test_a_database_that_is_away_keeps_nobody_from_working(box, monkeypatch):
 
     with monkeypatch.context() as patch:
         patch.setattr(type(engine.store), "transact", away)
-        patch.setattr(type(engine.store), "persist", away)
+        patch.setattr(type(engine.store), "with_retries", away)
         completed, failed = end_some(engine)
         [job_id] = put(engine, "a")
         [held] = take(engine)

@@ -15,7 +15,7 @@ from tests.contract.jobs import end, job, put, take
 from tests.engines.redis.engines import engine_on
 from tests.own_redis import OwnRedis
 from tests.races.child import Part
-from tests.races.processes import Crew
+from tests.races.processes import ProcessGroup
 from tests.races.waiting import until
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.engines.base import Engine
@@ -116,7 +116,7 @@ def server(own_redis):
 @pytest.fixture
 def crew(server, tmp_path):
     queue = {"ENGINE": "redis", "URL": server.url(), "COMPLETED_RETENTION": None}
-    made = Crew(tmp_path, {"QUEUES": {"q": queue}}, "q")
+    made = ProcessGroup(tmp_path, {"QUEUES": {"q": queue}}, "q")
     yield made
     made.close()
 

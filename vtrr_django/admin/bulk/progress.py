@@ -35,7 +35,7 @@ def start(run: BulkAction) -> BulkAction:
     """Save and log a new action. If its key is already saved, return that action instead."""
     store = store_of(run)
     rows = BulkAction.objects.using(store.alias)
-    if existing := store.persist(rows.filter(key=run.key).first):
+    if existing := store.with_retries(rows.filter(key=run.key).first):
         return existing
 
     def insert(cursor: object) -> BulkAction:
@@ -61,7 +61,7 @@ def find(log_entry: int) -> BulkAction:
     for alias in sorted(queue_databases()):
         rows = BulkAction.objects.using(alias).filter(log_entry=log_entry).order_by("updated_at")
         try:
-            run = Store(alias).persist(rows.last)
+            run = Store(alias).with_retries(rows.last)
         except OUTAGE_ERRORS as error:
             outage = error
             continue
@@ -91,7 +91,7 @@ def update(run: BulkAction, change: Callable[[], None]) -> None:
 def reload(run: BulkAction) -> None:
     """Reload ``run`` from its database."""
     store = store_of(run)
-    store.persist(lambda: run.refresh_from_db(using=store.alias))
+    store.with_retries(lambda: run.refresh_from_db(using=store.alias))
 
 
 def log(run: BulkAction) -> None:

@@ -71,10 +71,10 @@ class Lineage:
         }
 
     def _finished(self, **filters: str) -> list[dict[str, Any]]:
-        jobs = Store(self._alias).persist(partial(self._finished_in, self._alias, filters))
+        jobs = Store(self._alias).with_retries(partial(self._finished_in, self._alias, filters))
         for alias in sorted(queue_databases() - {self._alias}):
             with suppress(*OUTAGE_ERRORS):  # Another queue's outage must not break this page.
-                jobs += Store(alias).persist(partial(self._finished_in, alias, filters))
+                jobs += Store(alias).with_retries(partial(self._finished_in, alias, filters))
         return jobs
 
     def _finished_in(self, alias: str, filters: dict[str, str]) -> list[dict[str, Any]]:

@@ -13,7 +13,7 @@ from vtrr_django.admin.markup import duration, number, percent
 from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.stats.reader import REST, Minute, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, Minute, Tenant
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
 MAX_SERIES: Final = 6  # Each needs a colour in admin.css.
@@ -26,11 +26,11 @@ def tenant_keys(
     """Return the keys of the tenants that the charts show."""
     busiest = [row.key for row in _busiest(rows)[:MAX_BARS]]
     keys = [*_largest_backlogs(minutes), *_longest_waits(last_hour), *busiest]
-    return [key for key in keys if key != REST]
+    return [key for key in keys if key != OTHER_TENANTS]
 
 
 def _label(key: str, names: TenantNames) -> str:
-    return gettext("Other tenants") if key == REST else names.label(key)
+    return gettext("Other tenants") if key == OTHER_TENANTS else names.label(key)
 
 
 def _largest_backlogs(minutes: Sequence[Minute]) -> list[str]:
@@ -87,7 +87,7 @@ def backlog(minutes: Sequence[Minute], names: TenantNames) -> Plot:
         for m in minutes
     ]
     if any(rest) or not series:
-        label = _label(REST, names) if series else gettext("All tenants")
+        label = _label(OTHER_TENANTS, names) if series else gettext("All tenants")
         series.append(Series(label, rest, "vtrr-rest"))
     text = gettext("Ready jobs for the busiest tenants. Gaps mean no data.")
     plot = Plot("waiting", gettext("Backlog by tenant"), text)
@@ -133,8 +133,8 @@ def worker_time(
     rest = total - sum(row.last_hour.worker_seconds for row in top)
     if bars and rest > 0.0005 * total:
         # The shares of tenants whose statistics were combined are unknown.
-        share = None if REST in last_hour else sum(row.fair_share or 0.0 for row in others)
-        bars.append(bar(REST, rest, share, "vtrr-rest"))
+        share = None if OTHER_TENANTS in last_hour else sum(row.fair_share or 0.0 for row in others)
+        bars.append(bar(OTHER_TENANTS, rest, share, "vtrr-rest"))
     text = gettext("A tenant can exceed its fair share when others need less.")
     plot = Plot("work", gettext("Worker time by tenant"), text)
     used, fair = gettext("Worker time used"), gettext("Fair share")

@@ -48,7 +48,7 @@ class JobDetailView(QueueView):
         try:
             now = from_microseconds(store.now())
             for model in (FailedJob, CompletedJob):
-                job = job or store.persist(partial(find_job, model, job_key(name, job_id)))
+                job = job or store.with_retries(partial(find_job, model, job_key(name, job_id)))
             lineage = Lineage(name, store.alias, self.links, self._relative_url)
             context |= lineage.context(job_id, job.parent_id if job else None, now)
         except OUTAGE_ERRORS as error:

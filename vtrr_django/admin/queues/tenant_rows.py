@@ -9,7 +9,7 @@ from datetime import datetime
 from vtrr_django.admin import markup
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.reader import REST, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
 from vtrr_django.tasks.validation import declared_shares
 
 
@@ -49,14 +49,18 @@ def tenant_rows(
 ) -> list[TenantRow]:
     """Return a row for each tenant that has jobs or settings, or was active in the last hour."""
     by_key = {tenant.partition_key: tenant for tenant in tenants}
-    idle = [key for key in last_hour if key not in by_key and key != REST]
+    idle = [key for key in last_hour if key not in by_key and key != OTHER_TENANTS]
     # A callable could run a query for each of a thousand tenants.
     shares = {} if callable(queue.config.shares) else declared_shares(queue.config.shares, idle)
     limit = queue.config.default_limit
     for key in idle:
         by_key[key] = PartitionStats(partition_key=key, share=shares.get(key, 1.0), limit=limit)
     total_seconds = sum(tenant.worker_seconds for tenant in last_hour.values())
-    active = {key for key, tenant in last_hour.items() if key != REST and tenant.worker_seconds > 0}
+    active = {
+        key
+        for key, tenant in last_hour.items()
+        if key != OTHER_TENANTS and tenant.worker_seconds > 0
+    }
     total_shares = sum(by_key[key].share for key in active)
     empty = Tenant()
     return [

@@ -10,7 +10,7 @@ from vtrr_django.tasks.options import TaskOptions
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class AppFacts:
+class AppInfo:
     """Settings of the current app. ``fallback`` means that the project has not loaded an app."""
 
     fallback: bool
@@ -18,10 +18,10 @@ class AppFacts:
     visibility_timeout: float | None
 
 
-def app_facts() -> AppFacts:
+def app_info() -> AppInfo:
     """Describe the current app without connecting to the broker."""
     app = current_app()
-    return AppFacts(
+    return AppInfo(
         fallback=is_fallback_app(app),
         default_queue=app.conf.task_default_queue,
         visibility_timeout=visibility_timeout(app),

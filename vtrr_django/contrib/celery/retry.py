@@ -255,7 +255,7 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
         )
         return None
     job = replace(job, token=token, delivery_count=retries)
-    queue.recorder.took_over(job, tracker.worker_id, tracker.config.lease_seconds)
+    queue.recorder.adopt_lease(job, tracker.worker_id, tracker.config.lease_seconds)
     return tracker.adopt(job)
 
 

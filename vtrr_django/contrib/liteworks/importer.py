@@ -26,8 +26,14 @@ from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, Report, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, Row
 from vtrr_django.domain.job import NewJob
-from vtrr_django.engines.sql.packets import packets, text_length
-from vtrr_django.engines.sql.store import Conflict, Cursor, Store, placeholders
+from vtrr_django.engines.sql.store import (
+    Conflict,
+    Cursor,
+    Store,
+    insert_batches,
+    placeholders,
+    text_length,
+)
 from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
 from vtrr_django.queues.enqueue import store
@@ -170,7 +176,7 @@ class Importer:
     def _check_history(self, table: str, jobs: Sequence[FinishedJob]) -> Statuses:
         ids = [job.id for job in jobs]
         rows = self._queryset(_MODELS[table]).filter(queue=self._queue.name, id__in=ids)
-        existing = self._store.persist(lambda: set(rows.values_list("id", flat=True)))
+        existing = self._store.with_retries(lambda: set(rows.values_list("id", flat=True)))
         return {job_id: Status.EXISTS if job_id in existing else Status.NEW for job_id in ids}
 
     def _enqueue(self, jobs: Sequence[NewJob], stored: set[str]) -> None:
@@ -182,7 +188,7 @@ class Importer:
     def _insert_history(self, table: str, jobs: Sequence[FinishedJob]) -> None:
         model = _MODELS[table]
         rows = [model(queue=self._queue.name, **_localize(job.columns)) for job in jobs]
-        for packet in packets(rows, lambda row: text_length(vars(row).values())):
+        for packet in insert_batches(rows, lambda row: text_length(vars(row).values())):
             self._queryset(model).bulk_create(packet, ignore_conflicts=True)
 
     def _record(self, cursor: Cursor, fingerprints: Mapping[str, str]) -> None:

@@ -24,7 +24,7 @@ _MIN_VERSION: Final = (6, 2)
 _LOOPBACK = re.compile(r"localhost(\.localdomain)?|127(\.\d+){1,3}|::1?|0\.0\.0\.0")
 
 
-def check_way(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
+def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     """Check for invalid settings (E012), missing timeouts (W007) and a shared cache (W008).
 
     Nothing is sent to Redis, except by a cache's cluster client.

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.domain.batches import packed, parts
+from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.job import (
     MAX_ID_LENGTH,
     MAX_PARTITION_KEY_LENGTH,
@@ -118,11 +118,13 @@ def batches(jobs: Sequence[NewJob], packable: bool | None = None) -> Iterator[li
     size = (
         PACKED_BATCH_JOBS if (is_packable(jobs) if packable is None else packable) else BATCH_JOBS
     )
-    for part in parts(jobs, size):
+    for part in batched(jobs, size):
         if sum([len(job.payload) for job in part]) <= BATCH_CHARACTERS:
             yield list(part)
         else:
-            yield from packed(part, lambda job: len(job.payload), largest=BATCH_CHARACTERS)
+            yield from batched_by_size(
+                part, lambda job: len(job.payload), max_size=BATCH_CHARACTERS
+            )
 
 
 def is_plain(job: NewJob) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
     Due,
@@ -30,13 +30,13 @@ from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.enqueue import Enqueuer
-from vtrr_django.engines.redis.orphans import strays
+from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, so_far
 
-_RETURNS = 100
+_RECLAIMS_PER_SCRIPT = 100
 """The maximum number of jobs promoted, and of leases reclaimed, in one script."""
 
 _LEASES_PER_SCRIPT = 200
@@ -82,7 +82,7 @@ class RedisEngine(Engine):
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
         done: list[bool] = []
-        *first, last = list(parts(outcomes, _CHUNK)) or [[]]
+        *first, last = list(batched(outcomes, _CHUNK)) or [[]]
         for chunk in first:
             done += self._run_lease_script(chunk, 0, "", 0.0)[0]
         accepted, jobs = self._run_lease_script(
@@ -109,7 +109,7 @@ class RedisEngine(Engine):
         args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
         token = secrets.token_hex(8) + "-" if n else ""
         done, now, leased, reclaimed = self.commands.run(
-            "lease", len(outcomes), n, lease_seconds, token, worker_id, _RETURNS, *args
+            "lease", len(outcomes), n, lease_seconds, token, worker_id, _RECLAIMS_PER_SCRIPT, *args
         )
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
@@ -123,7 +123,7 @@ class RedisEngine(Engine):
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []
-        for chunk in parts(renewals, _CHUNK):
+        for chunk in batched(renewals, _CHUNK):
             args: list[Any] = []
             for renewal in chunk:
                 runtime = "" if renewal.runtime is None else repr(float(renewal.runtime))
@@ -138,8 +138,8 @@ class RedisEngine(Engine):
         self._adopt()
         reclaimed: list[Reclaimed] = []
         with so_far(lambda: len(reclaimed)):
-            for start in range(0, limit, _RETURNS):
-                count = min(_RETURNS, limit - start)
+            for start in range(0, limit, _RECLAIMS_PER_SCRIPT):
+                count = min(_RECLAIMS_PER_SCRIPT, limit - start)
                 promoted, reply = self.commands.run("reclaim", count)
                 reclaimed += (found := codec.decode_reclaimed(reply))
                 if found:
@@ -164,7 +164,7 @@ class RedisEngine(Engine):
         return self._outbox.archive(limit)
 
     def prune(self, batch: int = 1000) -> dict[str, int]:
-        for keys in parts(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
+        for keys in batched(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
             self.commands.run("prune_partitions", *keys)
         self._outbox.archive(_ARCHIVE_LIMIT)
         self._outbox.expire_ids()
@@ -196,7 +196,7 @@ class RedisEngine(Engine):
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
         with so_far(lambda: len(removed)):
-            for chunk in parts(ids, _CHUNK):
+            for chunk in batched(ids, _CHUNK):
                 removed |= set(map(codec.text, self.commands.run("cancel", *chunk)))
         return [job_id for job_id in ids if job_id in removed]
 
@@ -245,7 +245,7 @@ class RedisEngine(Engine):
     def discard(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
         with so_far(lambda: len(removed)):
-            for chunk in parts(ids, _CHUNK):
+            for chunk in batched(ids, _CHUNK):
                 removed |= set(self._outbox.discard(chunk))
         return [job_id for job_id in ids if job_id in removed]
 
@@ -266,7 +266,9 @@ class RedisEngine(Engine):
 
     @classmethod
     def strays(cls, engines: Sequence[Engine]) -> list[OrphanedJobs]:
-        return strays([engine.commands for engine in engines if isinstance(engine, RedisEngine)])
+        return find_orphans(
+            [engine.commands for engine in engines if isinstance(engine, RedisEngine)]
+        )
 
     def replication_problem(self) -> str:
         return self.commands.replication_problem()

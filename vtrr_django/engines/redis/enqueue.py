@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import NewJob, check_same_job
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.bulk import MAX_ATTEMPTS, BulkEnqueuer
@@ -52,7 +52,7 @@ class Enqueuer:
             if job.msg_id is not None:
                 lookups.append((i, f"m{job.msg_id}"))
         ended = {}
-        for batch in parts(lookups, codec.BATCH_JOBS):
+        for batch in batched(lookups, codec.BATCH_JOBS):
             reply = self._commands.run("find_jobs", *(key for _, key in batch))
             for match in codec.decode_matches(reply):
                 i, key = batch[match.position]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.engines.redis.codec import text
@@ -56,7 +56,7 @@ def read_hash(commands: Commands, name: str, field: str | None = None) -> dict[s
     cursor, values = 0, {}
     while True:
         cursor, reply = commands.call("HSCAN", commands.keys[name], cursor, "COUNT", _SCAN_COUNT)
-        for key, value in reply.items() if isinstance(reply, dict) else parts(reply, 2):
+        for key, value in reply.items() if isinstance(reply, dict) else batched(reply, 2):
             values[text(key)] = text(value)
         if int(cursor) == 0:
             return values
@@ -73,9 +73,9 @@ def partitions(
     ]
     keys = heapq.nsmallest(limit, keys, key=lambda key: _rank(key, records[key]))
     stats = []
-    for batch in parts(keys, _PARTITIONS_PER_SCRIPT):
+    for batch in batched(keys, _PARTITIONS_PER_SCRIPT):
         *values, current = map(text, commands.run("partition_stats", *batch))
-        for key, row in zip(batch, parts(values, _VALUES_PER_PARTITION), strict=True):
+        for key, row in zip(batch, batched(values, _VALUES_PER_PARTITION), strict=True):
             stats.append(_partition_stats(config, key, row, float(current)))
     return stats
 

@@ -21,7 +21,7 @@ _META = re.compile(r"vtrr:(\{?)([A-Za-z0-9_-]{1,64})(\}?):meta")
 """Matches the key that has a field for every live job."""
 
 
-def strays(declared: Sequence[Commands]) -> list[OrphanedJobs]:
+def find_orphans(declared: Sequence[Commands]) -> list[OrphanedJobs]:
     """Count the live jobs of other queues in the Redis database that these queues share.
 
     Only the first 10,000 keys are scanned. In a cluster, only one node is.

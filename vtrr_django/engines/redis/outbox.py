@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
@@ -196,7 +196,7 @@ class Outbox:
         """Return the ids that belong to ready, scheduled or running jobs."""
         return {
             codec.text(row[2])
-            for chunk in parts(ids, codec.BATCH_JOBS)
+            for chunk in batched(ids, codec.BATCH_JOBS)
             for row in self._commands.run("find_jobs", *(f"i{job_id}" for job_id in chunk))
             if codec.text(row[1]) == "live"
         }
@@ -213,6 +213,6 @@ class Outbox:
                 del seqs[job.id]
             else:
                 archived.append(entry_id)
-        for entry_ids in parts(archived, ARCHIVE_BATCH):
+        for entry_ids in batched(archived, ARCHIVE_BATCH):
             self._commands.run("trim_outbox", "failed", ID_RETENTION_SECONDS, *entry_ids)
         return [failed[seq] for seq in seqs.values()]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import MAX_PRIORITY, MIN_PRIORITY, JobInfo, JobPage
 from vtrr_django.domain.states import State
@@ -179,7 +179,7 @@ class Browser:
     def _union(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> list[Row]:
         """Run many queries in few round trips."""
         found: list[Row] = []
-        for batch in parts(statements, MAX_UNION):
+        for batch in batched(statements, MAX_UNION):
             selects = (f"SELECT * FROM ({sql}) part_{n}" for n, (sql, _) in enumerate(batch))
             params = [value for _, values in batch for value in values]
             found += self.store.read(" UNION ALL ".join(selects), params)

@@ -10,7 +10,7 @@ from typing import Any
 
 from django.db import Error
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
     Due,
@@ -45,7 +45,7 @@ _RECLAIMS_PER_LEASE = 200
 _EMPTY_ROUNDS = 20
 """How often a lease is retried after finding only empty partitions."""
 
-_CANCEL_CHUNK = 1000
+_BATCH_SIZE = 1000
 
 _PURGE_ROUNDS, _PURGE_PAUSE = 40, 0.005
 """How often a purge retries locked jobs, and the seconds between attempts."""
@@ -237,7 +237,7 @@ class SQLEngine(Engine):
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: dict[str, str] = {}
         with so_far(lambda: len(removed)):
-            for chunk in parts(ids, _CANCEL_CHUNK):
+            for chunk in batched(ids, _BATCH_SIZE):
                 removed |= self._remove(chunk, None)
             self._update_partitions(set(removed.values()))
         return [job_id for job_id in ids if job_id in removed]
@@ -260,7 +260,7 @@ class SQLEngine(Engine):
 
     def _remove(self, ids: Sequence[str] | None, partition_key: str | None) -> dict[str, str]:
         return self.store.transact(
-            lambda cursor: delete_waiting(cursor, self.name, ids, partition_key, _CANCEL_CHUNK)
+            lambda cursor: delete_waiting(cursor, self.name, ids, partition_key, _BATCH_SIZE)
         )
 
     def _update_partitions(self, keys: set[str]) -> None:
@@ -277,7 +277,7 @@ class SQLEngine(Engine):
     ) -> list[str]:
         jobs: list[NewJob] = []
         with so_far(lambda: len(jobs)):
-            for batch in requeue_in_batches(self._requeue, ids, limit, _CANCEL_CHUNK):
+            for batch in requeue_in_batches(self._requeue, ids, limit, _BATCH_SIZE):
                 jobs += batch
             self._partitions.refresh({job.partition_key for job in jobs}, shares)
         return [job.id for job in jobs]
@@ -294,7 +294,7 @@ class SQLEngine(Engine):
     def discard(self, ids: Sequence[str]) -> list[str]:
         discarded: set[str] = set()
         with so_far(lambda: len(discarded)):
-            for chunk in parts(ids, _CANCEL_CHUNK):
+            for chunk in batched(ids, _BATCH_SIZE):
                 discarded |= self.store.transact(partial(self._discard, ids=chunk))
         return [job_id for job_id in ids if job_id in discarded]
 
@@ -329,7 +329,7 @@ class SQLEngine(Engine):
     def partitions(
         self, *, partition_key: str | None = None, limit: int = 1000
     ) -> list[PartitionStats]:
-        return self.store.persist(
+        return self.store.with_retries(
             lambda: inspect.partitions(self.store, self.name, self.config, partition_key, limit)
         )
 

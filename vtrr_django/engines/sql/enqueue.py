@@ -19,7 +19,7 @@ from vtrr_django.domain.job import NewJob, check_same_job
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, READY, SCHEDULED
 from vtrr_django.engines.sql.partitions import Partitions
-from vtrr_django.engines.sql.store import Conflict, Cursor, Store, packets, placeholders
+from vtrr_django.engines.sql.store import Conflict, Cursor, Store, insert_batches, placeholders
 from vtrr_django.engines.sql.transactions import after_commit
 
 _COLUMNS = (
@@ -117,7 +117,7 @@ class Enqueuer:
             # On SQLite, executemany() with one prepared statement is by far the fastest.
             return cursor.run_each(begin + _ROW + end, self._rows_at(jobs, cursor.now()))
         stored = 0
-        for chunk in packets(jobs, lambda job: len(job.payload)):
+        for chunk in insert_batches(jobs, lambda job: len(job.payload)):
             values, params = self._values_sql(cursor, chunk)
             stored += cursor.run(begin + values + end, params)
         return stored

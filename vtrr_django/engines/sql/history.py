@@ -8,7 +8,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.values import pluralize
@@ -17,7 +17,7 @@ from vtrr_django.engines.sql.store import (
     Cursor,
     Store,
     field_time,
-    packets,
+    insert_batches,
     placeholders,
     text_length,
 )
@@ -35,7 +35,7 @@ _NEW_JOB_COLUMNS = "id, task_name, payload, partition_key, weight, priority"
 
 _RECENT = 20
 
-SPARED: Final = 120
+MIN_RETENTION_SECONDS: Final = 120
 """Jobs are kept for at least this many seconds, so that an enqueue repeated after a lost reply is
 recognized. The HTTP client retries for 30 seconds."""
 
@@ -98,7 +98,7 @@ def requeue_in_batches(
     ``requeue(ids, limit)`` returns the jobs it requeued and the number of failed rows it found.
     """
     if ids is not None:
-        for batch in parts(ids, size):
+        for batch in batched(ids, size):
             yield requeue(batch, len(batch))[0]
         return
     while (count := min(size, limit)) > 0:
@@ -164,7 +164,7 @@ class History:
     def _insert(self, cursor: Cursor, table: str, columns: str, rows: list[list[Any]]) -> None:
         # A row can already exist if two enqueues raced with the same id. The job must still finish,
         # so the first row is kept.
-        for packet in packets(rows, text_length):
+        for packet in insert_batches(rows, text_length):
             cursor.run(
                 f"{cursor.dialect.insert_new} {table} ({columns}) VALUES "
                 + ", ".join([placeholders(rows[0])] * len(packet))
@@ -194,7 +194,7 @@ class History:
     def prune(self, batch: int) -> dict[str, int]:
         """Trim both tables to their retention settings, ``batch`` rows at a time."""
         self.store.lock_for_writing()
-        until = field_time(self.store.now() - SPARED * 1_000_000)
+        until = field_time(self.store.now() - MIN_RETENTION_SECONDS * 1_000_000)
         completed = self._trim(
             CompletedJob, "completed_at", until, self.config.completed_retention, batch
         )
@@ -214,11 +214,11 @@ class History:
             return 0
         rows = self._rows(model)
         recent = rows.filter(**{f"{column}__gt": until})[:keep]
-        skip = keep - self.store.persist(recent.count)
+        skip = keep - self.store.with_retries(recent.count)
         newest_first = rows.filter(**{f"{column}__lte": until}).order_by(f"-{column}", "-seq")
         removed = 0
         with so_far(lambda: removed):
-            while seqs := self.store.persist(
+            while seqs := self.store.with_retries(
                 lambda: list(newest_first.values_list("seq", flat=True)[skip : skip + batch])
             ):
                 delete_batch = partial(_delete, table=model._meta.db_table, seqs=seqs)
@@ -261,7 +261,7 @@ class History:
 
     def add_stats(self, stats: QueueStats) -> QueueStats:
         """Return ``stats`` plus the history's counts and most recent jobs."""
-        return self.store.persist(
+        return self.store.with_retries(
             lambda: replace(
                 stats,
                 completed=stats.completed + self._rows(CompletedJob).count(),

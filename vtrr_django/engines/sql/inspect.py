@@ -8,7 +8,7 @@ from typing import Any
 
 from django.db.models import Count, Min, Q
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
@@ -33,7 +33,7 @@ _QUEUES_PER_QUERY = 25
 
 def depths(store: Store, names: Sequence[str]) -> list[QueueStats]:
     """Count the live jobs of several queues in one database, using index-only scans."""
-    return [stats for batch in parts(names, _QUEUES_PER_QUERY) for stats in _depths(store, batch)]
+    return [stats for batch in batched(names, _QUEUES_PER_QUERY) for stats in _depths(store, batch)]
 
 
 def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
@@ -142,7 +142,7 @@ def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str
 
 def _limit_sql(config: QueueConfig) -> str:
     """Return the SQL equivalent of ``QueueConfig.effective_limit``."""
-    own, default, cap = "p.in_flight_limit", config.effective_limit(None), config.most_of_one
+    own, default, cap = "p.in_flight_limit", config.effective_limit(None), config.partition_cap
     if default is None:
         return own
     capped = own if cap is None else f"CASE WHEN {own} > {cap:d} THEN {cap:d} ELSE {own} END"

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Any
 
-from vtrr_django.domain.batches import parts
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
@@ -132,7 +132,7 @@ class Leaser:
         )
         by_key = {candidate.partition_key: candidate for candidate in candidates}
         rows: list[Row] = []
-        for keys in parts(list(by_key), MAX_UNION):
+        for keys in batched(list(by_key), MAX_UNION):
             params: list[Any] = []
             for key in keys:
                 params += [*cursor.dialect.clock_params(), self.name, READY, key, count]

@@ -32,7 +32,7 @@ _GROUPED_NAMES: Final = f"""
 """
 
 
-def strays(store: Store, declared: Collection[str]) -> list[OrphanedJobs]:
+def find_orphans(store: Store, declared: Collection[str]) -> list[OrphanedJobs]:
     """Count the live jobs of all queues except ``declared``, in one query."""
     counts = ", ".join(
         f"(SELECT COUNT(*) FROM {JOB} j WHERE j.queue = names.queue AND j.state = {state})"

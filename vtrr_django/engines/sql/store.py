@@ -20,7 +20,7 @@ from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
-from vtrr_django.domain.batches import packed, parts
+from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
@@ -80,7 +80,7 @@ class Cursor:
         """Run a query that ends with ``IN`` for any number of values, in batches."""
         return [
             row
-            for batch in parts(values, MAX_KEYS)
+            for batch in batched(values, MAX_KEYS)
             for row in self.rows(f"{sql} {placeholders(batch)}", [*params, *batch])
         ]
 
@@ -171,7 +171,7 @@ class Store:
 
     def call(self, work: Callable[[Cursor], T]) -> T:
         """Call ``work`` with a cursor, retrying on contention. This starts no transaction."""
-        return self.persist(lambda: self.in_cursor(work))
+        return self.with_retries(lambda: self.in_cursor(work))
 
     def read(self, sql: str, params: Sequence[Any] = ()) -> list[Row]:
         """Run one query without starting a transaction."""
@@ -197,7 +197,7 @@ class Store:
                     self.in_cursor(lambda cursor: cursor.run(self.dialect.relax_commit))
                 return self.in_cursor(work)
 
-        result = self.persist(attempt)
+        result = self.with_retries(attempt)
         _locked.discard(self.alias)
         return result
 
@@ -235,7 +235,7 @@ class Store:
                 self.in_cursor(lambda cursor: cursor.run(_READ_COMMITTED))
             yield
 
-    def persist(self, attempt: Callable[[], T]) -> T:
+    def with_retries(self, attempt: Callable[[], T]) -> T:
         """Retry ``attempt`` on contention, up to ``MAX_ATTEMPTS`` and the :func:`lock_timeout`."""
         pause, reconnected = _MIN_BACKOFF, False
         if self.in_transaction:
@@ -396,12 +396,12 @@ def placeholders(values: Sized) -> str:
     return "(" + ", ".join(["%s"] * len(values)) + ")"
 
 
-def packets(items: Iterable[T], length: Callable[[T], int]) -> Iterator[list[T]]:
+def insert_batches(items: Iterable[T], length: Callable[[T], int]) -> Iterator[list[T]]:
     """Split rows into INSERTs that fit MariaDB's default ``max_allowed_packet`` of 16 MiB.
 
     ``length`` returns the number of characters in a row. Escaping can double it.
     """
-    return packed(items, length, largest=2 * 1024 * 1024, most=500)
+    return batched_by_size(items, length, max_size=2 * 1024 * 1024, max_items=500)
 
 
 def text_length(row: Iterable[Any]) -> int:

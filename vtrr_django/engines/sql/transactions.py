@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 from django.db import connections, transaction
 
-from vtrr_django.engines.sql.store import in_transaction, is_manual
+from vtrr_django.engines.sql.store import is_manual
 
 
 def allow_on_commit(alias: str | None) -> AbstractContextManager[None]:
@@ -28,6 +28,3 @@ def after_commit(alias: str | None, callback: Callable[[], object]) -> None:
         return
     with allow_on_commit(alias):
         transaction.on_commit(callback, using=alias, robust=True)
-
-
-__all__ = ["after_commit", "allow_on_commit", "in_transaction", "is_manual"]

@@ -57,7 +57,7 @@ class QueueCommand(BaseCommand):
                 require_tables(all_queues())
             raise CommandError(_describe_error(error, *self.progress)) from error
 
-    def say(self, text: str, options: dict[str, Any]) -> None:
+    def info(self, text: str, options: dict[str, Any]) -> None:
         """Print what was done, unless ``--verbosity 0``."""
         if options["verbosity"] >= 1:
             self.stdout.write(text)
@@ -94,7 +94,7 @@ def _number(kind: type[Number], text: str) -> Number:
         raise ArgumentTypeError(str(error)) from error
 
 
-class EachQueue:
+class MultiQueueRunner:
     """Runs steps on several queues. A queue that fails skips its remaining steps."""
 
     def __init__(self, queues: Sequence[Queue]) -> None:
@@ -102,7 +102,7 @@ class EachQueue:
         self._failed: dict[Queue, str] = {}
         self._first_error: Exception | None = None
 
-    def do(self, step: Callable[[Queue], object], noun: str = "", verb: str = "done") -> None:
+    def run(self, step: Callable[[Queue], object], noun: str = "", verb: str = "done") -> None:
         """Run a step on each queue. ``noun`` and ``verb`` describe its partial progress."""
         for queue in self._queues:
             if queue in self._failed:
@@ -123,7 +123,7 @@ class EachQueue:
                 return str(error)
         return message if len(self._queues) == 1 else f"Queue {queue.name}: {message}"
 
-    def complain(self) -> None:
+    def raise_errors(self) -> None:
         """Raise a CommandError that lists the failures, if there were any."""
         if self._failed:
             raise CommandError(
@@ -169,7 +169,7 @@ def add_partition_argument(parser: CommandParser, *, required: bool = False) -> 
     )
 
 
-def chosen_queues(names: str | Sequence[str] | None) -> list[Queue]:
+def select_queues(names: str | Sequence[str] | None) -> list[Queue]:
     """Return the named queues, or all configured queues for None."""
     if names is None:
         return all_queues()
@@ -187,7 +187,7 @@ def _split_names(names: str | Sequence[str]) -> list[str]:
     return list(dict.fromkeys(split or values))
 
 
-def chosen_queue(name: str | None) -> Queue:
+def select_queue(name: str | None) -> Queue:
     """Return the named queue, or the only configured queue for None."""
     if name is not None:
         names = _split_names(name)
@@ -196,7 +196,7 @@ def chosen_queue(name: str | None) -> Queue:
                 f"--queue: Must be one queue, not {len(names)} ({', '.join(names)}). Run this "
                 "command once for each queue."
             )
-        return chosen_queues(names)[0]
+        return select_queues(names)[0]
     queues = all_queues()
     if len(queues) > 1:
         raise CommandError(
@@ -229,7 +229,7 @@ def quoted(key: str) -> str:
     return '""' if key == "" else repr(str(key))
 
 
-def shown(key: str) -> str:
+def display_key(key: str) -> str:
     """Return a tenant key for a table. It is quoted only if it is empty or has outer spaces."""
     return key if key and key == key.strip() else quoted(key)
 
@@ -252,10 +252,10 @@ def describe_backlog(queue: Queue, key: str | None) -> str:
     return f"Waiting jobs: {ready:,} ready, {scheduled:,} scheduled."
 
 
-PRUNED = ("finished job", "removed")
+PRUNE_PROGRESS = ("finished job", "removed")
 
 
-def pruned(queue: Queue) -> str:
+def prune_history(queue: Queue) -> str:
     """Prune a queue's history and describe the result."""
     removed = queue.prune()
     return (

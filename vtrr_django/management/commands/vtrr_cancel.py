@@ -10,7 +10,7 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
-    chosen_queue,
+    select_queue,
 )
 
 
@@ -30,9 +30,9 @@ class Command(QueueCommand):
         add_queue_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue = chosen_queue(options["queue"])
+        queue = select_queue(options["queue"])
         done = queue.cancel(options["ids"])
-        self.say(f"Cancelled {pluralize(len(done), 'job')} in queue {queue.name}.", options)
+        self.info(f"Cancelled {pluralize(len(done), 'job')} in queue {queue.name}.", options)
         missed = sorted(set(options["ids"]) - set(done))
         if missed:
             raise CommandError(

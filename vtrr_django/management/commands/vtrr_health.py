@@ -12,7 +12,7 @@ from vtrr_django.health import STATUSES, Finding, HealthReport, check_health
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
-    chosen_queues,
+    select_queues,
 )
 
 
@@ -42,7 +42,7 @@ class Command(QueueCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         names = options["queue"]
-        report = check_health(None if names is None else chosen_queues(names))
+        report = check_health(None if names is None else select_queues(names))
         if options["json"]:
             self.stdout.write(json.dumps(report.as_dict(), indent=2))
         else:

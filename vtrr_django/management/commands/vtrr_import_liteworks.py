@@ -17,7 +17,7 @@ from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
-    chosen_queue,
+    select_queue,
 )
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
@@ -169,7 +169,7 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, import_options = chosen_queue(options["queue"]), _import_options(options)
+        queue, import_options = select_queue(options["queue"]), _import_options(options)
         autodiscover_modules("tasks")
         with open_file(options["file"]) as source:
             self.warn_if_unknown(queue, options["partition"], options)
@@ -178,7 +178,7 @@ class Command(QueueCommand):
                 self.warn(warning, options)
             report = importer.dry_run()
             rows = report.table_rows()
-            self.say(table(HEADERS, rows) if rows else "The file contains no jobs.", options)
+            self.info(table(HEADERS, rows) if rows else "The file contains no jobs.", options)
             for warning in import_warnings(queue, report, importer.parser):
                 self.warn(warning, options)
             if report.problems and not options["skip_unreadable"]:
@@ -188,7 +188,7 @@ class Command(QueueCommand):
                 )
             if options["apply"]:
                 report = importer.apply()
-            self.say(_summary(queue, report, applied=options["apply"]), options)
+            self.info(_summary(queue, report, applied=options["apply"]), options)
             if source.has_changed():
                 self.warn(FILE_CHANGED, options)
         if report.problems:

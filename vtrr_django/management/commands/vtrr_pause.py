@@ -10,9 +10,9 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
     add_queue_argument,
-    chosen_queue,
     describe_backlog,
     describe_scope,
+    select_queue,
 )
 
 
@@ -30,10 +30,10 @@ class Command(QueueCommand):
         add_partition_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = chosen_queue(options["queue"]), options["partition"]
+        queue, key = select_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
         queue.pause(key)
-        self.say(
+        self.info(
             f"Paused {describe_scope(key, queue)}. Running jobs will finish. No new jobs will "
             "start.\n"
             f"{describe_backlog(queue, key)}",

@@ -7,12 +7,12 @@ from typing import Any
 from django.core.management.base import CommandParser
 
 from vtrr_django.management.commands._base import (
-    PRUNED,
-    EachQueue,
+    PRUNE_PROGRESS,
+    MultiQueueRunner,
     QueueCommand,
     add_queues_argument,
-    chosen_queues,
-    pruned,
+    prune_history,
+    select_queues,
 )
 
 
@@ -30,6 +30,6 @@ class Command(QueueCommand):
         add_queues_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        each = EachQueue(chosen_queues(options["queue"]))
-        each.do(lambda queue: self.say(pruned(queue), options), *PRUNED)
-        each.complain()
+        runner = MultiQueueRunner(select_queues(options["queue"]))
+        runner.run(lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS)
+        runner.raise_errors()

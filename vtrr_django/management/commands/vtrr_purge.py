@@ -11,9 +11,9 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
     add_queue_argument,
-    chosen_queue,
     count_waiting,
     describe_scope,
+    select_queue,
 )
 
 
@@ -38,12 +38,12 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = chosen_queue(options["queue"]), options["partition"]
+        queue, key = select_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
         if options["interactive"]:
             ready, scheduled = count_waiting(queue, key)
             if not ready + scheduled:
-                self.say(f"There are no waiting jobs for {describe_scope(key, queue)}.", options)
+                self.info(f"There are no waiting jobs for {describe_scope(key, queue)}.", options)
                 return
             self._confirm(
                 f"This will permanently delete {pluralize(ready + scheduled, 'job')} ({ready:,} "
@@ -51,7 +51,9 @@ class Command(QueueCommand):
                 "are enqueued in the meantime."
             )
         removed = queue.purge(key)
-        self.say(f"Deleted {pluralize(removed, 'job')} from {describe_scope(key, queue)}.", options)
+        self.info(
+            f"Deleted {pluralize(removed, 'job')} from {describe_scope(key, queue)}.", options
+        )
 
     def _confirm(self, warning: str) -> None:
         self.stdout.write(warning)

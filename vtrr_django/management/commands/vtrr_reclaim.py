@@ -10,12 +10,12 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import so_far
 from vtrr_django.maintenance import OPTIONAL_STEPS, STEPS
 from vtrr_django.management.commands._base import (
-    PRUNED,
-    EachQueue,
+    PRUNE_PROGRESS,
+    MultiQueueRunner,
     QueueCommand,
     add_queues_argument,
-    chosen_queues,
-    pruned,
+    prune_history,
+    select_queues,
 )
 from vtrr_django.queues.queue import Queue
 
@@ -39,18 +39,18 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        each = EachQueue(chosen_queues(options["queue"]))
+        runner = MultiQueueRunner(select_queues(options["queue"]))
         actions: dict[str, tuple[Any, ...]] = {
-            "reclaim": (lambda queue: self.say(_reclaim(queue), options), "lease", "reclaimed"),
+            "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
             "archive": (_archive,),
             "measure": (Queue.measure,),
-            "prune": (lambda queue: self.say(pruned(queue), options), *PRUNED),
+            "prune": (lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS),
         }
         # A failure skips a queue's remaining steps, so the optional ones run last.
         for step in sorted(STEPS, key=lambda step: step in OPTIONAL_STEPS):
             if step != "prune" or options["prune"]:
-                each.do(*actions[step])
-        each.complain()
+                runner.run(*actions[step])
+        runner.raise_errors()
 
 
 def _reclaim(queue: Queue) -> str:

@@ -12,8 +12,8 @@ from vtrr_django.exceptions import so_far
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
-    chosen_queue,
     quoted,
+    select_queue,
 )
 from vtrr_django.queues.queue import MAX_PER_REQUEUE, Queue
 
@@ -54,7 +54,7 @@ class Command(QueueCommand):
             raise CommandError("Specify job ids, --partition or --all.")
         if limit is not None and limit < 1:
             raise CommandError(f"--limit must be at least 1, not {limit}.")
-        queue = chosen_queue(options["queue"])
+        queue = select_queue(options["queue"])
         if key is None:
             done = queue.requeue(ids) if ids else _requeue_all(queue, limit)
             scope = f"in queue {queue.name}"
@@ -62,10 +62,10 @@ class Command(QueueCommand):
             done = _requeue_tenant(queue, key, limit)
             scope = f"for tenant {quoted(key)} in queue {queue.name}"
         if done or key is None:
-            self.say(f"Requeued {pluralize(len(done), 'job')} {scope}.", options)
+            self.info(f"Requeued {pluralize(len(done), 'job')} {scope}.", options)
         else:
             self.warn_if_unknown(queue, key, options)
-            self.say(f"There are no failed jobs to requeue {scope}.", options)
+            self.info(f"There are no failed jobs to requeue {scope}.", options)
         missed = sorted(set(ids) - set(done))
         if missed:
             raise CommandError(

@@ -12,9 +12,9 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
     add_queue_argument,
-    chosen_queue,
     describe_backlog,
     describe_scope,
+    select_queue,
 )
 
 
@@ -32,19 +32,19 @@ class Command(QueueCommand):
         add_partition_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = chosen_queue(options["queue"]), options["partition"]
+        queue, key = select_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
         queue.resume(key)
-        self.say(f"Resumed {describe_scope(key, queue)}. {describe_backlog(queue, key)}", options)
+        self.info(f"Resumed {describe_scope(key, queue)}. {describe_backlog(queue, key)}", options)
         with suppress(StoreUnavailable):  # Resuming succeeded, and these hints are optional.
             if key is not None and queue.stats()["paused"]:
-                self.say(
+                self.info(
                     f"Queue {queue.name} is still paused. To resume it, run vtrr_resume without "
                     "--partition.",
                     options,
                 )
             if key is None and any(tenant.paused and tenant.ready for tenant in queue.partitions()):
-                self.say(
+                self.info(
                     "Some tenants are still paused. List them with vtrr_stats --partitions, and "
                     "resume each with --partition.",
                     options,

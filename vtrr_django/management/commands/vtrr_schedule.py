@@ -44,4 +44,4 @@ class Command(QueueCommand):
             )
         schedule = import_string("vtrr_django.contrib.beat.messages.schedule")
         for text in schedule(dry_run=options["dry_run"], remove=options["remove"]):
-            self.say(text, options)
+            self.info(text, options)

@@ -12,8 +12,8 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
     add_queue_argument,
-    chosen_queue,
     quoted,
+    select_queue,
 )
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.validation import declared_shares
@@ -63,7 +63,7 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = chosen_queue(options["queue"]), options["partition"]
+        queue, key = select_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
         changes = {
             name: None if options[f"unset_{name}"] else options[name]

@@ -21,8 +21,8 @@ from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
-    chosen_queues,
-    shown,
+    display_key,
+    select_queues,
 )
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues import orphans
@@ -76,7 +76,7 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queues = chosen_queues(options["queue"])
+        queues = select_queues(options["queue"])
         partitions, watch = options["partitions"], options["watch"]
         if options["json"]:
             results = _load(queues, partitions=partitions)
@@ -200,7 +200,7 @@ def _partition_report(name: str, found: Sequence[PartitionStats]) -> str:
 def _partition_row(tenant: PartitionStats) -> list[object]:
     oldest = tenant.oldest_ready_at
     return [
-        shown(tenant.partition_key),
+        display_key(tenant.partition_key),
         tenant.ready,
         tenant.scheduled,
         tenant.leased,

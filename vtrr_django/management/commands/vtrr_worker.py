@@ -20,8 +20,8 @@ from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
-    chosen_queues,
     require_tables,
+    select_queues,
 )
 from vtrr_django.management.commands._logging import log_to_stderr
 from vtrr_django.queues.queue import Queue
@@ -132,7 +132,7 @@ class Command(QueueCommand):
 
     def _work(self, worker: Worker, options: dict[str, Any]) -> None:
         summary = worker.run()
-        self.say(_format_summary(summary), options)
+        self.info(_format_summary(summary), options)
 
     def _work_and_reload(
         self, queues: Sequence[Queue], worker: Worker, options: dict[str, Any]
@@ -172,7 +172,7 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any]) -> Worker:
 
 
 def _queues(names: Sequence[str] | None) -> list[Queue]:
-    queues = chosen_queues(names)
+    queues = select_queues(names)
     if names is None:
         queues = [queue for queue in queues if queue.config.celery_queue is None]
     if not queues:

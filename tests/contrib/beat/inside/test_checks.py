@@ -10,7 +10,7 @@ from django_celery_beat.models import IntervalSchedule, PeriodicTask
 from django_celery_beat.schedulers import DatabaseScheduler
 
 from tests.contrib.beat.inside.conftest import queues
-from vtrr_django.checks import check_beat_rows
+from vtrr_django.checks.beat import check_beat_rows
 
 pytestmark = pytest.mark.usefixtures("_no_periodic_tasks")
 UPLOADS = {"CELERY_QUEUE": "c-uploads"}

@@ -10,7 +10,7 @@ from django_celery_beat.models import CrontabSchedule, IntervalSchedule, Periodi
 from tests.contrib.beat.inside.conftest import queues
 from tests.health.conftest import age, findings
 from vtrr_django import Queue, StoreUnavailable, get_queue
-from vtrr_django.health import Finding, check_health, rows
+from vtrr_django.health import Finding, beat_schedule, check_health
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -105,7 +105,7 @@ def test_rows_that_cannot_be_read(name, monkeypatch):
     def fail(alias: str) -> None:
         raise StoreUnavailable(f"database {alias!r} did not answer")
 
-    monkeypatch.setattr(rows, "read", fail)
+    monkeypatch.setattr(beat_schedule, "read", fail)
     with queues(uploads={"CELERY_QUEUE": "c"}, mails={}):
         queue = get_queue(name)
         found = beat(queue)
@@ -115,8 +115,8 @@ def test_rows_that_cannot_be_read(name, monkeypatch):
 
 def test_rows_are_read_once_for_all_queues(monkeypatch, schedule):
     asked: list[str] = []
-    read = rows.read
-    monkeypatch.setattr(rows, "read", lambda alias: asked.append(alias) or read(alias))
+    read = beat_schedule.read
+    monkeypatch.setattr(beat_schedule, "read", lambda alias: asked.append(alias) or read(alias))
     with queues(uploads={"CELERY_QUEUE": "c"}, more={"CELERY_QUEUE": "d"}, mails={}):
         schedule()
         assert check_health().status == "warning"

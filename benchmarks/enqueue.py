@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from statistics import median
 
-from benchmarks.measuring import Bench, Figure, Target, rate
+from benchmarks.results import Bench, Result, Target, rate
 
 BULK = 10_000
 
 
-def measure(bench: Bench) -> Iterator[Figure]:
+def measure(bench: Bench) -> Iterator[Result]:
     """Measure single and bulk enqueueing."""
     with bench.vtrr() as agent:
         agent.call("prepare")
@@ -19,7 +19,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
             pairs: list[Sequence[float]] = []
             for _ in bench.rounds(seconds, most=10):
                 pairs += agent.call("enqueue_singly", blocks=10, size=20, idle=idle)
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what="enqueue one job" + (" for an idle tenant" if idle else ""),
                 ours=_rate(pairs, 0, 20),
@@ -32,7 +32,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
             agent.call("enqueue_in_bulk", n=BULK, ours_first=bool(number % 2))
             for number in bench.rounds(18, most=8)
         ]
-        yield Figure(
+        yield Result(
             database=bench.kind,
             what=f"enqueue {BULK:,} jobs in one call",
             ours=_rate(pairs, 0, BULK),

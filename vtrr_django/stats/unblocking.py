@@ -17,7 +17,7 @@ _LONG_WAIT_SECONDS: Final = 60.0
 _MAX_PARTITIONS = 10_000
 
 
-def holds_back(engine: Engine, partition_key: str | None) -> bool:
+def is_blocked(engine: Engine, partition_key: str | None) -> bool:
     """Return whether a pause or limit blocks a tenant's waiting jobs, or (None) the queue's."""
     if partition_key is None:
         depth = engine.depth()
@@ -28,7 +28,7 @@ def holds_back(engine: Engine, partition_key: str | None) -> bool:
     )
 
 
-def goes_on(engine: Engine, partition_key: str | None) -> bool:
+def is_unblocked(engine: Engine, partition_key: str | None) -> bool:
     """Return whether the blocked jobs can now run, and no other jobs have waited long."""
     depth = engine.depth()
     if depth.paused:

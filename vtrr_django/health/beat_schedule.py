@@ -29,7 +29,7 @@ def read(alias: str) -> dict[str, float]:
     tasks = apps.get_model(BEAT, "PeriodicTask")._default_manager.using(alias)
     tasks = tasks.filter(Q(task=MAINTENANCE_TASK) | Q(task__startswith=RECLAIM_TASK_PREFIX))
     intervals: dict[str, list[float]] = {}
-    for row in Store(alias).persist(lambda: list(tasks.select_related("interval"))):
+    for row in Store(alias).with_retries(lambda: list(tasks.select_related("interval"))):
         seconds = intervals.setdefault(row.task, [])
         if row.enabled and row.interval is None:
             seconds.append(_CALENDAR_INTERVAL)

@@ -1,4 +1,4 @@
-"""Having processes stand still, as they do whose machine sleeps."""
+"""Suspend and resume processes, as if their machine were sleeping."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from django.db import connections
 from tests.races.waiting import until
 
 
-def stand_still(*pids: int) -> None:
+def suspend(*pids: int) -> None:
     """SIGSTOP processes, and wait until they stand still."""
     for pid in pids:
         os.kill(pid, signal.SIGSTOP)
     until(lambda: all(_state(pid) == "T" for pid in pids), "processes to stand still")
 
 
-def go_on(*pids: int) -> None:
+def resume(*pids: int) -> None:
     """SIGCONT processes."""
     for pid in pids:
         os.kill(pid, signal.SIGCONT)
 
 
-def stand_still_at_rest(*pids: int, file: str | Path | None = None) -> None:
+def suspend_when_unlocked(*pids: int, file: str | Path | None = None) -> None:
     """Have processes stand still while none of them is writing to a SQLite file.
 
     One that is would keep all others from it.
@@ -37,12 +37,12 @@ def stand_still_at_rest(*pids: int, file: str | Path | None = None) -> None:
     database = file or connections["default"].settings_dict["NAME"]
 
     def at_rest() -> bool:
-        stand_still(*pids)
+        suspend(*pids)
         with closing(sqlite3.connect(database, timeout=0, isolation_level=None)) as probe:
             try:
                 probe.execute("BEGIN IMMEDIATE")
             except sqlite3.OperationalError:
-                go_on(*pids)
+                resume(*pids)
                 return False
         return True
 

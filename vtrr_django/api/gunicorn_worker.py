@@ -84,7 +84,7 @@ class BufferingWorker(ThreadWorker):  # type: ignore[misc]
 
     def handle_exit(self, sig: int, frame: Any) -> None:
         super().handle_exit(sig, frame)
-        polling.waits.stop()
+        polling.polls.stop()
 
     def is_parent_alive(self) -> bool:
         """Stop as on SIGTERM if the arbiter was killed, so that a new server can use the port."""

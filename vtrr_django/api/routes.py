@@ -10,7 +10,7 @@ from vtrr_django.api import leases, queries, queue_actions, request_schemas
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import ApiCall, Endpoint
 from vtrr_django.api.responses import ApiError
-from vtrr_django.health.views import answer
+from vtrr_django.health.views import health_response
 
 METRICS: Final = "vtrr_django.contrib.prometheus.metrics"
 VIEW: Final = "vtrr_django.view_queuestate"
@@ -18,7 +18,7 @@ VIEW: Final = "vtrr_django.view_queuestate"
 
 def health(call: ApiCall) -> Any:
     """Return the health status. Only authorized callers also get the findings."""
-    return answer(tells=may_read(call.request, VIEW))
+    return health_response(detailed=may_read(call.request, VIEW))
 
 
 def metrics(call: ApiCall) -> Any:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests import services
-from tests.api.asking import Api
+from tests.api.api_client import Api
 from tests.contract.stores import STORES
 
 ALIASES = ("default", *services.DATABASES)

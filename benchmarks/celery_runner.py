@@ -18,8 +18,8 @@ from types import TracebackType
 from typing import Any, Self
 
 from benchmarks.agents import Agent, environment
-from benchmarks.measuring import Bench, Figure, Target, rate
 from benchmarks.peers import OLD, ROOT, why_no_vtrr_queue
+from benchmarks.results import Bench, Result, Target, rate
 
 PROCESSES = 2
 MAX_CONCURRENCY = 8
@@ -71,18 +71,18 @@ class Side:
         if profile:
             config["more"]["profile"] = str(self._folder / "profile")
         databases = {"default": bench.databases.new("sqlite")}
-        self._agent = Agent("with_celery", databases, **config)
+        self._agent = Agent("celery_runner", databases, **config)
         self._agent.call("prepare")
         with (self._folder / "log").open("wb") as log:
             self._worker = subprocess.Popen(  # noqa: S603 - our own interpreter and module
                 [
-                    *(sys.executable, "-m", "celery", "-A", "benchmarks.sites.with_celery"),
+                    *(sys.executable, "-m", "celery", "-A", "benchmarks.sites.celery_runner"),
                     *("worker", "--concurrency", str(PROCESSES), "--queues", name),
                     *("--loglevel", "WARNING", "--without-gossip", "--without-mingle"),
                     *("--hostname", f"{name}-{drain:g}@benchmark"),
                 ],
                 cwd=ROOT,
-                env=environment("with_celery", databases, **config),
+                env=environment("celery_runner", databases, **config),
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
@@ -148,7 +148,7 @@ def _cpu_of(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def measure(bench: Bench) -> Iterator[Figure]:
+def measure(bench: Bench) -> Iterator[Result]:
     """Measure no-op jobs from the first enqueue until the last job finishes.
 
     Jobs are enqueued while the worker is suspended. Plain Celery sends them one at a time. The
@@ -180,7 +180,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
     yield from _results(bench.kind, jobs, rounds)
 
 
-def _results(kind: str, jobs: int, rounds: list[dict[str, Timings]]) -> Iterator[Figure]:
+def _results(kind: str, jobs: int, rounds: list[dict[str, Timings]]) -> Iterator[Result]:
     names = {"ours": "vtrr-django", "drain": "DRAIN_SECONDS=1", "theirs": OLD}
     targets = {"ours": Target(bound=1), "drain": Target(bound=3)}
     for label in [name for name in names if name in rounds[0]]:
@@ -193,7 +193,7 @@ def _results(kind: str, jobs: int, rounds: list[dict[str, Timings]]) -> Iterator
             ("end to end", total, targets.get(label)),
             ("the worker alone", worked, None),
         ):
-            yield Figure(
+            yield Result(
                 database=kind,
                 what=f"{jobs:,} no-op jobs, Celery, {names[label]}: {what}",
                 ours=rate(jobs / median(spent[label])),

@@ -8,8 +8,8 @@ from statistics import median, quantiles
 from typing import Any
 
 from benchmarks.agents import Agent
-from benchmarks.measuring import Bench, Figure, Target, rate
 from benchmarks.peers import PEER
+from benchmarks.results import Bench, Result, Target, rate
 
 TARGETS = {"sqlite": Target(bound=4), "postgres": Target(bound=5)}
 
@@ -17,7 +17,7 @@ TARGETS = {"sqlite": Target(bound=4), "postgres": Target(bound=5)}
 PAUSE, JOB_SECONDS = 0.01, 0.003
 
 
-def measure(bench: Bench) -> Iterator[Figure]:
+def measure(bench: Bench) -> Iterator[Result]:
     """Measure no-op jobs end to end, and the memory of the worker.
 
     Each round enqueues as many jobs on either side, one call each, then runs the side's
@@ -35,7 +35,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
             first, second = (ours, peer) if number % 2 else (peer, ours)
             spent = {side: side.call("end_to_end", n=jobs) for side in (first, second)}
             pairs.append((spent[ours], spent[peer]))
-    yield Figure(
+    yield Result(
         database=bench.kind,
         what=f"run {jobs:,} no-op jobs",
         ours=_rate(pairs, 0, "work", jobs),
@@ -44,14 +44,14 @@ def measure(bench: Bench) -> Iterator[Figure]:
         target=TARGETS.get(bench.kind),
         profile="profile_worker",
     )
-    yield Figure(
+    yield Result(
         database=bench.kind,
         what="  enqueue them one by one",
         ours=_rate(pairs, 0, "enqueue", jobs),
         other=f"{PEER} {_rate(pairs, 1, 'enqueue', jobs)}",
         ratios=[theirs["enqueue"] / ours["enqueue"] for ours, theirs in pairs],
     )
-    yield Figure(
+    yield Result(
         database=bench.kind,
         what="  worker memory afterward",
         ours=f"{pairs[-1][0]['megabytes']:.1f} MB",
@@ -74,7 +74,7 @@ def _rate(pairs: list[Any], side: int, what: str, jobs: int) -> str:
     return rate(jobs / median(pair[side][what] for pair in pairs))
 
 
-def measure_fairness(bench: Bench) -> Iterator[Figure]:
+def measure_fairness(bench: Bench) -> Iterator[Result]:
     """Measure a light tenant's wait behind a heavy tenant, and compare it with FIFO.
 
     A second process enqueues the light tenant's jobs while the worker runs.
@@ -97,7 +97,7 @@ def measure_fairness(bench: Bench) -> Iterator[Figure]:
             waits[side] = worker.call("work_timed_jobs")["waits"]
     for what, percent in (("p50", 50), ("p99", 99)):
         light = {side: _percentile(waits[side]["light"], percent) for side in waits}
-        yield Figure(
+        yield Result(
             database=bench.kind,
             what=f"light tenant's {what} wait behind {heavy} jobs",
             ours=f"{light['ours'] * 1000:,.0f} ms",

@@ -34,7 +34,7 @@ class Target:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Figure:
+class Result:
     """One row of the table.
 
     Attributes:
@@ -109,7 +109,7 @@ class Bench:
         store = {"ENGINE": "redis", "URL": self.redis}
         queues = {"default": store, "large": store, "ours": store | {"CELERY_QUEUE": "ours"}}
         return Agent(
-            "in_redis",
+            "redis_engine",
             {"default": self.databases.new("sqlite")},
             vtrr={"QUEUES": queues},
             celery={"broker_url": self.redis, "task_ignore_result": True},
@@ -138,7 +138,7 @@ def rate(per_second: float) -> str:
     return f"{per_second:,.0f}/s"
 
 
-def table(results: Sequence[Figure]) -> str:
+def table(results: Sequence[Result]) -> str:
     """Format the results as a table."""
     head = ("database", "measured", "vtrr-django", "compared with", "ratio", "", "target", "")
     rows = [head]

@@ -7,8 +7,8 @@ from itertools import chain
 from statistics import median
 from typing import Any
 
-from benchmarks.measuring import Bench, Figure, Target, rate
 from benchmarks.peers import OLD, why_no_vtrr_queue
+from benchmarks.results import Bench, Result, Target, rate
 
 PREFETCH = 10
 BULK = 10_000
@@ -17,7 +17,7 @@ MAX_BYTES = 450
 MAX_MILLISECONDS = 50
 
 
-def measure_lease(bench: Bench) -> Iterator[Figure]:
+def measure_lease(bench: Bench) -> Iterator[Result]:
     """Compare leasing and acknowledging with bare round trips from the same client."""
     with bench.in_redis() as agent:
         agent.call("prepare")
@@ -26,7 +26,7 @@ def measure_lease(bench: Bench) -> Iterator[Figure]:
             pairs: list[Sequence[float]] = []
             for _ in bench.rounds(12, most=10):
                 pairs += agent.call("compare_with_round_trips", batch=batch, blocks=10, size=300)
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what=f"lease and ack, {batch} per call",
                 ours=_rate(pairs, 0, 300),
@@ -37,7 +37,7 @@ def measure_lease(bench: Bench) -> Iterator[Figure]:
             )
 
 
-def measure_enqueue(bench: Bench) -> Iterator[Figure]:
+def measure_enqueue(bench: Bench) -> Iterator[Result]:
     """Compare enqueuing to a Celery queue with vtrr-queue."""
     if (reason := why_no_vtrr_queue()) is not None:
         print(f"Skipping {OLD}: {reason}")
@@ -49,7 +49,7 @@ def measure_enqueue(bench: Bench) -> Iterator[Figure]:
             pairs: list[Sequence[float]] = []
             for _ in bench.rounds(8, most=10):
                 pairs += agent.call("enqueue_singly", blocks=10, size=50, waiting=waiting)
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what=f"enqueue one job, {broker} broker",
                 ours=_rate(pairs, 0, 50),
@@ -62,7 +62,7 @@ def measure_enqueue(bench: Bench) -> Iterator[Figure]:
             pairs = []
             for _ in bench.rounds(10, most=8):
                 pairs += agent.call("enqueue_in_bulk", n=BULK, blocks=4, waiting=waiting)
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what=f"enqueue {BULK:,} jobs in one call, {broker} broker",
                 ours=_rate(pairs, 0, BULK),
@@ -73,7 +73,7 @@ def measure_enqueue(bench: Bench) -> Iterator[Figure]:
             )
 
 
-def measure_memory(bench: Bench) -> Iterator[Figure]:
+def measure_memory(bench: Bench) -> Iterator[Result]:
     """Measure the memory that a waiting job takes."""
     jobs, partitions = (20_000 if bench.quick else 100_000), 100
     with bench.in_redis() as agent:
@@ -85,7 +85,7 @@ def measure_memory(bench: Bench) -> Iterator[Figure]:
             theirs = f"{OLD} {taken:.0f} bytes"
         for bulk, how in ((min(1000, jobs // partitions), None), (1, "one by one")):
             taken = agent.call("bytes_per_job", bulk=bulk, payload_bytes=PAYLOAD_BYTES, **size)
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what=f"bytes per waiting job of {jobs:,}, {how or f'by {bulk:,}'}",
                 ours=f"{taken:.0f} bytes",
@@ -95,7 +95,7 @@ def measure_memory(bench: Bench) -> Iterator[Figure]:
             )
 
 
-def measure_backlog(bench: Bench) -> Iterator[Figure]:
+def measure_backlog(bench: Bench) -> Iterator[Result]:
     """Compare the lease time in a large queue and a small one."""
     jobs, partitions = (100_000, 10_000) if bench.quick else (1_000_000, 100_000)
     with bench.in_redis() as agent:
@@ -107,7 +107,7 @@ def measure_backlog(bench: Bench) -> Iterator[Figure]:
                 agent.call("compare_leases", rounds=50, n=n) for _ in bench.rounds(8, most=20)
             ]
             small, large = ([spent[name] for spent in rounds] for name in ("default", "large"))
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what=f"lease {n} of {jobs:,} ready in {partitions:,} tenants",
                 ours=_milliseconds(large),
@@ -117,7 +117,7 @@ def measure_backlog(bench: Bench) -> Iterator[Figure]:
             )
 
 
-def measure_blocking(bench: Bench) -> Iterator[Figure]:
+def measure_blocking(bench: Bench) -> Iterator[Result]:
     """Measure the longest Redis command during bulk operations.
 
     Redis reports wall time, which other processes can inflate, so the best of three runs is used.
@@ -132,7 +132,7 @@ def measure_blocking(bench: Bench) -> Iterator[Figure]:
         agent.call("prepare")
         for function, n, what in calls:
             took, name = min(agent.call(function, n=n) for _ in range(1 if bench.quick else 3))
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what="longest command of " + what.format(n),
                 ours=f"{took:.1f} ms",

@@ -7,13 +7,13 @@ from itertools import chain
 from statistics import median
 
 from benchmarks.agents import Agent
-from benchmarks.measuring import Bench, Figure, Target, rate
+from benchmarks.results import Bench, Result, Target, rate
 
 BATCHES = (1, 10, 100)
 OTHERS = 50
 
 
-def measure(bench: Bench) -> Iterator[Figure]:
+def measure(bench: Bench) -> Iterator[Result]:
     """Measure lease and ack per second, by batch size."""
     with bench.vtrr() as agent:
         agent.call("prepare")
@@ -22,7 +22,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
             jobs, seconds, statements = agent.call(
                 "cycle", batch=batch, seconds=1 if bench.quick else 4
             )
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what=f"lease and ack, {batch} per call",
                 ours=rate(jobs / seconds),
@@ -30,7 +30,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
             )
 
 
-def measure_backlog(bench: Bench) -> Iterator[Figure]:
+def measure_backlog(bench: Bench) -> Iterator[Result]:
     """Compare the lease time with one tenant's large backlog and with 100 ready jobs."""
     heavy = 20_000 if bench.quick else 100_000
     databases = {name: bench.databases.new(bench.kind) for name in ("default", "large")}
@@ -45,7 +45,7 @@ def measure_backlog(bench: Bench) -> Iterator[Figure]:
                 agent.call("compare_leases", rounds=20, n=n) for _ in bench.rounds(7, most=20)
             ]
             small, large = ([spent[name] for spent in rounds] for name in databases)
-            yield Figure(
+            yield Result(
                 database=bench.kind,
                 what=f"lease {n} of {heavy:,} ready, {OTHERS} others"
                 + (", half of them the heavy one's" if share > 1 else ""),

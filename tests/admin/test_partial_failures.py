@@ -22,6 +22,7 @@ from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.sql import engine as orm
 from vtrr_django.engines.sql.partitions import Partitions
+from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.exceptions import StoreUnavailable
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -46,7 +47,7 @@ def fail_at(monkeypatch, owner, name, call, *, script=""):
 @pytest.fixture
 def in_twos(queue, monkeypatch):
     """Use batches of two jobs. Return a function that makes an action's second batch fail."""
-    monkeypatch.setattr(orm, "_CANCEL_CHUNK", 2)
+    monkeypatch.setattr(orm, "_BATCH_SIZE", 2)
     monkeypatch.setattr(redis, "_CHUNK", 2)
 
     def fail_second_batch(verb):
@@ -124,8 +125,8 @@ def test_interrupted_reclaim(store, queue, root, monkeypatch):
     put(queue.engine, *["acme"] * 3)
     queue.lease(3, "crashed")
     store.lapse(queue.name, "crashed")
-    fail_at(monkeypatch, Partitions, "sweep", 1)
-    monkeypatch.setattr(redis, "_RETURNS", 2)
+    fail_at(monkeypatch, Reclaimer, "sweep", 1)
+    monkeypatch.setattr(redis, "_RECLAIMS_PER_SCRIPT", 2)
     fail_at(monkeypatch, Commands, "run", 2, script="reclaim")
 
     assert_interrupted(root.post(action_url(queue, "reclaim")), 2 if store.name == "redis" else 3)
