@@ -46,7 +46,7 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
-    _HOMES = {
+    _MODULES = {
         "Queue": "queues.queue",
         "RetryPolicy": "domain.retry",
         "get_queue": "queues.registry",
@@ -55,7 +55,7 @@ if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every 
     def __getattr__(name):
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module = import_module(f"{__name__}.{_HOMES.get(name, 'exceptions')}")
+        module = import_module(f"{__name__}.{_MODULES.get(name, 'exceptions')}")
         value = globals()[name] = getattr(module, name)
         return value
 

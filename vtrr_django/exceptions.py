@@ -25,7 +25,7 @@ class VTRRError(Exception):
 
 
 @contextmanager
-def so_far(done: Callable[[], int]) -> Iterator[None]:
+def count_progress(done: Callable[[], int]) -> Iterator[None]:
     """Add the result of ``done()`` to the ``done`` count of a VTRRError raised in the block."""
     try:
         yield

@@ -1,14 +1,14 @@
 """The periodic maintenance of a queue: its steps, their order and their intervals.
 
 ``vtrr_worker``, Celery workers, the HTTP server, Celery beat and ``vtrr_reclaim`` all use this
-module. Any one of them is enough, and it is safe for several to run at once.
+module. It is safe for several of them to maintain the same queue at once.
 """
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -29,7 +29,7 @@ STEPS: Final = {
 """The steps in order. Each is named after the ``Queue`` method that does the work."""
 
 OPTIONAL_STEPS: Final = {"measure"}
-"""Jobs run without these, so beat and ``vtrr_reclaim`` do the other steps even if they fail."""
+"""Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
 # Seconds. The RECLAIM_INTERVAL setting controls reclaiming.
 ARCHIVE_INTERVAL = 1.0
@@ -112,10 +112,10 @@ def log_reclaimed(logger: logging.Logger, count: int, extra: dict[str, str]) -> 
 class MaintenanceThread(BackgroundThread):
     """Runs steps when they are due, and runs ``final_steps`` once more when it stops."""
 
-    def __init__(self, tracker: LeaseTracker) -> None:
+    def __init__(self, tracker: LeaseTracker, final_steps: Sequence[str] = ()) -> None:
         super().__init__(f"vtrr-maintenance-{tracker.name}", tracker.hooks, tracker.worker_id)
-        self.steps: list[Step] = []
-        self.final_steps: list[Step] = []
+        self._queues: list[dict[str, Step]] = []
+        self._final_steps = final_steps
 
     def add_queue(self, tracker: LeaseTracker, reclaim: Callable[[], object]) -> dict[str, Step]:
         """Maintain a worker's queue, and return its steps."""
@@ -126,16 +126,20 @@ class MaintenanceThread(BackgroundThread):
             hooks=self.hooks,
             log_extra=tracker.log_extra,
         )
-        self.steps += steps.values()
+        self._queues.append(steps)
         return steps
 
+    def _steps(self, names: Iterable[str] = STEPS) -> list[Step]:
+        """Order by step, then by queue, so that slow history writes delay no queue's reclaim."""
+        return [steps[name] for name in names for steps in self._queues]
+
     def tick(self) -> float:
-        for step in self.steps:
+        for step in self._steps():
             if step.is_due and not self.stopping:
                 self.busy_since = time.monotonic()
                 step.try_run()
-        return min(step.due for step in self.steps)
+        return min(step.due for step in self._steps())
 
     def finalize(self) -> None:
-        for step in self.final_steps:
+        for step in self._steps(self._final_steps):
             step.try_run()

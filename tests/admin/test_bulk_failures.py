@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import pytest
 from django.contrib.auth.models import User
 from django.db import connections
+from django.db.models import QuerySet
 from django.test import override_settings
 
 from tests.admin.helpers import (
@@ -289,3 +290,12 @@ def test_simultaneous_confirmations_start_one_action(queue, root, in_new_tab, ac
 
     assert len(logged(content_type__model="failedjob")) == 1
     assert_done_once(queue, action, job_ids)
+
+
+def test_an_action_that_could_not_start_is_not_logged(alias, root, monkeypatch):
+    add_failed(alias, "one")
+    form = confirmation(root, "requeue")
+    monkeypatch.setattr(QuerySet, "bulk_create", Mock(side_effect=StoreUnavailable("full")))
+
+    assert root.post(RUN, form).status_code == 503
+    assert logged() == []

@@ -151,18 +151,25 @@ def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, cap
         for _ in range(600):
             runner.run_due()
             clock.now += 0.1
-        # One chore, with growing pauses: nobody waits for its timeout all the time.
-        assert set(queue.done) == {"reclaim"}
-        assert len(queue.done) < 20
-        [said] = caplog.records
-        assert said.levelno == logging.WARNING
-        assert said.queue == "fake"
-        assert said.exc_info is None
+        # The pauses grow, so requests rarely wait for the store's timeout.
+        assert len(queue.done) < 35
+        warnings = [(record.levelno, record.queue, record.exc_info) for record in caplog.records]
+        assert warnings == [(logging.WARNING, "fake", None)] * 4  # Once for each step.
         queue.away = False
         clock.now += 60
         runner.run_due()
-        assert [one.queue for one in caplog.records] == ["fake", "fake"]  # The recovery too.
-        assert {"archive", "reclaim", "measure"} <= set(queue.done)
+        assert [record.levelno for record in caplog.records[4:]] == [logging.INFO] * 4
+
+
+@pytest.mark.parametrize("broken", ["reclaim_and_dispatch", "archive", "measure", "prune"])
+def test_a_failing_step_does_not_block_the_others(clock, broken):
+    queue = Fake()
+    setattr(queue, broken, None)
+    runner = RequestMaintenance(queue)
+    for _ in range(200):
+        runner.run_due()
+        clock.now += 1
+    assert len({step for step in queue.done if queue.done.count(step) >= 3}) == 3
 
 
 def test_a_bug_does_not_fail_the_request(clock, caplog):

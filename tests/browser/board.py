@@ -111,7 +111,7 @@ class Board:
         """Click a button and return the message that it produces."""
         self.browser.click(selector)
         message = self.browser.wait_for("#message")
-        assert bool(self.browser.all("#told.bad")) == fails, message
+        assert bool(self.browser.all("#toast.bad")) == fails, message
         return message
 
     def rows(self, table):

@@ -103,7 +103,7 @@ def test_buttons_work_for_untrusted_names(board, browser, queue):
     for position, name in enumerate(HOSTILE, 1):
         assert name in board.act(f"#partitions tr:nth-child({position}) button")
         assert queue.partitions(name)[0].paused
-        browser.click("#hush")
+        browser.click("#dismiss")
     assert job_id in board.act("#failures button")
     assert queue.job(job_id)
     assert board.stray == []

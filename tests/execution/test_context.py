@@ -11,6 +11,7 @@ from tests.errors import invalid
 from tests.worker.fakes import FakeTask, MemorySource, burst
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import Retry
+from vtrr_django.execution.error_text import error_class
 from vtrr_django.worker import MaxRetriesExceeded, TaskContext
 
 
@@ -85,8 +86,9 @@ def test_the_last_retry_raises_the_reason():
 
 
 def test_the_last_retry_without_a_reason():
-    with pytest.raises(MaxRetriesExceeded, match="max_retries"):
+    with pytest.raises(MaxRetriesExceeded, match="max_retries") as caught:
         context_of(delivery_count=3).retry()
+    assert error_class(caught.value) == "vtrr_django.worker.context.MaxRetriesExceeded"
 
 
 def test_max_retries_of_the_call_counts_more():

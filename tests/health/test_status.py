@@ -1,16 +1,18 @@
 """Every display shows the state that ``health.status`` decides."""
 
 import io
+from unittest.mock import Mock
 
 import pytest
 from django.contrib import admin
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 from django.urls import include, path
 
 from tests import services
 from tests.admin.helpers import QUEUES, add_worker, get_page, queue_url
 from tests.contract.jobs import put
 from tests.health.conftest import findings
+from vtrr_django import StoreUnavailable
 
 urlpatterns = [path("admin/", admin.site.urls), path("api/", include("vtrr_django.api.urls"))]
 
@@ -55,3 +57,13 @@ def test_displays_agree(make_queue, admin_client, settings):
     assert_shown("blocked", "at_limit")
     queue.pause()
     assert_shown("paused", "at_limit")
+
+
+@pytest.mark.stores("sqlite")
+def test_vtrr_stats_reports_why_the_state_is_unavailable(make_queue, monkeypatch):
+    queue = make_queue()
+    put(queue.engine, "acme")
+    monkeypatch.setattr(queue.engine, "due", Mock(side_effect=StoreUnavailable("timed out")))
+
+    with pytest.raises(CommandError, match="timed out"):
+        call_command("vtrr_stats", queue=queue.name, stdout=io.StringIO())

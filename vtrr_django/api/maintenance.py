@@ -38,7 +38,8 @@ class RequestMaintenance:
             if time.monotonic() < self._paused_until:
                 return
             with lock_timeout(SHORT_TIMEOUT):
-                for step in self._steps.values():
+                # The longest overdue step goes first, so one that keeps failing blocks no other.
+                for step in sorted(self._steps.values(), key=lambda step: step.due):
                     if step.is_due and (pause := step.try_run()):
                         step.due = self._paused_until = time.monotonic() + pause
                         break

@@ -13,6 +13,12 @@ MAX_TRACEBACK = 50_000
 
 # PostgreSQL refuses NUL in text; no database encodes lone surrogates.
 _UNSTORABLE = re.compile("[\x00\ud800-\udfff]")
+# Stored failures and alerts refer to this exception by the module it was released in.
+_RELEASED_NAMES = {
+    "vtrr_django.execution.context.MaxRetriesExceeded": (
+        "vtrr_django.worker.context.MaxRetriesExceeded"
+    ),
+}
 _OWN_MODULES = "vtrr_django."
 
 
@@ -39,8 +45,8 @@ def error_class(exc: BaseException | None) -> str:
     """Return the dotted name of the exception's class, or "" if there is no exception."""
     if exc is None:
         return ""
-    kind = type(exc)
-    return storable(f"{kind.__module__}.{kind.__qualname__}", MAX_ERROR_CLASS)
+    name = f"{type(exc).__module__}.{type(exc).__qualname__}"
+    return storable(_RELEASED_NAMES.get(name, name), MAX_ERROR_CLASS)
 
 
 def reason(exc: BaseException | None) -> str:

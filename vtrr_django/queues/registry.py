@@ -70,15 +70,15 @@ def _query_each(
     results: dict[str, T | VTRRError] = dict(errors)
     unavailable: dict[Hashable, StoreUnavailable] = {}
     for engines in groups:
-        place, names = store_key(engines[0].config), [engine.name for engine in engines]
-        known = place.find_outage(unavailable)
+        key, names = store_key(engines[0].config), [engine.name for engine in engines]
+        known = key.find_outage(unavailable)
         if known is not None:
             results |= dict.fromkeys(names, known)
             continue
         try:
             results |= zip(names, query(engines), strict=True)
         except StoreUnavailable as error:
-            unavailable[place.outage_key(error)] = error
+            unavailable[key.outage_key(error)] = error
             results |= dict.fromkeys(names, error)
         except ConfigurationError as error:
             results |= dict.fromkeys(names, error)

@@ -13,7 +13,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payload import load_payload
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.exceptions import ValidationError, so_far
+from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.queues.base import BaseQueue
 from vtrr_django.tasks.validation import declared_shares
 
@@ -32,7 +32,7 @@ def requeue_failed(
     if shares is None:
         return engine.requeue(ids, limit=limit)
     requeued: list[str] = []
-    with so_far(lambda: len(requeued)):
+    with count_progress(lambda: len(requeued)):
         if ids is None:
             batches = _oldest(engine, limit, requeued)
         else:
@@ -50,7 +50,7 @@ def _requeue_tenant(queue: BaseQueue, partition_key: str, limit: int) -> list[st
     """
     ids = iter(queue.engine.failed_job_ids(partition_key))
     requeued: list[str] = []
-    with so_far(lambda: len(requeued)):
+    with count_progress(lambda: len(requeued)):
         while batch := list(islice(ids, min(_CHUNK, limit - len(requeued)))):
             requeued += requeue_failed(queue, batch, limit)
     return requeued

@@ -27,11 +27,13 @@ class Flusher(BackgroundThread):
         self._trackers = trackers
         self._on_done = on_done
         self._pause = FIRST_PAUSE
+        self.done = False
 
     def tick(self) -> float:
         for tracker in self._trackers:
             tracker.flush()
         if not any(tracker.has_pending for tracker in self._trackers):
+            self.done = True
             self.stop()
             self._on_done()
         due = time.monotonic() + self._pause

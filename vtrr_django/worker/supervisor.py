@@ -122,13 +122,11 @@ class Supervisor:
     def _maintenance_thread(
         self, trackers: Sequence[LeaseTracker], burst: bool
     ) -> MaintenanceThread:
-        thread = MaintenanceThread(trackers[0])
-        queues = [
-            thread.add_queue(tracker, partial(self._reclaim, tracker)) for tracker in trackers
-        ]
         # A burst may end before its first scheduled prune.
         final = ("archive", "measure", "prune") if burst else ("archive", "measure")
-        thread.final_steps = [steps[name] for name in final for steps in queues]
+        thread = MaintenanceThread(trackers[0], final)
+        for tracker in trackers:
+            thread.add_queue(tracker, partial(self._reclaim, tracker))
         return thread
 
     # Other threads call the next four methods.
@@ -277,7 +275,7 @@ class Supervisor:
             ]
         self._start(self._flushers)
         deadline = time.monotonic() + max(tracker.config.lease_seconds for tracker in self.trackers)
-        while not self.aborted and not all(flusher.stopping for flusher in self._flushers):
+        while not self.aborted and not all(flusher.done for flusher in self._flushers):
             remaining = deadline - time.monotonic()
             if remaining <= 0:
                 logger.error(
@@ -307,7 +305,8 @@ class Supervisor:
         for thread in self._background:
             thread.stop()
         timeout = JOIN_ABORTED_SECONDS if self.aborted else JOIN_SECONDS
-        join_all([*self._exited, *self._background, *self._flushers], timeout)
+        flushed = [flusher for flusher in self._flushers if flusher.done]
+        join_all([*self._exited, *self._background, *flushed], timeout)
 
 
 def _group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]:

@@ -338,3 +338,17 @@ def test_a_batch_lost_in_a_failover_fails_the_whole_enqueue(store, kind):
         engine.enqueue(KINDS[kind](), {})
     engine.reclaim()
     assert (store.live(engine.name), staged(engine)) == ({}, {})
+
+
+def test_an_enqueue_that_expires_between_batches_leaves_no_payloads(store, monkeypatch):
+    engine, encode = store.engine(), codec.encode_packed
+
+    def expire_and_encode(*args):
+        an_hour_passes(engine)
+        engine.reclaim()
+        return encode(*args)
+
+    monkeypatch.setattr(codec, "encode_packed", expire_and_encode)
+    with pytest.raises(StoreUnavailable):
+        engine.enqueue(KINDS["row"](), {})
+    assert content_of(engine).keys() <= {engine.commands.keys["state"]}

@@ -49,7 +49,13 @@ def start(run: BulkAction) -> BulkAction:
     # The log may be in another database, so it can't share the transaction. It is written
     # first, so that no action can run without an entry.
     Store(router.db_for_write(LogEntry)).transact(lambda cursor: audit_log.create(run))
-    saved = store.transact(insert)
+    try:
+        saved = store.transact(insert)
+    except OUTAGE_ERRORS:
+        # The commit may have succeeded. If this query fails too, the entries have to stay.
+        if not store.with_retries(rows.filter(log_entry=run.log_entry).exists):
+            audit_log.delete(run)
+        raise
     if saved.log_entry != run.log_entry:  # A simultaneous request saved it first.
         audit_log.delete(run)
     return saved

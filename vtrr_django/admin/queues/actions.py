@@ -22,7 +22,7 @@ from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.exceptions import ValidationError, VTRRError, so_far
+from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
 from vtrr_django.models import QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS, count_history
 from vtrr_django.queues.queue import Queue
@@ -195,7 +195,7 @@ class ActionView(BaseActionView):
     def _requeue_until_timeout(self) -> int:
         total = _count_failed(self.queue)  # Without this limit, jobs that fail again would loop.
         deadline, requeued = monotonic() + REQUEUE_SECONDS, 0
-        with so_far(lambda: requeued):
+        with count_progress(lambda: requeued):
             while requeued < total and monotonic() < deadline:
                 batch = self.queue.requeue(limit=min(REQUEUE_BATCH, total - requeued))
                 if not batch:

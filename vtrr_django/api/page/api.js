@@ -53,7 +53,7 @@ const api = {
 
 const notify = (text, bad = false) => {
   setText($("message"), text);
-  $("told").classList.toggle("bad", bad);
+  $("toast").classList.toggle("bad", bad);
 };
 
 const sentence = (text) => {

@@ -79,7 +79,7 @@ window.addEventListener("hashchange", () => {
 
 document.addEventListener("visibilitychange", () => poller.now());
 
-$("hush").addEventListener("click", () => notify(""));
+$("dismiss").addEventListener("click", () => notify(""));
 
 api.secret = withStorage((storage) => storage.getItem(STORAGE_KEY));
 if (api.secret !== null || site.open) route();

@@ -36,8 +36,9 @@ class CeleryMaintenanceThread(MaintenanceThread):
         self._unsent = 0
         self._resend_at = 0.0
         steps = self.add_queue(tracker, queue.reclaim_and_dispatch)
-        # Pool processes can be short-lived, and each new one should not send more triggers.
-        steps["reclaim"].due += steps["reclaim"].interval
+        # Pool processes can be short-lived, so these steps first wait for a full interval.
+        for name in ("reclaim", "archive", "measure"):
+            steps[name].due = time.monotonic() + steps[name].interval
         self.measure = steps["measure"]
 
     def resend_trigger(self) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from typing import Any
 
 from celery import Task as CeleryTask
@@ -13,12 +12,10 @@ from django.apps import apps
 from django.utils.module_loading import autodiscover_modules, import_string
 
 from vtrr_django.contrib.celery import reclaim
-from vtrr_django.contrib.celery.calls import UNQUEUED
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import on_every_app
 from vtrr_django.contrib.celery.request import TriggerRequest
-from vtrr_django.contrib.celery.runner import RUNNING
-from vtrr_django.contrib.celery.task import TriggerTask
+from vtrr_django.contrib.celery.task import TriggerTask, make_run_method
 from vtrr_django.exceptions import Discard, Retry, Snooze, UnknownQueueError, ValidationError
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS
@@ -111,23 +108,6 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
             )
         return
 
-    def run(self: Any, *args: Any, **kwargs: Any) -> object:
-        current = RUNNING.get()
-        job = UNQUEUED.get() if current is None else current.job
-        if job is None:
-            raise TypeError(
-                f"The Celery task {runnable.name} cannot be run directly. Enqueue a job instead."
-            )
-        if kwargs != job.kwargs or list(args) != job.args:  # a base class changed them
-            job = replace(job, args=list(args), kwargs=kwargs)
-        registered = queue.resolve(runnable.name) or runnable  # The module may have been reloaded.
-        return registered.run(self, job)
-
-    function = getattr(runnable, "function", None)
-    run.__name__ = getattr(function, "__name__", "handler")
-    run.__qualname__ = getattr(function, "__qualname__", run.__name__)
-    run.__module__ = getattr(function, "__module__", run.__module__)
-    run.__doc__ = getattr(function, "__doc__", None)
     # Options that were not specified come from the base class, except these two.
     names = runnable.options.given - {"base"} | {"acks_late", "reject_on_worker_lost"}
     options = {name: getattr(runnable.options, name) for name in names}
@@ -136,7 +116,7 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
         options.get("retry_kwargs") or getattr(base, "retry_kwargs", None) or {}
     )
     app.task(
-        run,
+        make_run_method(queue, runnable),
         name=runnable.name,
         base=base,
         throws=(*getattr(base, "throws", ()), Discard),  # Celery doesn't log these as errors.

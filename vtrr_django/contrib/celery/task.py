@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from celery import Task as CeleryTask
 from celery.exceptions import Ignore
 
 from vtrr_django.contrib.celery.broker import CALL, KIND, RETRIED
-from vtrr_django.contrib.celery.calls import convert, is_call
+from vtrr_django.contrib.celery.calls import UNQUEUED, convert, is_call
 from vtrr_django.contrib.celery.internals import reset_call_guard
 from vtrr_django.contrib.celery.request import TriggerRequest
 from vtrr_django.contrib.celery.retry import RetryMixin
@@ -17,6 +18,7 @@ from vtrr_django.contrib.celery.runner import RUNNING
 from vtrr_django.contrib.celery.trigger import run_trigger
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.task import Runnable
 
 
 class TriggerTask(RetryMixin):
@@ -91,3 +93,26 @@ def _custom_call(kind: type) -> Any:
         if not issubclass(base, TriggerTask) and "__call__" in vars(base):
             return vars(base)["__call__"]
     return None
+
+
+def make_run_method(queue: Queue, runnable: Runnable) -> Callable[..., object]:
+    """Return the Celery task's ``run()``, which calls the project's function."""
+
+    def run(self: Any, *args: Any, **kwargs: Any) -> object:
+        current = RUNNING.get()
+        job = UNQUEUED.get() if current is None else current.job
+        if job is None:
+            raise TypeError(
+                f"The Celery task {runnable.name} cannot be run directly. Enqueue a job instead."
+            )
+        if kwargs != job.kwargs or list(args) != job.args:  # a base class changed them
+            job = replace(job, args=list(args), kwargs=kwargs)
+        registered = queue.resolve(runnable.name) or runnable  # The module may have been reloaded.
+        return registered.run(self, job)
+
+    function = getattr(runnable, "function", None)
+    run.__name__ = getattr(function, "__name__", "handler")
+    run.__qualname__ = getattr(function, "__qualname__", run.__name__)
+    run.__module__ = getattr(function, "__module__", run.__module__)
+    run.__doc__ = getattr(function, "__doc__", None)
+    return run

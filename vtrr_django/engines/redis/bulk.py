@@ -98,10 +98,10 @@ class BulkEnqueuer:
             staged = self._commands.run_together(
                 hashes, "bulk_stage", name, number, b"R" + encoded.packed
             )
-            yield staged
             if not staged:
                 for key in ("task", "meta"):
                     self._commands.call("HDEL", keys[key], *encoded.ids)
+            yield staged
             tick += len(batch)
 
     def _abort(self, name: str) -> bool:

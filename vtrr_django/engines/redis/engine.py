@@ -34,7 +34,7 @@ from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.exceptions import StoreUnavailable, so_far
+from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100
 """The maximum number of jobs promoted, and of leases reclaimed, in one script."""
@@ -82,11 +82,11 @@ class RedisEngine(Engine):
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
         done: list[bool] = []
-        *first, last = list(batched(outcomes, _CHUNK)) or [[]]
-        for chunk in first:
-            done += self._run_lease_script(chunk, 0, "", 0.0)[0]
+        while len(outcomes) > _CHUNK:
+            done += self._run_lease_script(outcomes[:_CHUNK], 0, "", 0.0)[0]
+            outcomes = outcomes[_CHUNK:]
         accepted, jobs = self._run_lease_script(
-            last, min(n, _LEASES_PER_SCRIPT), worker_id, lease_seconds
+            outcomes, min(n, _LEASES_PER_SCRIPT), worker_id, lease_seconds
         )
         done += accepted
         while len(jobs) < n and len(jobs) % _LEASES_PER_SCRIPT == 0 and jobs:
@@ -137,7 +137,7 @@ class RedisEngine(Engine):
         self._enqueuer.bulk.recover()
         self._adopt()
         reclaimed: list[Reclaimed] = []
-        with so_far(lambda: len(reclaimed)):
+        with count_progress(lambda: len(reclaimed)):
             for start in range(0, limit, _RECLAIMS_PER_SCRIPT):
                 count = min(_RECLAIMS_PER_SCRIPT, limit - start)
                 promoted, reply = self.commands.run("reclaim", count)
@@ -195,7 +195,7 @@ class RedisEngine(Engine):
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
-        with so_far(lambda: len(removed)):
+        with count_progress(lambda: len(removed)):
             for chunk in batched(ids, _CHUNK):
                 removed |= set(map(codec.text, self.commands.run("cancel", *chunk)))
         return [job_id for job_id in ids if job_id in removed]
@@ -205,7 +205,7 @@ class RedisEngine(Engine):
         self._adopt()
         count = 0
         # Repeat, because jobs can move between scheduled and ready during a pass.
-        with so_far(lambda: count):
+        with count_progress(lambda: count):
             for _ in range(_PURGE_PASSES):
                 before = count
                 for removed in self._purge_scheduled(scope):
@@ -237,14 +237,14 @@ class RedisEngine(Engine):
         requeued: list[str] = []
         store = partial(self._enqueuer.requeue, shares=shares)
         requeue = partial(self._outbox.requeue, store=store)
-        with so_far(lambda: len(requeued)):
+        with count_progress(lambda: len(requeued)):
             for jobs in requeue_in_batches(requeue, ids, limit, _CHUNK):
                 requeued += [job.id for job in jobs]
         return requeued
 
     def discard(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
-        with so_far(lambda: len(removed)):
+        with count_progress(lambda: len(removed)):
             for chunk in batched(ids, _CHUNK):
                 removed |= set(self._outbox.discard(chunk))
         return [job_id for job_id in ids if job_id in removed]

@@ -37,7 +37,7 @@ from vtrr_django.engines.sql.models import JOB, QUEUE, SCHEDULED
 from vtrr_django.engines.sql.partitions import Partitions, current_period
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.store import Cursor, Store
-from vtrr_django.exceptions import VTRRError, so_far
+from vtrr_django.exceptions import VTRRError, count_progress
 
 _RECLAIMS_PER_LEASE = 200
 """The maximum number of jobs promoted, and of leases reclaimed, before each lease."""
@@ -172,7 +172,7 @@ class SQLEngine(Engine):
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         self._reclaimer.promote(limit)
         reclaimed = self._reclaim(limit)
-        with so_far(lambda: len(reclaimed)):
+        with count_progress(lambda: len(reclaimed)):
             self._reclaimer.sweep()
         return reclaimed
 
@@ -195,7 +195,7 @@ class SQLEngine(Engine):
         reclaimed = self.store.transact(partial(self._reclaimer.reclaim, limit=limit))
         if reclaimed:
             try:
-                with so_far(lambda: len(reclaimed)):
+                with count_progress(lambda: len(reclaimed)):
                     self._update_partitions({job.partition_key for job in reclaimed})
             finally:
                 self.on_reclaimed(reclaimed)
@@ -236,7 +236,7 @@ class SQLEngine(Engine):
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: dict[str, str] = {}
-        with so_far(lambda: len(removed)):
+        with count_progress(lambda: len(removed)):
             for chunk in batched(ids, _BATCH_SIZE):
                 removed |= self._remove(chunk, None)
             self._update_partitions(set(removed.values()))
@@ -244,7 +244,7 @@ class SQLEngine(Engine):
 
     def purge(self, partition_key: str | None = None) -> int:
         count, keys, rounds = 0, set(), 0
-        with so_far(lambda: count):
+        with count_progress(lambda: count):
             while rounds < _PURGE_ROUNDS:
                 removed = self._remove(None, partition_key)
                 count += len(removed)
@@ -276,7 +276,7 @@ class SQLEngine(Engine):
         shares: Mapping[str, float] = NO_SHARES,
     ) -> list[str]:
         jobs: list[NewJob] = []
-        with so_far(lambda: len(jobs)):
+        with count_progress(lambda: len(jobs)):
             for batch in requeue_in_batches(self._requeue, ids, limit, _BATCH_SIZE):
                 jobs += batch
             self._partitions.refresh({job.partition_key for job in jobs}, shares)
@@ -293,7 +293,7 @@ class SQLEngine(Engine):
 
     def discard(self, ids: Sequence[str]) -> list[str]:
         discarded: set[str] = set()
-        with so_far(lambda: len(discarded)):
+        with count_progress(lambda: len(discarded)):
             for chunk in batched(ids, _BATCH_SIZE):
                 discarded |= self.store.transact(partial(self._discard, ids=chunk))
         return [job_id for job_id in ids if job_id in discarded]

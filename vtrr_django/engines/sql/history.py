@@ -21,7 +21,7 @@ from vtrr_django.engines.sql.store import (
     placeholders,
     text_length,
 )
-from vtrr_django.exceptions import so_far
+from vtrr_django.exceptions import count_progress
 
 ENDED_COLUMNS = (
     "id, partition_key, task_name, payload, weight, precedence, delivery_count, timeouts, "
@@ -198,7 +198,7 @@ class History:
         completed = self._trim(
             CompletedJob, "completed_at", until, self.config.completed_retention, batch
         )
-        with so_far(lambda: completed):
+        with count_progress(lambda: completed):
             failed = self._trim(FailedJob, "failed_at", until, self.config.failed_retention, batch)
         return {"completed": completed, "failed": failed}
 
@@ -217,7 +217,7 @@ class History:
         skip = keep - self.store.with_retries(recent.count)
         newest_first = rows.filter(**{f"{column}__lte": until}).order_by(f"-{column}", "-seq")
         removed = 0
-        with so_far(lambda: removed):
+        with count_progress(lambda: removed):
             while seqs := self.store.with_retries(
                 lambda: list(newest_first.values_list("seq", flat=True)[skip : skip + batch])
             ):

@@ -31,7 +31,7 @@ from vtrr_django.engines.sql.models import (
     SCHEDULED,
 )
 from vtrr_django.engines.sql.store import Cursor, Read, Row, Store, placeholders
-from vtrr_django.exceptions import so_far
+from vtrr_django.exceptions import count_progress
 
 _REFRESH_BATCH = 100
 """The number of partitions refreshed in one transaction. It limits how long locks are held."""
@@ -175,7 +175,7 @@ class Partitions:
             return self._refresh_locked(cursor, [key], {})
 
         changes = self.store.transact(work)
-        with so_far(lambda: 1):
+        with count_progress(lambda: 1):
             self.refresh(self._recheck(changes))
 
     def before_lease(self, cursor: Cursor, freed: set[str], returned: set[str]) -> None:

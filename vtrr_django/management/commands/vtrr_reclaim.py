@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.base import CommandParser
 
 from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import so_far
+from vtrr_django.exceptions import count_progress
 from vtrr_django.maintenance import OPTIONAL_STEPS, STEPS
 from vtrr_django.management.commands._base import (
     PRUNE_PROGRESS,
@@ -55,7 +55,7 @@ class Command(QueueCommand):
 
 def _reclaim(queue: Queue) -> str:
     total = 0
-    with so_far(lambda: total):
+    with count_progress(lambda: total):
         while found := queue.reclaim_and_dispatch():
             total += found
     return f"Reclaimed {pluralize(total, 'expired lease')} in queue {queue.name}."

@@ -8,7 +8,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import so_far
+from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
@@ -77,7 +77,7 @@ class Command(QueueCommand):
 def _requeue_tenant(queue: Queue, key: str, limit: int | None) -> list[str]:
     # Use as few calls as possible, because a later call also sees jobs that have failed again.
     done: list[str] = []
-    with so_far(lambda: len(done)):
+    with count_progress(lambda: len(done)):
         while size := min(MAX_PER_REQUEUE, (limit or sys.maxsize) - len(done)):
             batch = queue.requeue(partition_key=key, limit=size)
             done += batch
@@ -90,7 +90,7 @@ def _requeue_all(queue: Queue, limit: int | None) -> list[str]:
     # Stop at the current count, so that jobs that fail again are not requeued forever.
     left = queue.stats()["failed"] if limit is None else limit
     done: list[str] = []
-    with so_far(lambda: len(done)):
+    with count_progress(lambda: len(done)):
         while left > len(done) and (more := queue.requeue(limit=min(BATCH, left - len(done)))):
             done += more
     return done

@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.base import CommandParser
 
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.exceptions import so_far
+from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
@@ -72,7 +72,7 @@ class Command(QueueCommand):
         }
         if changes:
             queue.set_partition(key, **changes)
-        with so_far(lambda: 1 if changes else 0):
+        with count_progress(lambda: 1 if changes else 0):
             self.stdout.write(_describe_tenant(queue, key))
 
 

@@ -15,7 +15,7 @@ from django.db import Error as DatabaseFailure
 
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.exceptions import VTRRError
+from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.management.commands._base import (
@@ -153,6 +153,8 @@ def _load_queue(probe: Probe, *, partitions: bool) -> _Result:
                 "paused": depth.paused,
             }
     result.state = queue_state(probe)
+    if probe.error:
+        result.error = result.error or StoreUnavailable(probe.error)
     if partitions and result.stats:
         try:
             result.partitions = probe.queue.partitions()
@@ -180,7 +182,7 @@ def _report(results: Sequence[_Result]) -> str:
 def _queue_row(result: _Result) -> list[object]:
     stats = result.stats
     state = result.state.replace("_", " ")
-    if result.error is not None and stats:
+    if stats and "failed" not in stats:
         state += ", history unavailable"
     return [
         result.name,

@@ -1,0 +1,21 @@
+"""The maintenance schedule that all processes share."""
+
+from unittest import mock
+
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.maintenance import MaintenanceThread
+
+
+def test_every_queue_is_reclaimed_before_history_is_written():
+    queues = mock.Mock(**{"a.config": QueueConfig(), "b.config": QueueConfig()})
+    trackers = [LeaseTracker(queue, "worker", NoHooks()) for queue in (queues.a, queues.b)]
+    thread = MaintenanceThread(trackers[0])
+    for tracker in trackers:
+        thread.add_queue(tracker, tracker.source.reclaim)
+
+    thread.tick()
+
+    calls = [name for name, _, _ in queues.mock_calls]
+    assert calls[:4] == ["a.reclaim", "b.reclaim", "a.archive", "b.archive"]
