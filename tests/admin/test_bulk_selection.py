@@ -149,7 +149,7 @@ def test_jobs_of_unconfigured_queues_are_skipped(alias, root):
 
     page = parse(choose(root, "requeue"))
 
-    warning = page.one(".vtrr-problem").text
+    warning = page.one(".vtrr-trouble").text
     assert "legacy" in warning
     assert (total(page), numbers(warning)) == (3, [2])
     assert messages(submit(root, page)) == [("success", 3), ("error", 2)]

@@ -66,7 +66,7 @@ def test_a_tenants_jobs_are_paginated(queue, root):
 def test_invalid_cursor_is_reported(queue, root):
     page = get_page(root, queue_url(queue, "jobs", "ready", after="nonsense"))
 
-    assert "after" in page.one(".vtrr-problem").text
+    assert "after" in page.one(".vtrr-trouble").text
     assert page.one(".vtrr-pages").urls == [queue_url(queue, "jobs", "ready")]
 
 

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 def warnings(client):
-    return get_page(client, QUEUES).texts(".vtrr-problem")
+    return get_page(client, QUEUES).texts(".vtrr-trouble")
 
 
 @pytest.fixture

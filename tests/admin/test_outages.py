@@ -46,7 +46,7 @@ __all__ = ["broken", "unmigrated"]
 
 
 def alerts(page):
-    return [one.text for one in page.select(".vtrr-problem", role="alert")]
+    return [one.text for one in page.select(".vtrr-trouble", role="alert")]
 
 
 def fail_method(monkeypatch, queue, method):

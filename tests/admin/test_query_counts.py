@@ -77,7 +77,7 @@ def test_every_page(queue, client, few_queries):
         with few_queries():
             response = client.get(url)
         assert response.status_code == 200, url
-        assert "vtrr-problem" not in response.text or url == QUEUES, url
+        assert "vtrr-trouble" not in response.text or url == QUEUES, url
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
@@ -95,7 +95,7 @@ def test_overview_with_many_queues(store, settings, client, few_queries):
 
     assert page.texts(".vtrr-queues th a") == names
     assert (len(page.select(".vtrr-is-paused")), len(page.select(".vtrr-is-bad"))) == (5, MANY - 5)
-    assert removed in page.one(".vtrr-problem").text
+    assert removed in page.one(".vtrr-trouble").text
 
 
 @pytest.mark.slow

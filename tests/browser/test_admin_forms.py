@@ -121,7 +121,7 @@ def test_bulk_action_continues_after_logging_in_again(boss, queue, started, new_
 
     for _ in range(2):
         boss.click("#vtrr-run-on")
-        assert "log in" in boss.wait_for("#vtrr-run-problem:not([hidden])").lower()
+        assert "log in" in boss.wait_for("#vtrr-run-trouble:not([hidden])").lower()
     assert (boss.path, len(waiting(queue))) == (started, BATCH)
 
     boss.driver.add_cookie(session)

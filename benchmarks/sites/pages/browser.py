@@ -88,6 +88,6 @@ class Visitor:
 
 def _html(response: Any, name: str) -> str:
     text: str = response.content.decode()
-    if response.status_code != 200 or 'vtrr-problem" role="alert">' in text:
+    if response.status_code != 200 or 'vtrr-trouble" role="alert">' in text:
         raise RuntimeError(f"{name}: {response.status_code}: {text[:2000]}")
     return text
