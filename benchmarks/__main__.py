@@ -32,7 +32,17 @@ from typing import NoReturn
 
 import django
 
-from benchmarks import celery_runner, databases, enqueue, lease, pages, peers, redis_engine, worker
+from benchmarks import (
+    celery_runner,
+    databases,
+    enqueue,
+    lease,
+    pages,
+    peers,
+    redis_engine,
+    tasks_backend,
+    worker,
+)
 from benchmarks.agents import AgentFailed
 from benchmarks.results import Bench, Result, table
 
@@ -44,6 +54,8 @@ MEASUREMENTS: dict[str, Measurement] = {
     "backlog": lease.measure_backlog,
     "work": worker.measure,
     "fairness": worker.measure_fairness,
+    "tasks": tasks_backend.measure,
+    "tasks-fairness": tasks_backend.measure_fairness,
     "pages": pages.measure,
     "redis-lease": redis_engine.measure_lease,
     "redis-enqueue": redis_engine.measure_enqueue,
@@ -54,7 +66,7 @@ MEASUREMENTS: dict[str, Measurement] = {
 }
 SQL_ONLY = {"enqueue", "lease", "backlog"}
 REDIS_ONLY = {name for name in MEASUREMENTS if name.startswith("redis-")} | {"celery"}
-NEED_PEER = {"work", "fairness"}
+NEED_PEER = {"work", "fairness", "tasks"}
 
 PROFILES = {
     "profile_enqueue": 500,

@@ -96,13 +96,13 @@ class Bench:
         """Return a process of the app on a fresh database."""
         return self.vtrr_on(self.databases.new(self.kind))
 
-    def vtrr_on(self, database: dict[str, Any]) -> Agent:
+    def vtrr_on(self, database: dict[str, Any], site: str = "vtrr") -> Agent:
         """Return a process of the app on this database, or on Redis."""
         vtrr = VTRR_SETTINGS
         if self.redis is not None:
             store = {"ENGINE": "redis", "URL": self.redis}
             vtrr = {"QUEUES": {"default": vtrr["QUEUES"]["default"] | store}}
-        return Agent("vtrr", {"default": database}, vtrr=vtrr)
+        return Agent(site, {"default": database}, vtrr=vtrr)
 
     def in_redis(self) -> Agent:
         """Return a process with queues in Redis, and vtrr-queue's if that is installed."""

@@ -25,16 +25,8 @@ def measure(bench: Bench) -> Iterator[Result]:
     """
     if bench.peer is None:
         return
-    with (
-        bench.vtrr() as ours,
-        bench.peer_on(bench.databases.new(bench.kind)) as peer,
-    ):
-        jobs = _warm_up(bench, ours, peer)
-        pairs = []
-        for number in bench.rounds(30, most=7):
-            first, second = (ours, peer) if number % 2 else (peer, ours)
-            spent = {side: side.call("end_to_end", n=jobs) for side in (first, second)}
-            pairs.append((spent[ours], spent[peer]))
+    with bench.vtrr() as ours:
+        jobs, pairs = run_pairs(bench, ours)
     yield Result(
         database=bench.kind,
         what=f"run {jobs:,} no-op jobs",
@@ -58,6 +50,18 @@ def measure(bench: Bench) -> Iterator[Result]:
         other=f"{PEER} {pairs[-1][1]['megabytes']:.1f} MB",
         ratios=[pairs[-1][0]["megabytes"] / (pairs[-1][1]["megabytes"] or 1)],
     )
+
+
+def run_pairs(bench: Bench, ours: Agent) -> tuple[int, list[Any]]:
+    """Run both sides in turn. Return the jobs per round, and our and the peer's times in each."""
+    with bench.peer_on(bench.databases.new(bench.kind)) as peer:
+        jobs = _warm_up(bench, ours, peer)
+        pairs = []
+        for number in bench.rounds(30, most=7):
+            first, second = (ours, peer) if number % 2 else (peer, ours)
+            spent = {side: side.call("end_to_end", n=jobs) for side in (first, second)}
+            pairs.append((spent[ours], spent[peer]))
+    return jobs, pairs
 
 
 def _warm_up(bench: Bench, ours: Agent, peer: Agent) -> int:

@@ -12,6 +12,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from vtrr_django.domain.current_tenant import current_tenant, tenant
     from vtrr_django.domain.retry import RetryPolicy
     from vtrr_django.exceptions import (
         ConfigurationError,
@@ -42,14 +43,18 @@ __all__ = [
     "VTRRError",
     "ValidationError",
     "__version__",
+    "current_tenant",
     "get_queue",
+    "tenant",
 ]
 
 if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
     _MODULES = {
         "Queue": "queues.queue",
         "RetryPolicy": "domain.retry",
+        "current_tenant": "domain.current_tenant",
         "get_queue": "queues.registry",
+        "tenant": "domain.current_tenant",
     }
 
     def __getattr__(name):

@@ -1,4 +1,4 @@
-"""Apply ``VTRR["REDACT"]`` to a job's arguments before they are displayed."""
+"""Apply ``VTRR["REDACT"]`` to a job's arguments and result before they are displayed."""
 
 from __future__ import annotations
 
@@ -23,21 +23,57 @@ def arguments_for_people(task_name: str, payload: str) -> str:
     redact = get_settings().redact
     if redact is None:
         try:
-            return _indented(json.loads(payload))
+            body = json.loads(payload)
         except ValueError:
             return payload
+        if isinstance(body, dict):
+            body.pop("metadata", None)
+        return _indented(body)
     try:
         body = json.loads(payload)
         args, kwargs = redact(task_name, body["args"], body["kwargs"])
         return _indented({"args": list(args), "kwargs": dict(kwargs)})
     except Exception as error:  # noqa: BLE001 - any failure must hide the arguments
-        # The message and traceback are omitted because they may quote the arguments.
-        logger.error(
-            "VTRR['REDACT'] raised %s for task %s. The job's arguments are hidden.",
-            type(error).__name__,
-            task_name,
-        )
-        return HIDDEN
+        return _hidden(error, task_name, "arguments are")
+
+
+def redact_result(task_name: str, result: Any) -> Any:
+    """Return a job's redacted return value.
+
+    ``REDACT`` receives a dict as ``kwargs``, a list as ``args``, and any other value as the only
+    item of ``args``. It may change ``result``.
+    """
+    redact = get_settings().redact
+    if redact is None:
+        return result
+    try:
+        if isinstance(result, dict):
+            result = dict(redact(task_name, [], result)[1])
+        elif isinstance(result, list):
+            result = list(redact(task_name, result, {})[0])
+        else:
+            [result] = redact(task_name, [result], {})[0]
+        json.dumps(result, allow_nan=False)
+    except Exception as error:  # noqa: BLE001 - any failure must hide the result
+        return _hidden(error, task_name, "result is")
+    return result
+
+
+def result_for_people(task_name: str, result_json: str) -> str:
+    """Return a job's redacted return value as indented JSON."""
+    result = redact_result(task_name, json.loads(result_json))
+    return HIDDEN if result is HIDDEN else _indented(result)
+
+
+def _hidden(error: Exception, task_name: str, subject: str) -> str:
+    # The message and traceback are omitted because they may quote the data.
+    logger.error(
+        "VTRR['REDACT'] raised %s for task %s. The job's %s hidden.",
+        type(error).__name__,
+        task_name,
+        subject,
+    )
+    return HIDDEN
 
 
 def _indented(body: Any) -> str:

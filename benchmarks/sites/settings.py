@@ -23,7 +23,10 @@ INSTALLED_APPS = ["django_tasks_db" if SITE == "tasks_db" else "vtrr_django"]
 VTRR = _config["vtrr"]
 MORE = _config["more"]
 globals().update({f"CELERY_{name.upper()}": value for name, value in _config["celery"].items()})
-TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
+if SITE == "tasks_db":
+    TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
+elif SITE == "fair_tasks":
+    TASKS = {"default": {"BACKEND": "vtrr_django.backend.FairBackend"}}
 
 if SITE == "pages":
     _CONTRIB = "django.contrib"

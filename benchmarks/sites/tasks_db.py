@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import Any
 
 import django
@@ -45,7 +46,7 @@ def _work() -> float:
     return time.perf_counter() - started
 
 
-def end_to_end(n: int) -> dict[str, float]:
+def end_to_end(n: int, work: Callable[[], float] = _work) -> dict[str, float]:
     """Enqueue no-op jobs one at a time, then run them."""
     common.empty_tables()
     started = time.perf_counter()
@@ -53,7 +54,7 @@ def end_to_end(n: int) -> dict[str, float]:
         no_op.enqueue()
     enqueued = time.perf_counter() - started
     common.gather_statistics()
-    return {"enqueue": enqueued, "work": _work(), "megabytes": common.megabytes()}
+    return {"enqueue": enqueued, "work": work(), "megabytes": common.megabytes()}
 
 
 def flood(n: int, seconds: float) -> None:

@@ -6,6 +6,7 @@ import itertools
 import logging
 import threading
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import Any
 from unittest.mock import ANY
 
@@ -69,7 +70,11 @@ def test_jobs_end_as_under_a_local_worker(api):
         task.enqueue(partition_key="acme")
     summary = queue.worker(**FAST).run_burst()
 
-    told = [(one["kind"], one.get("delay"), one.get("reason")) for one in api.outcomes]
+    # A slow batch is broken up, which can change the order. Job ids keep it.
+    outcomes = sorted(
+        (one for one in api.outcomes if one["kind"] != "release"), key=itemgetter("id")
+    )
+    told = [(one["kind"], one.get("delay"), one.get("reason")) for one in outcomes]
     assert told == [
         ("ack", None, None),
         ("snooze", 60, None),
@@ -79,7 +84,7 @@ def test_jobs_end_as_under_a_local_worker(api):
         ("fail", None, "ValueError: this queue retries nothing"),
         ("fail", None, ANY),
     ]
-    assert api.outcomes[-1]["error_class"].endswith("SoftTimeLimitExceeded")
+    assert outcomes[-1]["error_class"].endswith("SoftTimeLimitExceeded")
     assert (summary.succeeded, summary.snoozed, summary.retried, summary.failed) == (1, 1, 2, 3)
 
 

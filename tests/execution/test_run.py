@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.docs.pages import example
-from tests.worker.fakes import FakeTask, MemorySource, burst, logged
+from tests.worker.fakes import MemorySource, burst, logged
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Discard, Retry, Snooze, ValidationError
 from vtrr_django.worker import NoHooks, TaskContext, WorkerSummary
@@ -176,7 +176,7 @@ def test_an_unknown_task_is_put_back_and_said_once(caplog):
 
 def test_a_task_that_cannot_be_loaded_is_put_back(caplog):
     class Broken(MemorySource):
-        def resolve(self, task_name: str) -> FakeTask | None:
+        def resolve_job(self, job):
             raise ImportError("no module named shop")
 
     source = Broken()

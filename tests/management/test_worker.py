@@ -24,7 +24,7 @@ from tests.management.manage import call, manage, run
 from tests.management.output import error_of, line_with, numbers
 from tests.races.waiting import until
 from vtrr_django import get_queue
-from vtrr_django.models import Job
+from vtrr_django.models import Job, JobResult
 from vtrr_django.worker import Worker, WorkerSummary
 
 VTRR = {"QUEUES": {"default": {}, "mails": {}, "celery": {"CELERY_QUEUE": "c"}}}
@@ -280,8 +280,9 @@ def test_checks_can_be_skipped(shop, settings, workers):
 @pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
 def test_a_database_without_tables(store, make_queue, workers, command):
     make_queue()
-    with missing_table(Job, store.alias):
-        assert f"migrate --database={store.alias}" in error_of(command)
+    for model in (Job, JobResult):  # The second is missing after an upgrade.
+        with missing_table(model, store.alias):
+            assert f"migrate --database={store.alias}" in error_of(command)
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
+from vtrr_django.client.leases import RemoteLeases
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.worker import TaskContext, Worker, WorkerSummary
@@ -86,6 +87,8 @@ class Call(NamedTuple):
 
 
 class FakeTask:
+    store_result = atomic = False
+
     def __init__(
         self,
         function: Callable[..., object],
@@ -106,6 +109,12 @@ class FakeTask:
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         return self.function(context, *job.args, **job.kwargs)
+
+    def started(self, lease, context):
+        pass
+
+    def ended(self, lease, outcome):
+        pass
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
         return self._retry_delay(exc, job) if callable(self._retry_delay) else self._retry_delay
@@ -240,8 +249,10 @@ class MemorySource:
         self.measures.append(worker_id)
         return None
 
-    def resolve(self, task_name: str) -> FakeTask | None:
-        return self.tasks.get(task_name)
+    def resolve_job(self, job):
+        return self.tasks.get(job.task_name)
+
+    call_in_scope = RemoteLeases.call_in_scope  # Our own frame would appear in tracebacks.
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         self.started.append(job.id)

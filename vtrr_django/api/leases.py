@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from django.http import HttpResponse
@@ -16,9 +17,16 @@ from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import decode_token, encode_token
 from vtrr_django.domain.http_protocol import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.payload import dump_result
 from vtrr_django.domain.values import MAX_DELAY
-from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK, storable
+from vtrr_django.exceptions import StoreUnavailable, ValidationError
+from vtrr_django.execution.error_text import (
+    MAX_ERROR_CLASS,
+    MAX_REASON,
+    MAX_TRACEBACK,
+    describe_exception,
+    storable,
+)
 from vtrr_django.queues.queue import Queue
 
 Data = dict[str, Any]
@@ -136,8 +144,18 @@ def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outco
             traceback=storable(item.get("traceback", ""), MAX_TRACEBACK),
             runtime=item.get("runtime"),
         )
+        if "result" in item and outcome.kind is OutcomeKind.ACK:
+            outcome = _with_result(queue, outcome, item["result"]["value"])
         outcomes.append(outcome)
     return outcomes
+
+
+def _with_result(queue: Queue, outcome: Outcome, value: object) -> Outcome:
+    try:
+        return replace(outcome, result=dump_result(value, max_bytes=queue.config.max_result_bytes))
+    except ValidationError as error:
+        details: Data = describe_exception(error) | {"traceback": ""}
+        return replace(outcome, kind=OutcomeKind.FAIL, **details)
 
 
 def _track_lease(queue: Queue, client_token: str, worker_id: str) -> str | None:

@@ -1,4 +1,4 @@
-"""Read-only endpoints for queues, tenants and statistics. They never return job arguments."""
+"""Read-only endpoints for queues, jobs, tenants and statistics. They never return job arguments."""
 
 from __future__ import annotations
 
@@ -6,12 +6,18 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http_protocol import with_unix_times
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.redact import redact_result
 
+JOB_FIELDS: Final = (
+    *("id", "queue", "status", "partition_key", "delivery_count", "timeouts", "worker_id"),
+    *("enqueued_at", "started_at", "finished_at", "has_result", "error_class"),
+)
 MINUTE_FIELDS: Final = (
     *("at", "leases", "completed", "failed", "ready", "leased", "scheduled", "oldest_wait"),
     "waiting",
@@ -56,6 +62,19 @@ def stats(call: ApiCall) -> Any:
     if not call.may_see_payloads:
         data["recent_failures"] = [{**job, "reason": HIDDEN} for job in data["recent_failures"]]
     return with_unix_times(data) if get_settings().standalone else data
+
+
+def job(call: ApiCall) -> Any:
+    """Return the status of a job in any state, and its result."""
+    found = call.queue.find(call.data["id"])
+    if found is None:
+        raise ApiError(404, f"Job {call.data['id']} was not found in queue {call.queue.name}.")
+    data = {name: getattr(found, name) for name in JOB_FIELDS} | {"task": found.task_name}
+    if not call.may_see_payloads:
+        hidden = {"reason": found.reason and HIDDEN, "result": HIDDEN if found.has_result else None}
+        return data | hidden
+    result = redact_result(found.task_name, found.result) if found.has_result else None
+    return data | {"reason": found.reason, "result": result}
 
 
 def partitions(call: ApiCall) -> Any:

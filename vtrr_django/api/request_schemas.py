@@ -139,8 +139,16 @@ _EFFECTS = {
 }
 _KINDS = [kind.value for kind in limits.OutcomeKind]
 _KIND = choice(_KINDS, " ".join(f"{kind}: {_EFFECTS[kind]}" for kind in _KINDS))
+_VALUE = Object(["value"], value=Field({}, description="The return value, which can be null."))
+_RESULT = Field(
+    _VALUE.schema,
+    _VALUE.clean,
+    "For an ack, a result to store. If it breaks the rules for arguments or exceeds "
+    "MAX_RESULT_BYTES, the job fails instead. Default: no result.",
+)
 _OUTCOME = _component(
-    "Outcome", Object(["kind", "id", "token"], kind=_KIND, **_LEASE, delay=_DELAY, **_ERROR)
+    "Outcome",
+    Object(["kind", "id", "token"], kind=_KIND, **_LEASE, delay=_DELAY, **_ERROR, result=_RESULT),
 )
 
 ACK = Object(["token"], token=TOKEN, runtime=_RUNTIME)

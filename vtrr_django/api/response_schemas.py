@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, get_args
 
 from vtrr_django.api.request_schemas import TOKEN
 from vtrr_django.api.schema import (
@@ -16,6 +16,7 @@ from vtrr_django.api.schema import (
     nullable,
     ref,
 )
+from vtrr_django.domain.job_status import Status
 from vtrr_django.health import STATUSES
 from vtrr_django.health.status import QUEUE_STATES, TENANT_STATES
 from vtrr_django.queues.overview import MAX_HISTORY_COUNT
@@ -117,6 +118,23 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         enqueued_at=doc(_TIME, "When the job was enqueued."),
         lease_expires_at=doc(_TIME, "When the lease expires unless it is renewed."),
         ready_at=doc(nullable(_TIME), "When the job became ready, if known."),
+    ),
+    "JobStatus": _object(
+        id=JOB_ID,
+        queue=QUEUE_NAME,
+        task=doc(_TEXT, TASK["description"]),
+        status=doc({"enum": list(get_args(Status))}, "Ready and scheduled jobs are waiting."),
+        partition_key=PARTITION_KEY,
+        delivery_count=_RETRIES,
+        timeouts=doc(_COUNT, "How many of the job's leases have expired."),
+        worker_id=doc(nullable(_TEXT), "The worker of the current or last run, unless waiting."),
+        enqueued_at=doc(nullable(_TIME), "When the job was enqueued, if known."),
+        started_at=doc(nullable(_TIME), "When that run started."),
+        finished_at=doc(nullable(_TIME), "When the job completed or failed."),
+        has_result=doc(_BOOLEAN, "Whether a return value is stored and has not expired."),
+        result=doc({}, "The redacted return value, or null. Staff need see_payloads to see it."),
+        error_class=doc(_TEXT, "The class of the exception that failed the job, or empty."),
+        reason=doc(_TEXT, "Why the job failed, or empty. Staff need see_payloads to see it."),
     ),
     "Claimed": _claim_result(),
     "Finished": _claim_result(done=_DONE_EACH),

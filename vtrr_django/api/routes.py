@@ -88,6 +88,16 @@ ENDPOINTS: Final = (
         errors=_LEASE_LOST,
     ),
     Endpoint(
+        method="GET",
+        path="/{queue}/jobs/{id}",
+        name="job",
+        handler=queries.job,
+        permission=VIEW,
+        summary="Get a job's status and result.",
+        response="JobStatus",
+        errors={404: "The queue or the job does not exist."},
+    ),
+    Endpoint(
         method="POST",
         path="/{queue}/fail",
         name="fail",

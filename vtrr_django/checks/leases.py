@@ -10,8 +10,10 @@ from django.core.checks import CheckMessage, Error
 from django.utils.module_loading import autodiscover_modules, import_string
 
 from vtrr_django.checks.utils import configured_queues, queue_path
+from vtrr_django.conf import get_settings
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.queues.registry import get_queue
+from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Runnable
 
 SHORT_LEASE = 5.0
@@ -79,10 +81,18 @@ def check_time_limits(**kwargs: Any) -> list[CheckMessage]:
     return [
         _time_limit_error(name, config, task, soft, hard)
         for name, config in unrenewed
-        for task in get_queue(name).runnables.values()
+        for task in _tasks(name)
         for hard, soft in [_limits(config, task)]
         if soft is None or hard is None or not soft < hard < config.lease_seconds
     ]
+
+
+def _tasks(name: str) -> list[Runnable]:
+    queue = get_queue(name)
+    tasks = list(queue.runnables.values())
+    if get_settings().django_tasks and not tasks:  # These have the queue's limits.
+        tasks.append(Runnable(queue, "@task", TaskOptions()))
+    return tasks
 
 
 def _limits(config: QueueConfig, task: Runnable) -> tuple[float | None, float | None]:
@@ -91,7 +101,7 @@ def _limits(config: QueueConfig, task: Runnable) -> tuple[float | None, float | 
         return task.time_limit, task.soft_time_limit
     found: tuple[float | None, float | None] = import_string(
         "vtrr_django.contrib.celery.inspect.limits"
-    )(task.options)
+    )(task)
     return found
 
 
@@ -103,7 +113,7 @@ def _time_limit_error(
         f"time_limit < LEASE_SECONDS, but the values are {soft}, {hard}, {config.lease_seconds:g}.",
         hint=(
             f"HEARTBEAT is False for queue {name!r}, so leases are not renewed. Set both time "
-            "limits on the task, raise LEASE_SECONDS, or set HEARTBEAT to True."
+            "limits on the task or the queue, raise LEASE_SECONDS, or set HEARTBEAT to True."
         ),
         obj=queue_path(name, "HEARTBEAT"),
         id="vtrr.E009",

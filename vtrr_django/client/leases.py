@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from vtrr_django.client.serialization import batches, dump, dump_list
@@ -13,10 +13,11 @@ from vtrr_django.domain import http_protocol as limits
 from vtrr_django.domain.http_protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
-from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
 from vtrr_django.tasks.registry import TaskRegistry
+from vtrr_django.tasks.task import Runnable
 
 MIN_POLL_INTERVAL = 1.0
 
@@ -118,6 +119,17 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
     ) -> list[bool]:
         """Renew leases, and return for each whether it was still held."""
         return self._transport.run(self._renew(renewals, lease_seconds, retry=False))
+
+    def call_in_scope(
+        self, lease: object, call: Callable[[], Outcome | None], *, atomic: bool
+    ) -> Outcome | None:
+        """Run a job. Remote queues have no ``TENANT_SCOPE``."""
+        return call()
+
+    def _register(self, runnable: Runnable) -> None:
+        if runnable.atomic:
+            raise ValidationError("atomic", "A remote queue cannot run atomic tasks.")
+        super()._register(runnable)
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         """Do nothing. Remote queues don't send signals."""

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import is_dataclass
 from typing import Any
 
+from vtrr_django.domain.current_tenant import CURRENT, message_tenant
 from vtrr_django.domain.job_options import JOB_OPTIONS
 from vtrr_django.domain.messages import encode, message_name
 from vtrr_django.domain.values import child_path, describe
@@ -19,7 +20,8 @@ def message_item(message: object, options: Mapping[str, Any]) -> dict[str, Any]:
     for name in options:
         if name not in OPTIONS:
             raise TypeError(f"publish() got an unexpected keyword argument {name!r}")
-    return {"task": message_name(type(message)), "kwargs": encode(message, None), **options}
+    item = {"task": message_name(type(message)), "kwargs": encode(message, None), **options}
+    return _with_tenant(item)
 
 
 def message_items(messages: Iterable[object], options: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -40,8 +42,12 @@ def message_items(messages: Iterable[object], options: Mapping[str, Any]) -> lis
                 path, f"A message must be a dataclass instance, not {describe(message)}."
             )
         item = {"task": message_name(type(message)), "kwargs": encode(message, path)}
-        items.append({**item, **options, **own})
+        items.append(_with_tenant({**item, **options, **own}))
     return items
+
+
+def _with_tenant(item: dict[str, Any]) -> dict[str, Any]:
+    return item | {"partition_key": message_tenant(item.get("partition_key", CURRENT))}
 
 
 def _check_option_names(options: Mapping[str, Any], path: str) -> None:

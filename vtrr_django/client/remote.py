@@ -15,6 +15,7 @@ from vtrr_django.client.serialization import batches, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.current_tenant import CURRENT
 from vtrr_django.domain.http_protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.job_options import JobOptions
 from vtrr_django.domain.retry import RetryPolicy
@@ -129,7 +130,7 @@ class RemoteQueue(RemoteLeases):
         await self._transport.connections.aclose()
 
     def publish(
-        self, message: object, *, partition_key: Key = "", **options: Unpack[JobOptions]
+        self, message: object, *, partition_key: Key = CURRENT, **options: Unpack[JobOptions]
     ) -> str:
         """Enqueue a dataclass instance and return the job's id.
 

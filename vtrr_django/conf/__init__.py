@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from django.conf import settings
@@ -13,6 +13,7 @@ from django.core.signals import setting_changed
 from vtrr_django.conf import parsers
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.parsers import Parser
+from vtrr_django.conf.task_backends import declared_queues, fair_backends
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
@@ -35,6 +36,7 @@ class Settings:
     """The parsed ``settings.VTRR``. The settings reference describes each value.
 
     ``standalone`` is set by the ``vtrr`` command, whose queues are created on demand.
+    ``django_tasks`` is whether ``settings.TASKS`` uses ``FairBackend``.
     """
 
     queues: Mapping[str, QueueConfig]
@@ -44,7 +46,10 @@ class Settings:
     metrics_tenants: int
     long_polls: int | None
     tenant_names: TenantNames | None = None
+    tenant_scope: Callable[[str], Any] | None = None
+    request_tenant: Callable[[Any], Any] | None = None
     standalone: bool = False
+    django_tasks: bool = False
 
 
 def get_settings() -> Settings:
@@ -76,11 +81,21 @@ def get_config(name: str) -> QueueConfig:
 @functools.cache
 def _parsed() -> Settings:
     value = getattr(settings, "VTRR", {})
-    return value if isinstance(value, Settings) else parse(value)
+    if isinstance(value, Settings):
+        return value
+    return replace(parse(_with_task_queues(value)), django_tasks=bool(fair_backends()))
+
+
+def _with_task_queues(value: Any) -> Any:
+    """Unless ``VTRR`` lists its queues, create those that ``settings.TASKS`` names."""
+    if not isinstance(value, Mapping) or "QUEUES" in value:
+        return value
+    names = [name for params in fair_backends() for name in declared_queues(params) or ()]
+    return {**value, "QUEUES": {name: {} for name in (DEFAULT_QUEUE, *names)}}
 
 
 def _forget(*, setting: str, **kwargs: Any) -> None:
-    if setting == "VTRR":
+    if setting in ("VTRR", "TASKS"):
         _parsed.cache_clear()
 
 
@@ -90,6 +105,8 @@ setting_changed.connect(_forget, dispatch_uid="vtrr_django.conf")
 COMMON: Mapping[str, Parser] = {
     "ENQUEUE_ON_COMMIT": parsers.boolean,
     "MAX_PAYLOAD_BYTES": parsers.integer(100),
+    "MAX_RESULT_BYTES": parsers.integer(100),
+    "RESULT_TTL": parsers.seconds(1, optional=True),
 }
 """Keys that apply to all queues, and that a queue can override."""
 
@@ -112,6 +129,8 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "FAILED_RETENTION": parsers.integer(0, optional=True),
     "RETRY": parsers.retry,
     "RERUN_FINISHED_IDS": parsers.boolean,
+    "TIME_LIMIT": parsers.seconds(0.001, optional=True),
+    "SOFT_TIME_LIMIT": parsers.seconds(0.001, optional=True),
     "PREFETCH": parsers.integer(1),
     "HEALTH_MAX_READY": parsers.integer(0, optional=True),
     "HEALTH_MAX_WAIT": parsers.seconds(1, optional=True),
@@ -132,6 +151,8 @@ _TOP_KEYS: Mapping[str, Parser] = {
     "ALLOW_LOOPBACK": parsers.boolean,
     "REDACT": parsers.function,
     "TENANT_NAMES": parsers.mapping_or_callable,
+    "TENANT_SCOPE": parsers.function,
+    "REQUEST_TENANT": parsers.function,
     "METRICS_TENANTS": parsers.integer(0, MAX_METRICS_TENANTS),
     "LONG_POLLS": parsers.integer(0, _MAX_LONG_POLLS, optional=True),
 }
@@ -161,6 +182,8 @@ def parse(value: Any) -> Settings:
         metrics_tenants=top.get("METRICS_TENANTS", 0),
         long_polls=top.get("LONG_POLLS"),
         tenant_names=top.get("TENANT_NAMES"),
+        tenant_scope=top.get("TENANT_SCOPE"),
+        request_tenant=top.get("REQUEST_TENANT"),
     )
 
 
@@ -172,7 +195,7 @@ def queue_names(value: Any) -> list[Any]:
     """
     if not isinstance(value, Mapping):
         raise ConfigurationError(f"VTRR: Must be a dictionary, not {value!r}.")
-    return list(_queues(value))
+    return list(_queues(_with_task_queues(value)))
 
 
 def _queues(value: Mapping[Any, Any]) -> Mapping[Any, Any]:
@@ -204,6 +227,11 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
         errors.add(
             f"{path}['RESERVE']: Must be less than MAX_CONCURRENCY ({config.max_concurrency}), "
             f"not {config.reserve}."
+        )
+    soft, hard = config.soft_time_limit, config.time_limit
+    if soft is not None and hard is not None and soft >= hard:
+        errors.add(
+            f"{path}['SOFT_TIME_LIMIT']: Must be less than TIME_LIMIT ({hard:g}), not {soft:g}."
         )
     return config
 

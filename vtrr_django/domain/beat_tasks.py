@@ -1,4 +1,4 @@
-"""The names of the Celery maintenance tasks, shared by beat and the health checks."""
+"""The names of this package's Celery tasks, shared by Celery, beat and the health checks."""
 
 from __future__ import annotations
 
@@ -13,3 +13,8 @@ RECLAIM_TASK_PREFIX: Final = "vtrr_queue.reclaim."
 def reclaim_task(queue: str) -> str:
     """Return the name of the maintenance task for a queue that Celery runs."""
     return RECLAIM_TASK_PREFIX + queue
+
+
+def django_tasks_trigger(queue: str) -> str:
+    """Return the name of the Celery task that runs a queue which has only Django's tasks."""
+    return f"vtrr_queue.tasks.{queue}"

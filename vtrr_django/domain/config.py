@@ -41,6 +41,10 @@ class QueueConfig:
     enqueue_on_commit: bool = True
     rerun_finished_ids: bool = False
     max_payload_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
+    result_ttl: float | None = 86_400.0
+    max_result_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
+    time_limit: float | None = None
+    soft_time_limit: float | None = None
     prefetch: int = 10
     health_max_ready: int | None = None
     health_max_wait: float | None = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -78,4 +79,6 @@ def outcome_to_json(outcome: Outcome) -> dict[str, Any]:
         value = getattr(outcome, name)
         if value:
             data[name] = value
+    if outcome.result is not None:
+        data["result"] = {"value": json.loads(outcome.result)}
     return data

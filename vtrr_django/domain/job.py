@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from vtrr_django.domain.attempts import Attempt
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import DuplicateJobError
 
@@ -36,6 +37,8 @@ class NewJob(NamedTuple):
         msg_id: An idempotency key that is unique within the queue.
         given_id: Whether the caller chose ``id``, so that it must be checked for duplicates.
         delivery_count: The attempts that an imported job has already used.
+        activate_later: Lets a database engine store the job with a single statement, and leave
+            the update of its partition to the next lease.
     """
 
     id: str
@@ -50,6 +53,7 @@ class NewJob(NamedTuple):
     parent_id: str | None = None
     given_id: bool = False
     delivery_count: int = 0
+    activate_later: bool = False
 
 
 def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str) -> None:
@@ -66,7 +70,8 @@ class LeasedJob:
     """A job and the right to run it until ``lease_expires_at``.
 
     ``token`` is unique to this lease and is required to finish or renew it. ``ready_at`` is when
-    the job last became ready, or None if that is unknown.
+    the job last became ready, or None if that is unknown. Only jobs of Django's Tasks framework
+    have ``metadata``.
     """
 
     id: str
@@ -85,6 +90,8 @@ class LeasedJob:
     parent_id: str | None = None
     msg_id: str | None = None
     ready_at: datetime | None = None
+    metadata: dict[str, Any] | None = None
+    earlier_attempts: tuple[Attempt, ...] = ()
 
 
 LEASE_TIMEOUT = "vtrr_django.LeaseTimeout"
@@ -113,6 +120,8 @@ class Outcome:
         reason: A readable explanation of the failure or retry.
         error_class: The dotted name of the exception's class, if there was one.
         runtime: The seconds the job ran. If None, the store measures from the start of the lease.
+        result: For ACK, the return value to store as JSON text, if any.
+        log_attempt: For RETRY, whether to keep the worker's id and the error with the job.
     """
 
     kind: OutcomeKind
@@ -123,6 +132,8 @@ class Outcome:
     error_class: str = ""
     traceback: str = ""
     runtime: float | None = None
+    result: str | None = None
+    log_attempt: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -7,6 +7,7 @@ import warnings
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from vtrr_django.domain.current_tenant import CURRENT
 from vtrr_django.domain.values import simplify
 from vtrr_django.exceptions import ValidationError
 
@@ -86,7 +87,7 @@ class Parameters:
             for param in self._without_value(item.get("args", ()), item.get("kwargs") or {})
             # check() reports a required parameter as an error.
             if param.default is not param.empty
-            and item.get(param.name, shared.get(param.name)) is not None
+            and item.get(param.name, shared.get(param.name)) not in (None, CURRENT)
         }
         for name in sorted(names):
             warnings.warn(

@@ -23,6 +23,7 @@ MAX_DEPTH = 30
 MAX_INT_DIGITS = 4300
 """Python's default limit for reading a number back from text (sys.set_int_max_str_digits)."""
 
+_RESULT = "result"
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _STR_ONLY = frozenset({str})
 _MIN_ITEM_BYTES = 2  # A digit and a comma or bracket.
@@ -84,6 +85,21 @@ def dump_payload(
     size = len(text) if text.isascii() else len(text.encode())
     if size > max_bytes:
         _raise_too_large(path, max_bytes, size)
+    return text
+
+
+def add_metadata(payload: str, metadata: dict[str, Any]) -> str:
+    """Add a ``metadata`` key to the text from :func:`dump_payload`."""
+    return f'{payload[:-1]},"metadata":{_encode(metadata)}}}'
+
+
+def dump_result(value: object, *, max_bytes: int) -> str:
+    """Return a task's return value as JSON text, by the rules of :func:`dump_payload`."""
+    if value is None:
+        return "null"
+    text = _encode(_Inspector(max_bytes, _RESULT).visit(value, _RESULT, 1))
+    if (size := len(text.encode())) > max_bytes:
+        _raise_too_large(_RESULT, max_bytes, size)
     return text
 
 
@@ -278,6 +294,12 @@ def _raise_unsupported(value: object, path: str) -> NoReturn:
 
 def _raise_too_large(path: str, max_bytes: int, size: int | None = None) -> NoReturn:
     measured = "" if size is None else f" ({size:,} bytes of JSON)"
+    if path == _RESULT:
+        raise ValidationError(
+            path,
+            f"The return value{measured} exceeds MAX_RESULT_BYTES ({max_bytes:,} bytes). Store the "
+            "data elsewhere and return its key.",
+        )
     raise ValidationError(
         path or "payload",
         f"The arguments{measured} exceed MAX_PAYLOAD_BYTES ({max_bytes:,} bytes). Store the data "

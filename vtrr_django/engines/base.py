@@ -24,6 +24,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job_status import JobStatus, unfinished_status
 from vtrr_django.domain.states import State
 
 
@@ -128,7 +129,7 @@ class Engine(ABC):
 
     @abstractmethod
     def prune(self, batch: int = 1000) -> dict[str, int]:
-        """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
+        """Trim the history and expired results; return ``{"completed": n, "failed": m}``."""
 
     def pause(
         self, partition_key: str | None = None, *, shares: Mapping[str, float] = NO_SHARES
@@ -258,6 +259,14 @@ class Engine(ABC):
     @abstractmethod
     def job(self, job_id: str) -> JobInfo | None:
         """Return a ready, scheduled or leased job, or None."""
+
+    def find(self, job_id: str) -> JobStatus | None:
+        """Return the live job with this id, or else its latest finished run.
+
+        The default only finds live jobs. Override it to support results.
+        """
+        job = self.job(job_id)
+        return None if job is None else unfinished_status(job)
 
     @classmethod
     def each_job(cls, engines: Sequence[Engine], job_id: str) -> list[JobInfo | None]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Protocol
 
-from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, ValidationError, VTRRError
 
@@ -20,9 +20,17 @@ class Runnable(Protocol):
     soft_time_limit: float | None
     max_retries: int | None
     default_retry_delay: float
+    store_result: bool
+    atomic: bool
+
+    def started(self, lease: Any, context: TaskContext) -> None:
+        """Prepare an attempt. An exception counts as the job's."""
+
+    def ended(self, lease: Any, outcome: Outcome) -> None:
+        """React to an outcome. If the job raised an exception, that is still being handled."""
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
-        """Decode the payload and run the job in this thread. The result is ignored."""
+        """Decode the payload, run the job in this thread and return its return value."""
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
         """Return the number of seconds until the next retry, or None if the job should fail."""
@@ -91,7 +99,7 @@ class TaskContext:
         self._worker_id = worker_id
         self._request: TaskRequest | None = None
         self.given_up: BaseException | None = None
-        """The exception that :meth:`retry` raised because no retry is left."""
+        """An exception that fails the job without a retry, as when no retry is left."""
         self.pending_retry: Retry | None = None
         """The result of ``retry(throw=False)``."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import traceback
 from types import TracebackType
+from typing import Any
 
 MAX_REASON = 1_000
 MAX_ERROR_CLASS = 255
@@ -32,7 +33,7 @@ def storable(text: str, limit: int) -> str:
     return _UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", text)
 
 
-def describe_exception(exc: BaseException) -> dict[str, str]:
+def describe_exception(exc: BaseException) -> dict[str, Any]:
     """Return the fields of an ``Outcome`` that describe an exception."""
     return {
         "reason": reason(exc),

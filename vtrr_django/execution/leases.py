@@ -39,7 +39,9 @@ class Lease:
 
     Attributes:
         overdue: The job exceeded its hard time limit, so its result is discarded.
-        lost: The store refused to renew the lease.
+        lost: The store refused to renew or finish the lease.
+        committing: An atomic job is about to end its own lease.
+        saved: The store already has the outcome.
         dropped_as: The reason given to :meth:`LeaseTracker.drop`.
     """
 
@@ -51,6 +53,8 @@ class Lease:
     outcome: Outcome | None = None
     overdue: bool = False
     lost: bool = False
+    committing: bool = False
+    saved: bool = False
     dropped_as: str = ""
     save_attempts: int = 0
 
@@ -97,6 +101,7 @@ class LeaseTracker:
         """
         if self._pending:
             finished = [*finished, *islice(drain(self._pending), MAX_PENDING_PER_CALL)]
+        finished = [lease for lease in finished if not lease.saved]
         failed_suspects: list[Lease] = []
         try:
             if stale:
@@ -121,10 +126,34 @@ class LeaseTracker:
         results, jobs = self.source.finish_and_lease(outcomes, count, worker_id=self.worker_id)
         now = time.monotonic()
         leases = [Lease(job, self, now) for job in jobs]
+        self.settle(finished, outcomes, results, leases)
+        return leases
+
+    def save_now(self, lease: Lease, outcome: Outcome) -> None:
+        """Save an outcome ahead of its batch. If that fails, it is saved with the batch."""
+        if lease.saved:
+            return
+        lease.outcome = outcome
+        try:
+            self.hooks.after_job()  # The job may have left a transaction open.
+            self._save([lease])
+        except Exception as error:  # noqa: BLE001 - the caller's next call tries again
+            self.outage.failed(error)
+        else:
+            lease.saved = True
+
+    def settle(
+        self,
+        finished: Sequence[Lease],
+        outcomes: Sequence[Outcome],
+        results: Sequence[bool],
+        new: Sequence[Lease] = (),
+    ) -> None:
+        """Record the store's response to outcomes, and track new leases."""
         rejected = []
         with self._lock:
             self._held.difference_update(finished)
-            self._held.update(leases)
+            self._held.update(new)
             for lease, outcome, accepted in zip(finished, outcomes, results, strict=False):
                 if accepted:
                     self._counts[_COUNTED_AS[outcome.kind]] += 1
@@ -138,7 +167,7 @@ class LeaseTracker:
                     label(lease.job),
                     extra=lease.log_extra,
                 )
-        return leases
+            lease.lost = True
 
     def _save_suspects(self) -> list[Lease]:
         """Save each suspect in a separate call, and return those that failed again."""
@@ -221,7 +250,7 @@ class LeaseTracker:
     def mark_lost(self, lease: Lease) -> bool:
         """Record that a renewal was refused. Return False if the job has finished meanwhile."""
         with self._lock:
-            if lease.outcome is not None or lease not in self._held:
+            if lease.outcome is not None or lease.committing or lease not in self._held:
                 return False
             self._held.remove(lease)
             lease.lost = True

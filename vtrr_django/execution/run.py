@@ -6,8 +6,11 @@ import logging
 import threading
 import time
 from contextvars import copy_context
+from dataclasses import replace
 
+from vtrr_django.domain.current_tenant import set_job_tenant
 from vtrr_django.domain.job import UNKNOWN_TASK, Outcome, OutcomeKind
+from vtrr_django.domain.payload import dump_result
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import Discard, Retry, Snooze, SoftTimeLimitExceeded, ValidationError
 from vtrr_django.execution import error_text
@@ -56,6 +59,7 @@ class Runner:
     def _attempt(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
         job, tracker = lease.job, lease.tracker
         call_hook(tracker.hooks.before_job, tracker.worker_id, job)
+        set_job_tenant(job.partition_key)
         lease.started_at = started_at = time.monotonic()
         try:
             try:
@@ -64,18 +68,19 @@ class Runner:
                 logger.exception(
                     "A job_started receiver raised an exception.", extra=lease.log_extra
                 )
-            self.call(lease, runnable, context)
-            if context.pending_retry is not None:
-                raise context.pending_retry
-            if not lease.overdue:
-                lease.runtime = time.monotonic() - started_at
-                return Outcome(
-                    kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=lease.runtime
-                )
+            runnable.started(lease, context)
+            outcome = self.call(lease, runnable, context)
         except BaseException as exc:  # noqa: BLE001 - the exception decides the outcome
             lease.runtime = time.monotonic() - started_at
+            if lease.saved:
+                message = "Job %s raised an exception after its transaction had ended."
+                logger.exception(message, label(job), extra=lease.log_extra)
+                return _ended(lease, runnable, lease.outcome)
             if not lease.overdue:
-                return self.handle_exception(exc, lease, runnable, context)
+                return _ended(lease, runnable, self.handle_exception(exc, lease, runnable, context))
+        else:
+            if outcome is not None:
+                return _ended(lease, runnable, outcome)
         finally:
             call_hook(tracker.hooks.after_job, tracker.worker_id, job)
         logger.warning(
@@ -89,18 +94,36 @@ class Runner:
         """Return the state of one attempt."""
         return TaskContext(runnable, lease.job, lease.tracker.worker_id)
 
-    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> None:
-        """Call the task under its time limits."""
+    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
+        """Call the task in its scope. Return its outcome, or None after the hard time limit."""
+
+        def complete() -> Outcome | None:
+            value = self.call_with_limits(lease, runnable, context)
+            if context.pending_retry is not None:
+                raise context.pending_retry
+            if lease.overdue:
+                return None
+            job, result = lease.job, None
+            if runnable.store_result:
+                result = dump_result(value, max_bytes=lease.tracker.config.max_result_bytes)
+            lease.runtime = runtime = time.monotonic() - (lease.started_at or 0.0)
+            return Outcome(
+                kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=runtime, result=result
+            )
+
+        return lease.tracker.source.call_in_scope(lease, complete, atomic=runnable.atomic)
+
+    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+        """Call the task under its time limits, and return its return value."""
         if self._watchdog is not None and (runnable.soft_time_limit or runnable.time_limit):
-            self._watchdog.call(lease, runnable, context)
-        else:
-            runnable.run(context, lease.job)
+            return self._watchdog.call(lease, runnable, context)
+        return runnable.run(context, lease.job)
 
     def handle_exception(
         self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext
     ) -> Outcome | None:
         """Decide whether a job that raised an exception is retried, snoozed or failed."""
-        if is_fatal(exc):
+        if is_fatal(exc) and exc is not context.given_up:
             logger.error(
                 "Job %s raised %s, which is treated as a worker crash. It will be reclaimed when "
                 "its lease expires.",
@@ -129,7 +152,7 @@ class Runner:
         """Return the job's task, or None if this process cannot run it."""
         queue, task_name = lease.tracker.name, lease.job.task_name
         try:
-            runnable = lease.tracker.source.resolve(task_name)
+            runnable = lease.tracker.source.resolve_job(lease.job)
         except BaseException:  # noqa: BLE001 - importing a task can raise anything
             if self._should_log(queue, task_name):
                 logger.exception(
@@ -161,6 +184,19 @@ class Runner:
                 return False
             logged.add((queue, task_name))
             return True
+
+
+def _ended(lease: Lease, runnable: Runnable, outcome: Outcome | None) -> Outcome | None:
+    """Tell the task about its outcome, which nothing can change anymore."""
+    if outcome is None:
+        return None
+    try:
+        runnable.ended(lease, outcome)
+    except BaseException:  # noqa: BLE001 - a receiver may raise anything, even SystemExit
+        logger.exception("A task_finished receiver raised an exception.", extra=lease.log_extra)
+    if outcome.kind is OutcomeKind.RETRY and runnable.store_result:
+        return replace(outcome, log_attempt=True)
+    return outcome
 
 
 def is_fatal(exc: BaseException) -> bool:

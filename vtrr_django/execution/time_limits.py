@@ -72,14 +72,14 @@ class Guard:
         """The time of the next limit."""
         return min(self.soft_at, self.hard_at)
 
-    def call(self, runnable: Runnable, context: TaskContext) -> None:
+    def call(self, runnable: Runnable, context: TaskContext) -> object:
         """Run the job. ``SoftTimeLimitExceeded`` is never raised after this method ends."""
-        returned = False
+        returned, value = False, None
         failure: BaseException | None = None
         try:
             try:
                 self._open = True
-                runnable.run(context, context.job)
+                value = runnable.run(context, context.job)
                 returned = True
             except BaseException as exc:  # noqa: BLE001 - raised again below
                 failure = exc
@@ -94,6 +94,7 @@ class Guard:
                 raise failure
             finally:
                 del failure  # a frame that holds its own exception is a reference cycle
+        return value
 
     def _close(self) -> None:
         with self._lock:
@@ -145,7 +146,7 @@ class Watchdog(threading.Thread):
         self._stopping = False
         self.busy_since = math.inf  # This thread cannot block on a store.
 
-    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> None:
+    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         """Run a job in the calling thread, under its time limits.
 
         The lock is only taken while the guard cannot raise, because an interrupted
@@ -158,7 +159,7 @@ class Watchdog(threading.Thread):
                 self._wakes_at = guard.due
                 self._changed.notify()
         try:
-            guard.call(runnable, context)
+            return guard.call(runnable, context)
         finally:
             with self._changed:
                 self._guards.discard(guard)

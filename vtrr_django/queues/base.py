@@ -6,6 +6,7 @@ import logging
 import threading
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from typing import cast
 from weakref import WeakSet
 
 from django.apps import apps
@@ -15,6 +16,7 @@ from vtrr_django import conf
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import (
+    LeasedJob,
     Reclaimed,
 )
 from vtrr_django.engines.base import Engine
@@ -138,6 +140,12 @@ class BaseQueue(TaskRegistry):
             self._check_single_task(self._runnables)
             for runnable in list(self._runnables.values()):
                 dispatcher.attach(runnable)
+
+    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+        """Return what runs a job, or None. Django's tasks are imported instead of registered."""
+        if job.metadata is None:
+            return self.resolve(job.task_name)
+        return cast("Runnable", import_string("vtrr_django.backend.running.TaskRun")(self, job))
 
     def _register(self, runnable: Runnable) -> None:
         if not apps.ready:

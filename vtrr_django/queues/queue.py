@@ -12,6 +12,7 @@ from asgiref.sync import sync_to_async
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import batched
+from vtrr_django.domain.current_tenant import CURRENT, message_tenant
 from vtrr_django.domain.ids import new_job_id, new_job_ids
 from vtrr_django.domain.job import (
     JobInfo,
@@ -22,6 +23,7 @@ from vtrr_django.domain.job import (
     QueueStats,
     Renewal,
 )
+from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.messages import encode, message_name
 from vtrr_django.domain.states import State
 from vtrr_django.domain.values import Duration, Key, Timestamp
@@ -31,8 +33,9 @@ from vtrr_django.exceptions import (
     StoreUnavailable,
     ValidationError,
 )
+from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.worker_id import process_worker_id
-from vtrr_django.queues import events
+from vtrr_django.queues import events, scope
 from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.enqueue import lock_for_writing, store, store_once
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
@@ -69,7 +72,7 @@ class Queue(BaseQueue, FinishMixin):
         self,
         message: object,
         *,
-        partition_key: Key = "",
+        partition_key: Key = CURRENT,
         weight: int = 1,
         priority: int = 0,
         delay: Duration | None = None,
@@ -81,8 +84,8 @@ class Queue(BaseQueue, FinishMixin):
     ) -> str:
         """Enqueue a dataclass instance for its handler and return the job's id.
 
-        Messages without a ``partition_key`` share the tenant ``""``. See :meth:`Task.enqueue`
-        for the other arguments and the exceptions.
+        Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
+        See :meth:`Task.enqueue` for the other arguments and the exceptions.
         """
         item = {
             "kwargs": encode(message),
@@ -94,6 +97,7 @@ class Queue(BaseQueue, FinishMixin):
             "parent_id": parent_id,
             "id": id,
         }
+        partition_key = message_tenant(partition_key)
         partition_key = checks.check_partition_key(partition_key, "partition_key", required=False)
         name = message_name(type(message))
         job = new_job(
@@ -116,6 +120,8 @@ class Queue(BaseQueue, FinishMixin):
     ) -> list[str]:
         """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
         partition_key = checks.check_partition_key(partition_key, "partition_key", required=True)
+        if task.atomic:
+            scope.require_database(self)
         max_bytes = self.config.max_payload_bytes
         jobs = []
         for index, (item, fresh_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
@@ -263,6 +269,10 @@ class Queue(BaseQueue, FinishMixin):
         self.recorder.leased(jobs, worker_id, seconds)
         events.finished(self, outcomes, done, names, worker_id=worker_id)
         return done, jobs
+
+    def call_in_scope(self, lease: Lease, call: scope.Call, *, atomic: bool) -> Outcome | None:
+        """Run a job inside ``TENANT_SCOPE``, and in a transaction if needed. Workers call this."""
+        return scope.call_in_scope(self, lease, call, atomic=atomic)
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         """Send the ``job_started`` signal. Workers call this."""
@@ -542,6 +552,17 @@ class Queue(BaseQueue, FinishMixin):
     def job(self, job_id: Key) -> JobInfo | None:
         """Return the ready, scheduled or running job with this id, or None."""
         return self.engine.job(checks.check_lookup_id(job_id, "job_id"))
+
+    def find(self, job_id: Key) -> JobStatus | None:
+        """Return whether a job is waiting, running, completed or failed, with its result.
+
+        Return None if the job is unknown, was cancelled or discarded, or has been pruned.
+        """
+        return self.engine.find(checks.check_lookup_id(job_id, "job_id"))
+
+    async def afind(self, job_id: Key) -> JobStatus | None:
+        """Asynchronous version of :meth:`find`."""
+        return await sync_to_async(self.find)(job_id)
 
     def depth(self) -> QueueStats:
         """Count ready, scheduled and running jobs, and the tenants that are waiting.

@@ -1,6 +1,6 @@
 """Validate the options of ``@queue.task``.
 
-They have Celery's names and defaults, so that a task works under either runner.
+Most have Celery's names and defaults, so that a task works under either runner.
 """
 
 from __future__ import annotations
@@ -17,6 +17,9 @@ from vtrr_django.exceptions import ValidationError
 
 DEFAULT_MAX_RETRIES = 3
 DEFAULT_RETRY_DELAY = 180.0
+OWN_OPTIONS = ("store_result", "atomic")
+"""The options that Celery doesn't have."""
+
 _RETRY_KWARGS = ("max_retries", "countdown")
 _DURATIONS = ("retry_backoff", "retry_backoff_max", "soft_time_limit", "time_limit")
 
@@ -42,6 +45,8 @@ class TaskOptions:
         acks_late: Whether Celery acknowledges the trigger after it has run. The lease protects the
             job either way.
         reject_on_worker_lost: With ``acks_late``, whether a lost worker's trigger is redelivered.
+        store_result: Whether to keep the return value, which must then be JSON, for ``RESULT_TTL``.
+        atomic: Whether the job's writes and its completion are one transaction.
         given: The names of the explicit options. The others may come from ``base``.
     """
 
@@ -57,6 +62,8 @@ class TaskOptions:
     time_limit: float | None = None
     acks_late: bool = False
     reject_on_worker_lost: bool = False
+    store_result: bool = False
+    atomic: bool = False
     given: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
@@ -64,7 +71,7 @@ class TaskOptions:
             object.__setattr__(self, name, as_seconds(getattr(self, name)))
         self._check_limits()
         self._check_retries()
-        for name in ("retry_jitter", "acks_late", "reject_on_worker_lost"):
+        for name in ("retry_jitter", "acks_late", "reject_on_worker_lost", *OWN_OPTIONS):
             object.__setattr__(self, name, _boolean(getattr(self, name), name))
 
     def _check_limits(self) -> None:

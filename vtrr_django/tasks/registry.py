@@ -9,6 +9,7 @@ from typing import Any, overload
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import Key, describe
 from vtrr_django.exceptions import ValidationError
@@ -61,6 +62,10 @@ class TaskRegistry(ABC):
     def resolve(self, task_name: str) -> Runnable | None:
         """Return the task or handler of that name, or None."""
         return self._runnables.get(task_name)
+
+    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+        """Return what runs a job, or None. Workers call this."""
+        return self.resolve(job.task_name)
 
     @overload
     def task(self, function: Callable[..., Any], /) -> Task: ...

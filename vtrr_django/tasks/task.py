@@ -12,16 +12,18 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, get_type_hints
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.ids import new_job_id
-from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job_options import ITEM_KEYS, JOB_OPTIONS
 from vtrr_django.domain.messages import check_message, decode
 from vtrr_django.domain.parameters import Parameters, celery_hint
 from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import Duration, Key, Timestamp, child_path, describe
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import TaskContext
+from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.options import TaskOptions
 
 
@@ -56,21 +58,48 @@ class Owner(Protocol):
         """Asynchronous version of :meth:`put`."""
 
 
+class _QueueLimit:
+    """The queue's time limit, for a task that has none of its own."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, runnable: Runnable, owner: type) -> Any:
+        if runnable is None:
+            return self
+        try:
+            return getattr(runnable.owner.config, self._name)
+        except ConfigurationError:
+            return None  # A task can be called directly even if its queue is not configured.
+
+
 class Runnable:
     """Base class for tasks and handlers."""
+
+    time_limit: Any = _QueueLimit()
+    soft_time_limit: Any = _QueueLimit()
 
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue
         self.name = name
         self.options = options
-        self.time_limit = options.time_limit
-        self.soft_time_limit = options.soft_time_limit
+        if options.time_limit or options.soft_time_limit:
+            self.time_limit = options.time_limit
+            self.soft_time_limit = options.soft_time_limit
+        self.store_result = options.store_result
+        self.atomic = options.atomic
         self.max_retries = options.max_retries
         self.default_retry_delay = options.default_retry_delay
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Run one job. Workers call this."""
         raise NotImplementedError
+
+    def started(self, lease: Lease, context: TaskContext) -> None:
+        """Prepare an attempt. Workers call this."""
+
+    def ended(self, lease: Lease, outcome: Outcome) -> None:
+        """React to the outcome of an attempt. Workers call this."""
 
     def policy(self, exc: BaseException) -> RetryPolicy | None:
         """Return the retry policy for an exception, or None if it is not retried.
@@ -101,9 +130,9 @@ def _reports_mistakes(enqueue: _Method) -> _Method:
 
     @functools.wraps(enqueue)
     def wrapper(self: Task, *args: Any, **keywords: Any) -> str:
-        if "partition_key" not in keywords and (hint := self._parameters.celery_hint(keywords)):
-            raise TypeError(f"enqueue() requires partition_key, the job's tenant.{hint}")
         self._parameters.warn_shadowed([{**keywords, "args": args}])
+        if "partition_key" not in keywords:
+            keywords["partition_key"] = task_tenant(CURRENT, self._parameters.celery_hint(keywords))
         return enqueue(self, *args, **keywords)
 
     return cast("_Method", wrapper)
@@ -150,7 +179,7 @@ class Task(Runnable):
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Call the function with the job's arguments."""
-        return _reject_awaitable(self._call(context, *job.args, **job.kwargs), self.name)
+        return reject_awaitable(self._call(context, *job.args, **job.kwargs), self.name)
 
     def check_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
         """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
@@ -160,7 +189,7 @@ class Task(Runnable):
     def enqueue(
         self,
         *args: Any,
-        partition_key: Key,
+        partition_key: Key = CURRENT,
         weight: int = 1,
         priority: int = 0,
         delay: Duration | None = None,
@@ -177,6 +206,7 @@ class Task(Runnable):
         Args:
             args: The task's positional arguments.
             partition_key: The job's tenant: a string of 1 to 255 characters, an integer or a UUID.
+                Defaults to the current tenant.
             weight: The job's cost in fair scheduling, 1 to 1,000,000.
             priority: -100 to 100. Within a tenant, higher priorities run first.
             delay: How long to wait before the job is ready, in seconds or as a timedelta.
@@ -211,15 +241,15 @@ class Task(Runnable):
 
     def queue(
         self,
-        partition_key: Key,
-        tasks: Iterable[Mapping[str, Any]],
+        partition_key: Key = CURRENT,
+        tasks: Iterable[Mapping[str, Any]] | None = None,
         *,
         on_commit: bool | None = None,
     ) -> list[str]:
         """Enqueue many jobs for one tenant and return their ids in order.
 
         Args:
-            partition_key: The tenant: a string of 1 to 255 characters, an integer or a UUID.
+            partition_key: See :meth:`enqueue`.
             tasks: One dict per job, with any of the keys ``args``, ``kwargs``, ``weight``,
                 ``priority``, ``id``, ``msg_id``, ``parent_id``, ``delay`` and ``scheduled_at``.
             on_commit: See :meth:`enqueue`.
@@ -231,20 +261,22 @@ class Task(Runnable):
         """
         tasks = _checked_items(tasks)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
-        return self.owner.put(self, tasks, partition_key, path="tasks", on_commit=on_commit)
+        key = task_tenant(partition_key)
+        return self.owner.put(self, tasks, key, path="tasks", on_commit=on_commit)
 
     async def aenqueue(
-        self, *args: Any, partition_key: Key, on_commit: bool | None = None, **more: Any
+        self, *args: Any, partition_key: Key = CURRENT, on_commit: bool | None = None, **more: Any
     ) -> str:
         """Asynchronous version of :meth:`enqueue`."""
         item = _item(args, **more)
         self._parameters.warn_shadowed([item], partition_key=partition_key, on_commit=on_commit)
-        return (await self.owner.aput(self, [item], partition_key, on_commit=on_commit))[0]
+        key = await _atenant(partition_key)
+        return (await self.owner.aput(self, [item], key, on_commit=on_commit))[0]
 
     async def aqueue(
         self,
-        partition_key: Key,
-        tasks: Iterable[Mapping[str, Any]],
+        partition_key: Key = CURRENT,
+        tasks: Iterable[Mapping[str, Any]] | None = None,
         *,
         on_commit: bool | None = None,
     ) -> list[str]:
@@ -254,7 +286,8 @@ class Task(Runnable):
         else:  # a generator or a QuerySet may query the database
             tasks = await sync_to_async(_checked_items)(tasks)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
-        return await self.owner.aput(self, tasks, partition_key, path="tasks", on_commit=on_commit)
+        key = await _atenant(partition_key)
+        return await self.owner.aput(self, tasks, key, path="tasks", on_commit=on_commit)
 
 
 class Handler(Runnable):
@@ -282,11 +315,16 @@ class Handler(Runnable):
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Decode the job's message and call the function with it."""
-        return _reject_awaitable(self._call(decode(self.message_type, job.kwargs)), self.name)
+        return reject_awaitable(self._call(decode(self.message_type, job.kwargs)), self.name)
 
     def policy(self, exc: BaseException) -> RetryPolicy | None:
         """Return the handler's own policy, or the queue's."""
         return self._policy if self._policy is not None else super().policy(exc)
+
+
+async def _atenant(partition_key: Key) -> Key:
+    """Resolve the tenant in a thread, because ``REQUEST_TENANT`` may query the database."""
+    return await sync_to_async(task_tenant)(CURRENT) if partition_key is CURRENT else partition_key
 
 
 def _item(
@@ -326,7 +364,8 @@ def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
     return function
 
 
-def _reject_awaitable(result: object, name: str) -> object:
+def reject_awaitable(result: object, name: str) -> object:
+    """Return a task's return value, unless it would have to be awaited."""
     if inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()

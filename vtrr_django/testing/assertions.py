@@ -15,6 +15,7 @@ from vtrr_django.domain.payload import dump_payload, load_payload
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import MAX_PER_PAGE, Queue
+from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.task import Handler, Task
 from vtrr_django.tasks.validation import new_job
 from vtrr_django.testing.isolation import warn_unless_isolated
@@ -26,7 +27,7 @@ MAX_SHOWN = 20
 
 
 def assert_enqueued(
-    task: Task | Handler,
+    task: Any,
     /,
     *args: Any,
     partition_key: object = None,
@@ -39,7 +40,7 @@ def assert_enqueued(
     Pass the same arguments as to ``enqueue()``. Any that are omitted are not compared.
 
     Args:
-        task: A task or a handler.
+        task: A task, a handler, or a task of Django's Tasks framework.
         args: The task's positional arguments, or the handler's message.
         partition_key: The job's tenant.
         times: The exact number of matching jobs, which may be 0. Defaults to at least one.
@@ -50,6 +51,10 @@ def assert_enqueued(
         AssertionError: The jobs don't match. The message lists the waiting jobs.
         TypeError: The arguments don't fit the task, so no job could match.
     """
+    if hasattr(task, "module_path"):
+        task = _DjangoTask(task)
+        kwargs, more = task.split(kwargs or {}, more | {"partition_key": partition_key})
+        partition_key = more.pop("partition_key", None)
     queue = getattr(task, "owner", None)
     if not isinstance(queue, Queue):
         raise TypeError(
@@ -85,6 +90,35 @@ def assert_enqueued(
     )
 
 
+class _DjangoTask:
+    """Describes a task of Django's Tasks framework, with the options that ``using()`` changed."""
+
+    def __init__(self, task: Any) -> None:
+        self.owner = get_queue(task.queue_name)
+        self.name = task.module_path
+        self.signature = inspect.signature(
+            partial(task.func, None) if task.takes_context else task.func
+        )
+        defaults = {"partition_key": None, "priority": 0, "weight": 1, "msg_id": None}
+        self.options = {
+            name: value
+            for name, default in defaults.items()
+            if (value := getattr(task, name, default)) != default
+        }
+
+    def split(
+        self, kwargs: Mapping[str, Any], keywords: dict[str, Any]
+    ) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Separate the task's arguments from options. If a name is both, it is an argument."""
+        if keywords["partition_key"] is None:
+            del keywords["partition_key"]
+        own = {name: keywords.pop(name) for name in self.signature.parameters if name in keywords}
+        return {**kwargs, **own}, self.options | keywords
+
+
+_AnyTask = Task | Handler | _DjangoTask
+
+
 def _waiting(queue: Queue) -> Iterator[JobInfo]:
     for state in ("ready", "scheduled"):
         after = None
@@ -96,7 +130,7 @@ def _waiting(queue: Queue) -> Iterator[JobInfo]:
 
 
 def _matches(
-    job: JobInfo, task: Task | Handler, arguments: Mapping[str, Any], options: Mapping[str, Any]
+    job: JobInfo, task: _AnyTask, arguments: Mapping[str, Any], options: Mapping[str, Any]
 ) -> bool:
     if job.task_name != task.name or any(options[name] != _option(job, name) for name in options):
         return False
@@ -105,12 +139,16 @@ def _matches(
 
 
 def _by_name(
-    task: Task | Handler, args: Sequence[Any], kwargs: Mapping[str, Any], *, defaults: bool = False
+    task: _AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any], *, defaults: bool = False
 ) -> dict[str, Any]:
     """Return arguments by parameter name, so that it doesn't matter how they were passed."""
     if isinstance(task, Handler):
         return dict(kwargs)
-    bound = inspect.signature(partial(task.function, None)).bind_partial(*args, **kwargs)
+    if isinstance(task, _DjangoTask):
+        signature = task.signature
+    else:
+        signature = inspect.signature(partial(task.function, None))
+    bound = signature.bind_partial(*args, **kwargs)
     if defaults:
         bound.apply_defaults()
     named: dict[str, Any] = {}

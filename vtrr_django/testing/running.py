@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.hooks import NoHooks
@@ -21,7 +22,10 @@ if TYPE_CHECKING:
 
 
 def run_jobs(
-    queue: Queue | VTRRQueue | str, *, max_jobs: int = 1000, skip_delays: bool = False
+    queue: Queue | VTRRQueue | str = DEFAULT_QUEUE,
+    *,
+    max_jobs: int = 1000,
+    skip_delays: bool = False,
 ) -> WorkerSummary:
     """Run ready jobs in fair order until none are left, and return a summary.
 

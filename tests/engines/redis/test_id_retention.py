@@ -150,11 +150,12 @@ def test_names_are_remembered_until_the_history_has_them(store, kind, ten_minute
     new = job("a", id="j", given_id=True, msg_id="m")
     engine.enqueue([new], {})
     assert end(engine, take(engine)[0], kind)
-    assert kept(engine) == (2, 1)
+    names = 3 if kind is OutcomeKind.FAIL else 2  # find() has its own entry for a failed job.
+    assert kept(engine) == (names, 1)
     ten_minutes_pass()
     # It is still on its way.
     engine._outbox.expire_ids()
-    assert kept(engine) == (2, 1)
+    assert kept(engine) == (names, 1)
     engine.archive()
     assert kept(engine) == (0, 0)
     assert engine.enqueue([new, job("a", msg_id="m")], {}) == ["j", "j"]

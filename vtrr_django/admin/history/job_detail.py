@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Final
 
 from django.contrib import messages
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils import timezone
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
@@ -26,9 +27,9 @@ from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.exceptions import VTRRError
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.registry import get_queue
-from vtrr_django.redact import arguments_for_people
+from vtrr_django.redact import arguments_for_people, result_for_people
 
 MAX_TEXT_LENGTH: Final = 200_000
 
@@ -43,12 +44,30 @@ def find_job(model: HistoryModel, key: str) -> Any:
     return None
 
 
+def find_result(queue: str, job_id: str) -> JobResult | None:
+    """Return a job's stored result, unless it has expired."""
+    rows = JobResult.objects.using(history_database(queue)).filter(queue=queue, id=job_id)
+    config = get_settings().queues.get(queue)
+    if config is not None and config.result_ttl is not None:
+        rows = rows.filter(completed_at__gt=timezone.now() - timedelta(seconds=config.result_ttl))
+    return rows.first()
+
+
+def result_text(job: object) -> str:
+    """Return the redacted result of a completed job, or "" if there is none."""
+    if isinstance(job, CompletedJob):
+        stored = find_result(job.queue, job.id)
+        job = stored if stored and stored.completed_at == job.completed_at else None
+    return result_for_people(job.task_name, job.result) if isinstance(job, JobResult) else ""
+
+
 def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[str, Any]:
     """Return the template context."""
     see_payloads, texts = has_perm(request, SEE_PAYLOADS), []
     if see_payloads:
         if isinstance(job, FailedJob):
             texts = [(gettext("Reason"), job.reason), (gettext("Traceback"), job.traceback)]
+        texts.append((gettext("Result"), result_text(job)))
         texts.append((gettext("Arguments"), arguments_for_people(job.task_name, job.payload)))
     failed, configured = isinstance(job, FailedJob), job.queue in get_settings().queues
     title = gettext("Failed job {id}") if failed else gettext("Completed job {id}")

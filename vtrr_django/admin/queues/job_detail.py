@@ -10,7 +10,13 @@ from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.history.job_detail import find_job, option_fields, outcome_fields
+from vtrr_django.admin.history.job_detail import (
+    find_job,
+    find_result,
+    option_fields,
+    outcome_fields,
+    result_text,
+)
 from vtrr_django.admin.history.lineage import Lineage
 from vtrr_django.admin.history_queries import FinishedJob, HistoryModel
 from vtrr_django.admin.links import job_key, unquote_job_id
@@ -23,7 +29,7 @@ from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.redact import arguments_for_people
 
@@ -37,7 +43,8 @@ class JobDetailView(QueueView):
         name, job_id = self.queue.name, unquote_job_id(quoted_id)
         title = gettext("Job %(id)s") % {"id": markup.truncate_middle(job_id)}
         context: dict[str, Any] = {"title": title, "job_id": job_id}
-        job = now = None
+        job: Any = None
+        now = None
         try:
             job = self.queue.job(job_id)
         except OUTAGE_ERRORS as error:
@@ -49,6 +56,7 @@ class JobDetailView(QueueView):
             now = from_microseconds(store.now())
             for model in (FailedJob, CompletedJob):
                 job = job or store.with_retries(partial(find_job, model, job_key(name, job_id)))
+            job = job or store.with_retries(partial(find_result, name, job_id))
             lineage = Lineage(name, store.alias, self.links, self._relative_url)
             context |= lineage.context(job_id, job.parent_id if job else None, now)
         except OUTAGE_ERRORS as error:
@@ -68,6 +76,7 @@ class JobDetailView(QueueView):
         if context["see_payloads"]:
             arguments = arguments_for_people(job.task_name, job.payload)
             context["arguments"] = markup.truncate(arguments, MAX_TEXT_LENGTH)
+            context["result"] = markup.truncate(result_text(job), MAX_TEXT_LENGTH)
             context["reason"] = markup.truncate(getattr(job, "reason", ""), MAX_TEXT_LENGTH)
         if isinstance(job, JobInfo):
             state, fields = job.state.name.lower(), _unfinished_fields(job, now)
@@ -75,7 +84,8 @@ class JobDetailView(QueueView):
         else:
             state = "failed" if isinstance(job, FailedJob) else "completed"
             fields = outcome_fields(job, now)
-            context["history_url"] = self.links.finished_job(type(job), name, job.id)
+            if not isinstance(job, JobResult):  # A result can outlive its job's history row.
+                context["history_url"] = self.links.finished_job(type(job), name, job.id)
         return context | {
             "state": state,
             "badge": markup.state_badge(state),

@@ -10,10 +10,11 @@ from celery.signals import beat_init, worker_init
 from django.apps import apps
 from django.utils.module_loading import import_string
 
+from vtrr_django.conf import get_settings
 from vtrr_django.contrib.beat.enqueue import enqueue
 from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.internals import on_every_app
-from vtrr_django.contrib.celery.registration import register_polled_tasks
+from vtrr_django.contrib.celery.registration import register_django_tasks, register_polled_tasks
 from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
@@ -57,6 +58,8 @@ def register_on(app: Any) -> None:
             if queue.config.celery_queue is not None:
                 # Beat calls this task even if the queue's own task was never imported.
                 reclaim.register(app, queue, periodic=False)
+                if get_settings().django_tasks:
+                    register_django_tasks(app, queue)
 
 
 def run_enqueue(self: Any, *args: Any, **kwargs: Any) -> int:

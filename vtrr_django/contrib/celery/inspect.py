@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
-from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.task import Runnable
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -28,11 +28,11 @@ def app_info() -> AppInfo:
     )
 
 
-def limits(options: TaskOptions) -> tuple[float | None, float | None]:
+def limits(task: Runnable) -> tuple[float | None, float | None]:
     """Return a task's hard and soft time limits, ignoring the worker's command line."""
     app = current_app()
-    base = options.base or app.Task
+    base = task.options.base or app.Task
     return (
-        options.time_limit or base.time_limit or app.conf.task_time_limit or None,
-        options.soft_time_limit or base.soft_time_limit or app.conf.task_soft_time_limit or None,
+        task.time_limit or base.time_limit or app.conf.task_time_limit or None,
+        task.soft_time_limit or base.soft_time_limit or app.conf.task_soft_time_limit or None,
     )

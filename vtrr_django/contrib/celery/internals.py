@@ -10,6 +10,7 @@ from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any
 
+from billiard import common
 from celery import _state
 
 
@@ -52,3 +53,8 @@ def capture_pushes(channel: Any) -> list[tuple[str, str]]:
     recorder = SimpleNamespace(lpush=lambda key, message: pushes.append((key, message)))
     channel.conn_or_acquire = lambda client=None: nullcontext(recorder)
     return pushes
+
+
+def is_terminating() -> bool:
+    """Return whether a signal has made this pool process raise SystemExit."""
+    return bool(common._should_have_exited[0])

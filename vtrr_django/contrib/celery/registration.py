@@ -11,16 +11,19 @@ from celery.exceptions import CeleryError, Reject
 from django.apps import apps
 from django.utils.module_loading import autodiscover_modules, import_string
 
+from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import on_every_app
 from vtrr_django.contrib.celery.request import TriggerRequest
 from vtrr_django.contrib.celery.task import TriggerTask, make_run_method
+from vtrr_django.domain.beat_tasks import django_tasks_trigger
 from vtrr_django.exceptions import Discard, Retry, Snooze, UnknownQueueError, ValidationError
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.tasks.options import OWN_OPTIONS, TaskOptions
 from vtrr_django.tasks.task import Runnable, Task
 
 _NEVER_AUTORETRIED = (Snooze, Discard, Retry, Reject, ValidationError, *FATAL_EXCEPTIONS)
@@ -38,6 +41,7 @@ class CeleryDispatcher(TriggerSender):
         self._periodic = periodic
         self._wanted: Runnable | None = None
         self._runnable: Runnable | None = None  # Set only after registration has finished.
+        self._discovered = False
 
     def attach(self, runnable: Runnable) -> None:
         """Register the queue's only task on its app, or on all current and future apps."""
@@ -73,9 +77,12 @@ class CeleryDispatcher(TriggerSender):
     def task(self) -> Any:
         if self._runnable is None:
             self._queue.attach()
-        if self._runnable is None:
+        if self._runnable is None and not self._discovered:
             # A command may not have imported the task, but a trigger needs its name.
             autodiscover_modules("tasks")
+            self._discovered = get_settings().django_tasks
+        if self._runnable is None and get_settings().django_tasks:
+            return register_django_tasks(self.app, self._queue)
         if self._runnable is None:
             raise CeleryError(
                 f"No task is registered on queue {self._queue.name!r}. Define one with "
@@ -97,6 +104,15 @@ def register_polled_tasks(sender: Any, **kwargs: Any) -> None:
                     register(sender.app, queue, task)
 
 
+def register_django_tasks(app: Any, queue: Queue) -> Any:
+    """Register and return the one Celery task that runs all of a queue's Django tasks."""
+    name = django_tasks_trigger(queue.name)
+    if name not in app.tasks:
+        register(app, queue, Runnable(queue, name, TaskOptions()))
+        reclaim.register(app, queue, periodic=not apps.is_installed("django_celery_beat"))
+    return app.tasks[name]
+
+
 def register(app: Any, queue: Queue, runnable: Runnable) -> None:
     """Register a queue's task on an app, unless it is already registered."""
     registered = app.tasks.get(runnable.name) if app.finalized else None
@@ -109,8 +125,11 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
         return
 
     # Options that were not specified come from the base class, except these two.
-    names = runnable.options.given - {"base"} | {"acks_late", "reject_on_worker_lost"}
+    names = runnable.options.given - {"base", *OWN_OPTIONS} | {"acks_late", "reject_on_worker_lost"}
     options = {name: getattr(runnable.options, name) for name in names}
+    for name in ("time_limit", "soft_time_limit"):
+        if limit := getattr(runnable, name):  # It may come from the queue's settings.
+            options[name] = limit
     base = make_task_class(runnable.options.base or app.Task)
     options["retry_kwargs"] = RetryKwargs(
         options.get("retry_kwargs") or getattr(base, "retry_kwargs", None) or {}

@@ -21,6 +21,7 @@ def dump_job(job: LeasedJob) -> dict[str, Any]:
     meaning, and MessagePack limits the size of integers.
     """
     values = {field.name: getattr(job, field.name) for field in fields(job)}
+    del values["metadata"], values["earlier_attempts"]  # Earlier releases would reject these.
     body = {"args": values.pop("args"), "kwargs": values.pop("kwargs")}
     return {
         "payload": json.dumps(body, separators=(",", ":")),

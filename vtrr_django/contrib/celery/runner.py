@@ -11,7 +11,9 @@ from typing import Any, cast
 from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
+from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.pool import get_time_limits, is_green, is_prefork, soft_limit
+from vtrr_django.domain.beat_tasks import django_tasks_trigger
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.context import Runnable, TaskContext
@@ -73,8 +75,17 @@ class CeleryRunnable:
         self.time_limit, self.soft_time_limit = get_time_limits(task)
         self.max_retries: int | None = task.max_retries
         self.default_retry_delay: float = task.default_retry_delay
+        self.store_result, self.atomic = runnable.store_result, runnable.atomic
+
+    def started(self, lease: Lease, context: TaskContext) -> None:
+        self.runnable.started(lease, context)
+
+    def ended(self, lease: Lease, outcome: Outcome) -> None:
+        self.runnable.ended(lease, outcome)
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
+        if job.metadata is not None:  # Django's tasks have no Celery task of their own.
+            return self.runnable.run(context, job)
         return self.task.call_function(job)
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
@@ -97,6 +108,10 @@ class CeleryRunner(Runner):
         if runnable is None:
             return None
         task = TASK.get()
+        if lease.job.metadata is not None:
+            return CeleryRunnable(runnable, task)
+        if task.name == django_tasks_trigger(lease.tracker.name):
+            return None  # The job is postponed, and this process sends a trigger for its task.
         adapter = self._runnables.get(task)
         if adapter is None or adapter.runnable is not runnable:
             adapter = self._runnables[task] = CeleryRunnable(runnable, task)
@@ -110,7 +125,7 @@ class CeleryRunner(Runner):
         RUNNING.set(attempt)
         return attempt
 
-    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> None:
+    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
         """Call the task, then send the retry it requested, even if it caught the ``Retry``.
 
         ``self.retry()`` cannot send it, because it may be called in a broken transaction, in a
@@ -118,15 +133,12 @@ class CeleryRunner(Runner):
         """
         attempt = cast("Attempt", context)
         try:
-            self._call_with_limits(lease, runnable, attempt)
+            return super().call(lease, runnable, attempt)
         except BaseException as raised:
             retry = None if is_fatal(raised) else self._send_retry(attempt)
             if retry is None or attempt.retry_sent:
                 raise
             raise retry from (None if isinstance(raised, (CeleryRetry, Retry)) else raised)
-        retry = self._send_retry(attempt)
-        if retry is not None:
-            raise retry
 
     def _send_retry(self, attempt: Attempt) -> BaseException | None:
         if attempt.send_retry is not None and not attempt.lease.overdue:
@@ -137,22 +149,27 @@ class CeleryRunner(Runner):
             attempt.requested_retry = send()
         return attempt.requested_retry
 
-    def _call_with_limits(self, lease: Lease, runnable: Runnable, attempt: Attempt) -> None:
+    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+        value = self._call_in_pool(lease, runnable, context)
+        if (retry := cast("Attempt", context).requested_retry) is not None:
+            raise retry
+        return value
+
+    def _call_in_pool(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
-            runnable.run(attempt, lease.job)
-        elif is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
+            return runnable.run(context, lease.job)
+        if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
             soft_limit.open()
             try:
-                runnable.run(attempt, lease.job)
+                return runnable.run(context, lease.job)
             finally:
                 soft_limit.close()
-        elif is_green():
-            runnable.run(attempt, lease.job)
-        else:
-            with self._lock:
-                if self._watchdog.ident is None:
-                    self._watchdog.start()
-            self._watchdog.call(lease, runnable, attempt)
+        if is_green():
+            return runnable.run(context, lease.job)
+        with self._lock:
+            if self._watchdog.ident is None:
+                self._watchdog.start()
+        return self._watchdog.call(lease, runnable, context)
 
     def handle_exception(
         self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext
@@ -161,6 +178,8 @@ class CeleryRunner(Runner):
         attempt.raised = exc
         if attempt.reclaimed or attempt.retry_sent:
             return None  # This process no longer holds the lease.
+        if isinstance(exc, SystemExit) and is_terminating():
+            attempt.given_up = None  # The pool raised this, not the task.
         match exc:
             case Ignore():
                 return make_outcome(OutcomeKind.ACK, lease)

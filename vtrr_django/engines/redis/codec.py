@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from vtrr_django.domain.attempts import encode_error, read_attempts
 from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.job import (
     MAX_ID_LENGTH,
@@ -194,6 +195,7 @@ def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) 
 
 def encode_outcome(outcome: Outcome) -> tuple[str, ...]:
     """Return the arguments for ``finish()`` in ``finish.lua``."""
+    error = encode_error(outcome.error_class, outcome.traceback) if outcome.log_attempt else ""
     return (
         outcome.kind.value,
         outcome.job_id,
@@ -203,6 +205,7 @@ def encode_outcome(outcome: Outcome) -> tuple[str, ...]:
         outcome.reason,
         outcome.error_class,
         outcome.traceback,
+        outcome.result or error,
     )
 
 
@@ -227,8 +230,8 @@ def decode_leased(
     jobs: list[LeasedJob] = []
     failures: list[Outcome] = []
     expires_at = from_microseconds(expires)
-    for values in zip(*[iter(reply)] * 6, strict=True):
-        job_id, _, meta, timeouts, details, token = map(text, values)
+    for values in zip(*[iter(reply)] * 7, strict=True):
+        job_id, _, meta, timeouts, details, attempts, token = map(text, values)
         try:
             body = json.loads(values[1].decode())  # Given bytes, json would guess the encoding.
             name, args, kwargs = body["task_name"], body["args"], body["kwargs"]
@@ -261,6 +264,8 @@ def decode_leased(
                 parent_id=parent,
                 msg_id=msg_id,
                 ready_at=from_microseconds(ready_at) if ready_at else None,
+                metadata=body.get("metadata"),
+                earlier_attempts=read_attempts(attempts),
             )
         )
     return jobs, failures
@@ -322,6 +327,8 @@ def decode_entry(fields: Sequence[Any] | Mapping[Any, Any]) -> EndedJob:
         claimed_at=int(claimed),
         ended_at=int(ended),
         runtime=float(runtime),
+        attempts=entry.get("attempts") or None,
+        result=entry.get("result"),
     )
     kind = entry.get("kind")
     if kind == "timeout":

@@ -23,6 +23,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.redis import codec, inspect
@@ -30,6 +31,7 @@ from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.enqueue import Enqueuer
+from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.sql.history import History, requeue_in_batches
@@ -62,6 +64,7 @@ class RedisEngine(Engine):
         self._outbox = Outbox(self.commands, self._history, self.store)
         self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)
         self._browser = Browser(self.commands)
+        self._finder = Finder(self.commands, self._outbox, self.store, config.result_ttl)
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         return self._enqueuer.enqueue(jobs, shares)
@@ -297,6 +300,9 @@ class RedisEngine(Engine):
 
     def job(self, job_id: str) -> JobInfo | None:
         return self._browser.find(job_id)
+
+    def find(self, job_id: str) -> JobStatus | None:
+        return self._finder.find(job_id)
 
     def live_ids(self, ids: Sequence[str]) -> set[str]:
         return self._outbox.live_ids(ids)

@@ -39,15 +39,16 @@ def read_jobs(commands: Commands, state: State, found: Sequence[JobRef]) -> list
     task = "inflight_task" if state is State.LEASED else "task"
     replies = commands.read(*(("HMGET", keys[key], *ids) for key in (task, *_HASHES)))
     return [
-        _info(commands.queue, state, ref, task, records)
+        decode_job(commands.queue, state, ref, task, records)
         for ref, task, *records in zip(found, *replies, strict=True)
         if task is not None
     ]
 
 
-def _info(
+def decode_job(
     queue: str, state: State, found: JobRef, task: bytes, records: Sequence[bytes | None]
 ) -> JobInfo:
+    """Decode a job's task and its records from ``_HASHES``."""
     meta, details, timeouts, lease = map(as_text, records)
     task_name, payload = codec.split_task(as_text(task))
     key, weight, priority, created, joined = _read_meta(meta, found.partition_key)

@@ -24,6 +24,7 @@ KEYS: Final = {
     "settings": "hash",
     "details": "hash",
     "lease_info": "hash",
+    "attempts": "hash",
     "average": "hash",
     "state": "hash",
     "msg_id": "hash",
@@ -31,6 +32,7 @@ KEYS: Final = {
     "staged": "hash",
     "outbox_completed": "stream",
     "outbox_failed": "stream",
+    "outbox_results": "stream",
 }
 
 

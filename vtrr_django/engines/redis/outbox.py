@@ -38,13 +38,14 @@ _TABLES = (COMPLETED, FAILED)
 
 
 class Outbox:
-    """One queue's streams of completed and failed jobs."""
+    """One queue's streams of completed jobs, completed jobs with results, and failed jobs."""
 
     def __init__(self, commands: Commands, history: History, store: Store) -> None:
         self._commands = commands
         self._history = history
         self._store = store
-        self._streams = {kind: commands.keys[f"outbox_{kind}"] for kind in ("completed", "failed")}
+        kinds = ("completed", "results", "failed")
+        self._streams = {kind: commands.keys[f"outbox_{kind}"] for kind in kinds}
 
     def archive(self, limit: float = math.inf) -> int:
         """Move about ``limit`` jobs to the database, and return how many were moved.
@@ -54,7 +55,7 @@ class Outbox:
         if self._store.in_transaction:
             return 0
         moved = 0
-        more = any(self._commands.call("XLEN", key) for key in self._streams.values())
+        more = any(self._commands.read(*(("XLEN", key) for key in self._streams.values())))
         while more and moved < limit:
             copied = self._store.transact(self._copy)
             for kind, entry_ids in copied.items():
@@ -102,7 +103,7 @@ class Outbox:
         """
         if not jobs or (rerun and all(job.msg_id is None for job in jobs)):
             return [None] * len(jobs)
-        unarchived = self._unarchived(ended)
+        unarchived = self.unarchived(ended)
         queue = self._commands.queue
         # Read without a transaction, which would need SQLite's write lock.
         known = self._store.call(lambda cursor: find_existing(cursor, queue, jobs, rerun, _TABLES))
@@ -112,13 +113,13 @@ class Outbox:
 
     def kept(self, ended: Mapping[str, str]) -> set[str]:
         """Return the ids in ``ended`` that are in the outbox or the history."""
-        ids = {job.id for job in self._unarchived(ended)}
+        ids = {job.id for job in self.unarchived(ended)}
         for table in _TABLES:
             rows = self._store.call(partial(self._history.find, table=table, ids=sorted(ended)))
             ids.update(job_id for _, job_id in rows)
         return ids
 
-    def _unarchived(self, ended: Mapping[str, str]) -> list[EndedJob]:
+    def unarchived(self, ended: Mapping[str, str]) -> list[EndedJob]:
         """Return the jobs that are still in the outbox, reading only entries at the given times.
 
         Call this before querying the history, or a job that is being archived could be missed.
@@ -142,10 +143,17 @@ class Outbox:
                     ranges.append((key, f"({codec.text(entries[-1][0])}", timestamp))
         return [job for job in found if job.id in ended]
 
-    def _failed_entries(self) -> Iterator[tuple[Any, Any]]:
-        key, start = self._commands.keys["outbox_failed"], "-"
+    def scan_completed(self, job_id: str) -> list[EndedJob]:
+        """Search all completed jobs without a result for an id."""
+        jobs = (codec.decode_entry(fields) for _, fields in self._entries("completed"))
+        return [job for job in jobs if job.id == job_id]
+
+    def _entries(self, kind: str) -> Iterator[tuple[Any, Any]]:
+        key, start = self._streams[kind], "-"
         while entries := self._commands.call("XRANGE", key, start, "+", "COUNT", ARCHIVE_BATCH):
             yield from entries
+            if len(entries) < ARCHIVE_BATCH:
+                return  # On a busy queue, there would always be more.
             start = f"({codec.text(entries[-1][0])}"
 
     def requeue(
@@ -205,7 +213,7 @@ class Outbox:
         """Delete the outbox entries of these rows. Return the jobs that have not failed again."""
         seqs = {job.id: seq for seq, job in failed.items()}
         archived = []
-        for entry_id, fields in self._failed_entries() if failed else ():
+        for entry_id, fields in self._entries("failed") if failed else ():
             job = codec.decode_entry(fields)
             if job.id not in seqs:
                 continue

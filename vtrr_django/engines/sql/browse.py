@@ -12,7 +12,7 @@ from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import MAX_PRIORITY, MIN_PRIORITY, JobInfo, JobPage
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.models import JOB
+from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED
 from vtrr_django.engines.sql.store import MAX_UNION, Row, Store, placeholders
 
 
@@ -59,7 +59,7 @@ _LISTINGS = {
         "vtrr_job_lease",
         {"lease_expires_at": int, "seq": int},
         # Jobs that are not leased are in this index too.
-        " AND lease_expires_at IS NOT NULL",
+        f" AND lease_expires_at > {NOT_ACTIVATED}",
     ),
 }
 _PARTITION_READY = _Listing(State.READY, "vtrr_job_line", _BY_PRIORITY)
@@ -186,7 +186,8 @@ class Browser:
         return found
 
     def _info(self, job: _JobRow) -> JobInfo:
-        leased, expires = job.claimed_at, job.lease_expires_at
+        leased = job.claimed_at
+        expires = None if leased is None else job.lease_expires_at
         return JobInfo(
             id=job.id,
             queue=self.name,

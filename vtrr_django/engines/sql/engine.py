@@ -24,16 +24,18 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.sql import inspect
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.enqueue import Enqueuer
+from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
-from vtrr_django.engines.sql.models import JOB, QUEUE, SCHEDULED
+from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, QUEUE, SCHEDULED
 from vtrr_django.engines.sql.partitions import Partitions, current_period
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.store import Cursor, Store
@@ -41,6 +43,8 @@ from vtrr_django.exceptions import VTRRError, count_progress
 
 _RECLAIMS_PER_LEASE = 200
 """The maximum number of jobs promoted, and of leases reclaimed, before each lease."""
+
+_ACTIVATIONS_PER_LEASE = 500
 
 _EMPTY_ROUNDS = 20
 """How often a lease is retried after finding only empty partitions."""
@@ -114,6 +118,15 @@ class SQLEngine(Engine):
                 leased.jobs = self._retry_lease(leased, n, worker_id, lease_seconds)
         return finished.done, leased.jobs
 
+    def finish_in_transaction(self, outcome: Outcome) -> bool:
+        """Complete a job in the caller's transaction. Call :meth:`after_commit` once it commits."""
+        return self.store.in_cursor(lambda cursor: self._finisher.finish(cursor, [outcome])).done[0]
+
+    def after_commit(self, partition_key: str) -> None:
+        """Update the partition of a job from :meth:`finish_in_transaction`."""
+        with self._report_errors(done=True):
+            self._partitions.after_finish({partition_key})
+
     @contextlib.contextmanager
     def _report_errors(self, done: bool) -> Iterator[None]:
         """Report errors to ``on_left_undone`` instead of raising them, if work was committed.
@@ -148,7 +161,7 @@ class SQLEngine(Engine):
         return []
 
     def _prepare_lease(self) -> bool:
-        """Promote due jobs and reclaim expired leases. Return False if the queue is paused."""
+        """Make new, due and expired jobs available. Return False if the queue is paused."""
         self.store.lock_for_writing()
         clock, clock_params = self.store.dialect.clock, self.store.dialect.clock_params()
         rows = self.store.read(
@@ -158,6 +171,13 @@ class SQLEngine(Engine):
             [*clock_params, self.name, self.name, SCHEDULED, self.name],
         )
         now, paused, due, expires = rows[0]
+        if expires is not None and expires <= NOT_ACTIVATED:
+            self._reclaimer.activate_new(_ACTIVATIONS_PER_LEASE)
+            [(expires,)] = self.store.read(
+                f"SELECT MIN(lease_expires_at) FROM {JOB} "
+                "WHERE queue = %s AND lease_expires_at > %s",
+                [self.name, NOT_ACTIVATED],
+            )
         if due is not None and due <= now:
             self._reclaimer.promote(_RECLAIMS_PER_LEASE)
         if expires is not None and expires <= now:
@@ -345,6 +365,9 @@ class SQLEngine(Engine):
 
     def job(self, job_id: str) -> JobInfo | None:
         return self._browser.find(job_id)
+
+    def find(self, job_id: str) -> JobStatus | None:
+        return find_job(self.store, self.name, job_id, self.config.result_ttl)
 
     @classmethod
     def each_job(cls, engines: Sequence[Engine], job_id: str) -> list[JobInfo | None]:

@@ -1,6 +1,7 @@
 """Enqueue jobs with plain INSERTs in the caller's transaction, and detect duplicates.
 
 Partitions are activated after the commit, so that no worker waits for the caller's transaction.
+With ``activate_later``, the job is marked instead, and the next lease activates its partition.
 """
 
 from __future__ import annotations
@@ -17,7 +18,15 @@ from django.db import DatabaseError, IntegrityError
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob, check_same_job
 from vtrr_django.engines.sql.fields import to_microseconds
-from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, READY, SCHEDULED
+from vtrr_django.engines.sql.models import (
+    COMPLETED,
+    FAILED,
+    JOB,
+    NOT_ACTIVATED,
+    PARTITION,
+    READY,
+    SCHEDULED,
+)
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.store import Conflict, Cursor, Store, insert_batches, placeholders
 from vtrr_django.engines.sql.transactions import after_commit
@@ -94,6 +103,10 @@ class Enqueuer:
     def _insert_one(self, cursor: Cursor, job: NewJob, shares: Mapping[str, float]) -> bool:
         """Insert a single job. Return True if its partition is known to need no refresh."""
         values, params = self._values_sql(cursor, [job])
+        if job.activate_later and not (shares or job.delay or job.due_at):
+            marked = f"({_COLUMNS}, lease_expires_at) VALUES {values[:-1]}, {NOT_ACTIVATED})"
+            cursor.run(f"INSERT INTO {JOB} {marked}", params)
+            return True
         cursor.run(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {values}", params)
         if job.delay or job.due_at or self.store.in_transaction:
             return False

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_charge, new_average
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
@@ -71,6 +72,8 @@ class Finisher:
             job.runtime = _runtime(job, outcome)
             if outcome.kind is OutcomeKind.FAIL:
                 job.failure = Failure(outcome.reason, outcome.error_class, outcome.traceback)
+            else:
+                job.result = outcome.result
             accepted[index] = jobs.pop(job.id)
         if jobs:
             raise SwappedTokens
@@ -120,11 +123,15 @@ class Finisher:
             if outcome.kind is not OutcomeKind.RELEASE:
                 delay = round(outcome.delay * 1_000_000)
                 state, due = SCHEDULED if delay else READY, job.ended_at + len(accepted) + delay
+            retry, log = outcome.kind is OutcomeKind.RETRY, job.attempts
+            if retry and outcome.log_attempt:
+                error = encode_error(outcome.error_class, outcome.traceback)
+                log = append_attempt(log, job.claimed_at, job.claimed_by, error)
             if cursor.run(
-                f"UPDATE {JOB} SET state = %s, scheduled_at = %s, "
+                f"UPDATE {JOB} SET state = %s, scheduled_at = %s, attempts = %s, "
                 f"delivery_count = delivery_count + %s, {CLEAR_LEASE} "
                 "WHERE seq = %s AND token = %s AND state = %s",
-                [state, due, int(outcome.kind is OutcomeKind.RETRY), job.seq, job.token, LEASED],
+                [state, due, log, int(retry), job.seq, job.token, LEASED],
             ):
                 job.runtime = _runtime(job, outcome)
                 accepted[index] = jobs.pop(job.id)

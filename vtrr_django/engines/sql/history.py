@@ -1,4 +1,4 @@
-"""The tables of completed and failed jobs, which both engines use."""
+"""The tables of completed jobs, failed jobs and results, which both engines use."""
 
 from __future__ import annotations
 
@@ -12,7 +12,14 @@ from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.values import pluralize
-from vtrr_django.engines.sql.models import COMPLETED, FAILED, CompletedJob, FailedJob
+from vtrr_django.engines.sql.models import (
+    COMPLETED,
+    FAILED,
+    RESULT,
+    CompletedJob,
+    FailedJob,
+    JobResult,
+)
 from vtrr_django.engines.sql.store import (
     Cursor,
     Store,
@@ -25,12 +32,14 @@ from vtrr_django.exceptions import count_progress
 
 ENDED_COLUMNS = (
     "id, partition_key, task_name, payload, weight, precedence, delivery_count, timeouts, "
-    "msg_id, parent_id, claimed_by, created_at, scheduled_at, claimed_at, seq, token, charged"
+    "msg_id, parent_id, claimed_by, created_at, scheduled_at, claimed_at, seq, token, charged, "
+    "attempts"
 )
 _HISTORY_COLUMNS = (
     "id, queue, partition_key, task_name, payload, weight, priority, delivery_count, timeouts, "
     "msg_id, parent_id, worker_id, created_at, ready_at, claimed_at, runtime"
 )
+_RESULT_COLUMNS = f"{_HISTORY_COLUMNS}, completed_at, result, attempts"
 _NEW_JOB_COLUMNS = "id, task_name, payload, partition_key, weight, priority"
 
 _RECENT = 20
@@ -72,9 +81,11 @@ class EndedJob:
     seq: int = 0
     token: str = ""
     charged: float = 0.0
+    attempts: str | None = None
     ended_at: int = 0
     runtime: float = 0.0
     failure: Failure | None = None
+    result: str | None = None
 
 
 def timeout_failure(job: EndedJob) -> Failure:
@@ -122,19 +133,21 @@ class History:
     store: Store
 
     def record(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
-        """Insert failed jobs, and completed ones unless their retention is 0."""
+        """Insert failed jobs and results, and completed jobs unless their retention is 0."""
         if self.config.rerun_finished_ids:
             jobs = self._drop_earlier_runs(cursor, jobs)
         if self.config.completed_retention != 0:
             rows = [self._values(job) for job in jobs if job.failure is None]
             self._insert(cursor, COMPLETED, f"{_HISTORY_COLUMNS}, completed_at", rows)
+        if rows := [[*self._values(job), job.result, job.attempts] for job in jobs if job.result]:
+            self._insert(cursor, RESULT, _RESULT_COLUMNS, rows, overwrite=True)
         rows = [
-            [*self._values(job), failure.reason, failure.error_class[:255], failure.traceback]
+            [*self._values(job), fail.reason, fail.error_class[:255], fail.traceback, job.attempts]
             for job in jobs
-            if (failure := job.failure)
+            if (fail := job.failure)
         ]
         if rows:
-            columns = f"{_HISTORY_COLUMNS}, failed_at, reason, error_class, traceback"
+            columns = f"{_HISTORY_COLUMNS}, failed_at, reason, error_class, traceback, attempts"
             self._insert(cursor, FAILED, columns, rows)
 
     def _drop_earlier_runs(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> list[EndedJob]:
@@ -143,7 +156,8 @@ class History:
         Redis has separate outboxes for completed and failed jobs, so runs can arrive out of order.
         """
         latest = {job.id: job for job in jobs}
-        for table, column in ((COMPLETED, "completed_at"), (FAILED, "failed_at")):
+        for table in (COMPLETED, RESULT, FAILED):
+            column = "failed_at" if table == FAILED else "completed_at"
             is_later = f"SELECT seq FROM {table} WHERE seq = %s AND {column} > %s"
             for seq, job_id in self.find(cursor, table, list(latest)):
                 if cursor.rows(is_later, [seq, self.store.adapt_time(latest[job_id].ended_at)]):
@@ -161,14 +175,29 @@ class History:
             *(adapt(job.claimed_at), job.runtime, adapt(job.ended_at)),
         ]
 
-    def _insert(self, cursor: Cursor, table: str, columns: str, rows: list[list[Any]]) -> None:
+    def _insert(
+        self,
+        cursor: Cursor,
+        table: str,
+        columns: str,
+        rows: list[list[Any]],
+        *,
+        overwrite: bool = False,
+    ) -> None:
         # A row can already exist if two enqueues raced with the same id. The job must still finish,
-        # so the first row is kept.
+        # so the first row is kept. A result can outlive the history, and then its id can be reused.
+        dialect = cursor.dialect
+        start, end = dialect.insert_new, dialect.ignore_conflict
+        if overwrite:
+            start = "INSERT INTO"
+            end = dialect.on_conflict.format(key="queue, id") + ", ".join(
+                f"{name} = {dialect.incoming.format(column=name)}" for name in columns.split(", ")
+            )
         for packet in insert_batches(rows, text_length):
             cursor.run(
-                f"{cursor.dialect.insert_new} {table} ({columns}) VALUES "
+                f"{start} {table} ({columns}) VALUES "
                 + ", ".join([placeholders(rows[0])] * len(packet))
-                + cursor.dialect.ignore_conflict,
+                + end,
                 [value for row in packet for value in row],
             )
 
@@ -192,9 +221,13 @@ class History:
         return bool(cursor.rows(sql, [seq, self.store.adapt_time(job.ended_at)]))
 
     def prune(self, batch: int) -> dict[str, int]:
-        """Trim both tables to their retention settings, ``batch`` rows at a time."""
+        """Trim the tables to their retention settings, ``batch`` rows at a time."""
         self.store.lock_for_writing()
-        until = field_time(self.store.now() - MIN_RETENTION_SECONDS * 1_000_000)
+        now = self.store.now()
+        if self.config.result_ttl is not None:
+            expired = field_time(now - round(self.config.result_ttl * 1_000_000))
+            self._trim(JobResult, "completed_at", expired, 0, batch)
+        until = field_time(now - MIN_RETENTION_SECONDS * 1_000_000)
         completed = self._trim(
             CompletedJob, "completed_at", until, self.config.completed_retention, batch
         )
@@ -204,7 +237,7 @@ class History:
 
     def _trim(
         self,
-        model: type[CompletedJob | FailedJob],
+        model: type[CompletedJob | FailedJob | JobResult],
         column: str,
         until: datetime,
         keep: int | None,
@@ -286,5 +319,5 @@ class History:
         columns = ("id", "task_name", "partition_key", "worker_id", "delivery_count", ended, extra)
         return list(self._rows(model).order_by(f"-{ended}", "-seq").values(*columns)[:_RECENT])
 
-    def _rows(self, model: type[CompletedJob | FailedJob]) -> Any:
+    def _rows(self, model: type[CompletedJob | FailedJob | JobResult]) -> Any:
         return model._default_manager.using(self.store.alias).filter(queue=self.name)

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Any
 
+from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_lease, initial_charge
@@ -35,7 +36,7 @@ from vtrr_django.engines.sql.store import MAX_UNION, Conflict, Cursor, Row, plac
 
 _COLUMNS = (
     "partition_key, seq, id, precedence, weight, task_name, payload, delivery_count, timeouts, "
-    "created_at, msg_id, parent_id, scheduled_at"
+    "created_at, msg_id, parent_id, scheduled_at, attempts"
 )
 _KEY, _SEQ, _ID, _PRECEDENCE, _WEIGHT, _TASK = range(6)
 _SCHEDULED = 12
@@ -236,6 +237,8 @@ class Leaser:
             msg_id=row[10],
             parent_id=row[11],
             ready_at=from_microseconds(row[_SCHEDULED]),
+            metadata=payload.get("metadata"),
+            earlier_attempts=read_attempts(row[13]),
         )
 
     def _save_partitions(

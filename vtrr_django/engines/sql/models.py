@@ -115,6 +115,8 @@ class Job(JobFields):
 
     ``scheduled_at`` is when a scheduled job is due, or when a ready job joined the backlog.
     ``precedence`` is the negated priority, because MariaDB before 10.8 has no descending indexes.
+    A ready job's ``lease_expires_at`` is ``NOT_ACTIVATED`` until a worker has seen it, if it was
+    enqueued with ``activate_later``.
     """
 
     state = models.SmallIntegerField(
@@ -128,6 +130,7 @@ class Job(JobFields):
     lease_expires_at = InstantField(null=True, blank=True)
     token = KeyField(max_length=64, null=True, blank=True)
     charged = models.FloatField(default=0.0, help_text="Seconds charged to the tenant so far.")
+    attempts = ExactTextField(null=True, blank=True, help_text="The log of earlier attempts.")
 
     class Meta:
         constraints: ClassVar = [
@@ -177,6 +180,21 @@ class CompletedJob(EndedJobFields):
         ]
 
 
+class JobResult(EndedJobFields):
+    """A completed job with its return value. ``RESULT_TTL`` decides how long it is kept."""
+
+    completed_at = models.DateTimeField()
+    result = ExactTextField(help_text="The return value, as JSON.")
+    attempts = ExactTextField(null=True, blank=True, help_text="The log of earlier attempts.")
+
+    class Meta:
+        default_permissions = ()
+        constraints: ClassVar = [
+            models.UniqueConstraint(fields=["queue", "id"], name="vtrr_result_id"),
+        ]
+        indexes: ClassVar = [models.Index(fields=["queue", "completed_at"], name="vtrr_result_at")]
+
+
 class FailedJob(EndedJobFields):
     """A job that failed permanently. It runs again only if it is requeued."""
 
@@ -184,6 +202,7 @@ class FailedJob(EndedJobFields):
     reason = ExactTextField(blank=True)
     error_class = KeyField(max_length=255, blank=True)
     traceback = ExactTextField(blank=True)
+    attempts = ExactTextField(null=True, blank=True, help_text="The log of earlier attempts.")
 
     class Meta:
         verbose_name = gettext_lazy("failed job")
@@ -356,9 +375,13 @@ PARTITION = Partition._meta.db_table
 QUEUE = QueueState._meta.db_table
 COMPLETED = CompletedJob._meta.db_table
 FAILED = FailedJob._meta.db_table
+RESULT = JobResult._meta.db_table
 AVERAGE = RuntimeAverage._meta.db_table
 
 SCHEDULED, READY, LEASED = State.SCHEDULED.value, State.READY.value, State.LEASED.value
+
+NOT_ACTIVATED = 0
+"""Marks a new job whose partition may be inactive. Each lease already reads this column's index."""
 
 JOB_ORDER = "precedence, scheduled_at, seq"
 """The order within a partition: by priority, then first in, first out."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import Reclaimed
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, History, timeout_failure
@@ -15,13 +16,14 @@ from vtrr_django.engines.sql.models import (
     CLEAR_LEASE,
     JOB,
     LEASED,
+    NOT_ACTIVATED,
     PARTITION,
     QUEUE,
     READY,
     SCHEDULED,
 )
 from vtrr_django.engines.sql.partitions import Partitions
-from vtrr_django.engines.sql.store import Cursor, Store
+from vtrr_django.engines.sql.store import Cursor, Store, placeholders
 
 _SWEEP_BATCH = 500
 
@@ -56,12 +58,36 @@ class Reclaimer:
 
         self.partitions.refresh(self.store.transact(work))
 
+    def activate_new(self, limit: int) -> None:
+        """Activate the partitions of jobs that were enqueued with ``activate_later``."""
+
+        def work(cursor: Cursor) -> list[str]:
+            dialect = cursor.dialect
+            rows = cursor.rows(
+                f"SELECT seq, partition_key FROM {JOB}{dialect.using('vtrr_job_lease')} "
+                "WHERE queue = %s AND lease_expires_at <= %s "
+                f"ORDER BY lease_expires_at LIMIT %s{dialect.lock_skip}",
+                [self.name, NOT_ACTIVATED, limit],
+            )
+            if seqs := [seq for seq, _ in rows]:
+                cursor.run(
+                    f"UPDATE {JOB}{dialect.using('PRIMARY')} SET lease_expires_at = NULL "
+                    f"WHERE seq IN {placeholders(seqs)}",
+                    seqs,
+                )
+            return [key for _, key in rows]
+
+        keys = self.store.transact(work, durable=False)
+        self.partitions.refresh(keys)
+        if len(keys) == limit:
+            self.sweep()  # Other tenants must not wait until the rest of a flood has been read.
+
     def reclaim(self, cursor: Cursor, limit: int) -> list[Reclaimed]:
         """Make up to ``limit`` jobs with expired leases ready, or fail them at ``MAX_TIMEOUTS``."""
         now = cursor.now()
         rows = cursor.rows(
             f"SELECT {ENDED_COLUMNS} FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
-            f"WHERE queue = %s AND lease_expires_at <= %s "
+            f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED} AND lease_expires_at <= %s "
             f"AND state = %s ORDER BY lease_expires_at, seq LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, now, LEASED, limit],
         )
@@ -70,11 +96,16 @@ class Reclaimer:
             job.timeouts += 1
             if self.config.max_timeouts is not None and job.timeouts >= self.config.max_timeouts:
                 job.ended_at, job.failure = now, timeout_failure(job)
+            else:
+                job.attempts = append_attempt(job.attempts, job.claimed_at, job.claimed_by, "")
         ready = [job for job in jobs if not job.failure]
         cursor.run_each(
             f"UPDATE {JOB} SET state = %s, timeouts = timeouts + 1, scheduled_at = %s, "
-            f"{CLEAR_LEASE} WHERE seq = %s AND state = %s AND token = %s",
-            [(READY, now + i, job.seq, LEASED, job.token) for i, job in enumerate(ready)],
+            f"attempts = %s, {CLEAR_LEASE} WHERE seq = %s AND state = %s AND token = %s",
+            [
+                (READY, now + i, job.attempts, job.seq, LEASED, job.token)
+                for i, job in enumerate(ready)
+            ],
         )
         if failed := [job for job in jobs if job.failure]:
             cursor.delete(JOB, "seq", [job.seq for job in failed])

@@ -19,7 +19,7 @@ from vtrr_django.conf import get_config
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
-from vtrr_django.models import Job
+from vtrr_django.models import Job, JobResult
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, get_queue
 from vtrr_django.queues.tenant_lookup import check_tenant
@@ -212,9 +212,10 @@ def require_tables(queues: Iterable[Queue]) -> None:
         if alias is None:
             continue
         with contextlib.suppress(DatabaseFailure):
-            if Job._meta.db_table not in connections[alias].introspection.table_names():
+            tables = connections[alias].introspection.table_names()
+            if Job._meta.db_table not in tables or JobResult._meta.db_table not in tables:
                 raise CommandError(
-                    f'Database {alias!r} has no vtrr_django tables. Run "manage.py migrate '
+                    f'Database {alias!r} is missing vtrr_django tables. Run "manage.py migrate '
                     f'--database={alias}" first.'
                 )
 

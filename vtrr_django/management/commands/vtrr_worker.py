@@ -13,7 +13,7 @@ from django.db import connections
 from django.utils import autoreload
 from django.utils.module_loading import autodiscover_modules
 
-from vtrr_django.conf import get_config
+from vtrr_django.conf import get_config, get_settings
 from vtrr_django.connections import DjangoHooks, pool_size
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import UnknownQueueError
@@ -204,7 +204,7 @@ def _log_registered_tasks(queues: Sequence[Queue]) -> None:
         names = sorted(queue.runnables)
         if names:
             logger.info("Registered tasks for queue %s: %s.", queue.name, ", ".join(names))
-        else:
+        elif not get_settings().django_tasks:
             logger.warning(
                 "Queue %s has no registered tasks or handlers, so this worker cannot run its "
                 "jobs. Define them in the tasks module of an installed app.",

@@ -1,10 +1,10 @@
 -- Count a queue's jobs.
 --
 -- NEEDS    clock
--- KEYS     state line waiting inflight scheduled outbox_completed outbox_failed
+-- KEYS     state line waiting inflight scheduled outbox_completed outbox_failed outbox_results
 -- RETURNS  paused (0|1), ready, scheduled, leased, partitions with ready jobs, earliest ready time
---          of their next jobs (or ""), the time in microseconds, the lengths of the completed and
---          failed outboxes, and the oldest entry id of each (or "")
+--          of their next jobs (or ""), the time in microseconds, the completed and the failed
+--          jobs in the outbox, and the oldest entry id of each stream (or "")
 
 -- An entry's id starts with its time in milliseconds.
 local function first(outbox)
@@ -21,8 +21,9 @@ return {
   text(call('ZCARD', key.waiting)),
   longest[2] and text(EPOCH + 10 * tonumber(longest[2])) or '',
   text(now),
-  text(call('XLEN', key.outbox_completed)),
+  text(call('XLEN', key.outbox_completed) + call('XLEN', key.outbox_results)),
   text(call('XLEN', key.outbox_failed)),
   first(key.outbox_completed),
   first(key.outbox_failed),
+  first(key.outbox_results),
 }

@@ -1,20 +1,22 @@
 -- Delete archived outbox entries, and expire the ids and msg_ids of jobs that ended long ago.
 --
 -- NEEDS    clock
--- KEYS     outbox_completed outbox_failed finished msg_id task inflight_task
--- ARGV     2 completed|failed, 3 seconds to keep ids, 4... entry ids
+-- KEYS     outbox_completed outbox_failed outbox_results finished msg_id task inflight_task
+-- ARGV     2 completed|failed|results, 3 seconds to keep ids, 4... entry ids
 -- RETURNS  the number of ids expired, up to 1000
 
 local EXPIRE_BATCH = 1000
 
-local outbox = ARGV[2] == 'failed' and key.outbox_failed or key.outbox_completed
+local outboxes = { completed = key.outbox_completed, failed = key.outbox_failed,
+                   results = key.outbox_results }
+local outbox = outboxes[ARGV[2]]
 local entries = {}
 for index = 4, #ARGV do entries[#entries + 1] = ARGV[index] end
 if #entries > 0 then call('XDEL', outbox, unpack(entries)) end
 
 -- Keep the ids of jobs that are still in the outbox.
 local before = now / 1e6 - tonumber(ARGV[3])
-for _, stream in ipairs({ key.outbox_completed, key.outbox_failed }) do
+for _, stream in pairs(outboxes) do
   local first = call('XRANGE', stream, '-', '+', 'COUNT', 1)[1]
   if first then before = math.min(before, tonumber(string.match(first[1], '^%d+')) / 1000 - 1) end
 end

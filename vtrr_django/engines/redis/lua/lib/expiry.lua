@@ -58,6 +58,7 @@ local function reclaim(limit)
       end_job(job, 0, { 'timeout', '', '', '' })
       gone[#gone + 1] = job.id
     else
+      log_attempt(job, '')
       put_back(job, false)
     end
     for _, value in ipairs({ job.id, job.name, job.task, text(timeouts), dead and '1' or '0' }) do

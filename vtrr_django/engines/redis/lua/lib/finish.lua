@@ -3,14 +3,18 @@
 -- NEEDS    meta
 -- USES     records cost
 -- KEYS     lease lease_info inflight inflight_task meta details timeouts task scheduled
---          outbox_completed outbox_failed
+--          attempts finished outbox_completed outbox_failed outbox_results
 --
+-- attempts       hash: id -> the log of earlier attempts (see domain/attempts.py)
 -- inflight       sorted set: id, scored by lease expiry in seconds
 -- inflight_task  hash: id -> the JSON moved from `task`
 -- lease          hash: id -> token
 -- lease_info     hash: id -> "claimed charged worker_id" (microseconds, seconds)
 -- outbox_*       streams of ended jobs. The "job" field has these values, separated by \31:
 --                id, task, meta, lease_info, runtime in seconds, end time, details, timeouts
+--                Jobs with a result have their own stream, which is never trimmed.
+
+local MAX_LOG_LENGTH = 200000
 
 -- Delete leases and return their jobs. The first write frees memory, as lease.lua requires.
 local function end_leases(ids)
@@ -39,14 +43,17 @@ local function lease_of(job)
 end
 
 -- Add a job to the outbox and return the entry's time in seconds. `failure` is nil or {kind,
--- reason, error_class, traceback}.
-local function send_to_history(job, details, timeouts, runtime, failure)
+-- reason, error_class, traceback}. `result` is nil or JSON.
+local function send_to_history(job, details, timeouts, runtime, failure, result)
   local record = table.concat({ job.id, job.task, job.meta, job.info, text(runtime), text(now),
     details or '', timeouts or '' }, '\31')
+  local log = job.more and (failure or result) and call('HGET', key.attempts, job.id) or ''
   local entry
   if failure then
     entry = call('XADD', key.outbox_failed, '*', 'job', record, 'kind', failure[1],
-      'reason', failure[2], 'error_class', failure[3], 'traceback', failure[4])
+      'reason', failure[2], 'error_class', failure[3], 'traceback', failure[4], 'attempts', log)
+  elseif result then
+    entry = call('XADD', key.outbox_results, '*', 'job', record, 'result', result, 'attempts', log)
   elseif rule_outbox_size then
     -- Completed jobs far beyond the retention would be pruned anyway.
     entry = call('XADD', key.outbox_completed, 'MAXLEN', '~', rule_outbox_size, '*', 'job', record)
@@ -57,15 +64,18 @@ local function send_to_history(job, details, timeouts, runtime, failure)
 end
 
 -- Complete or fail a job. The caller deletes its `meta`.
-local function end_job(job, runtime, failure)
+local function end_job(job, runtime, failure, result)
   local kept = failure ~= nil or rule_outbox_size ~= 0
   local details, timeouts
   if job.more then
     details, timeouts = call('HGET', key.details, job.id), call('HGET', key.timeouts, job.id)
   end
-  local ended = kept and send_to_history(job, details, timeouts, runtime, failure)
+  local ended = (kept or result) and
+    send_to_history(job, details, timeouts, runtime, failure, result)
+  if failure or result then call('ZADD', key.finished, text(ended), 'r' .. job.id) end
   if job.more then
-    records().release_ids(job.id, records().read_details(job.id), ended)
+    records().release_ids(job.id, records().read_details(job.id), kept and ended)
+    call('HDEL', key.attempts, job.id)
     call('HDEL', key.details, job.id)
     call('HDEL', key.timeouts, job.id)
   end
@@ -80,6 +90,14 @@ local function schedule(job, due)
   call('ZADD', key.scheduled, text(due / 1e6), job.id)
   local part = partition_of(job.name)
   part.scheduled = part.scheduled + 1
+end
+
+-- Add the lease that has just ended to a job's log. `problem` is JSON, or "" if the lease expired.
+local function log_attempt(job, problem)
+  local log = call('HGET', key.attempts, job.id) or ''
+  if #log >= MAX_LOG_LENGTH then return end
+  local claimed, worker = string.match(job.info, '^(%d+) %S+ (.*)$')
+  call('HSET', key.attempts, job.id, log .. claimed .. '\t' .. worker .. '\t' .. problem .. '\n')
 end
 
 local function count_attempt(job)
@@ -101,8 +119,9 @@ end
 
 -- Apply one outcome, and return whether the job left the queue. An outcome has these values: kind
 -- (ack|fail|retry|snooze|release), id, token, delay in microseconds, runtime in seconds ("" to
--- measure it), reason, error_class, traceback.
-local function finish(job, kind, delay, runtime, reason, error_class, traceback)
+-- measure it), reason, error_class, traceback, and JSON to keep (the result of an ack, the error
+-- of a retry, or "").
+local function finish(job, kind, delay, runtime, reason, error_class, traceback, json)
   local part, at_once = partition_of(job.name), kind == 'release'
   local ran = tonumber(runtime)
   if not ran then ran = kind == 'release' and 0 or math.max(0, (now - lease_of(job)) / 1e6) end
@@ -112,13 +131,14 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback)
     if kind ~= 'release' then cost().update_average(job, ran) end
   end
   if kind == 'ack' then
-    end_job(job, ran, nil)
+    end_job(job, ran, nil, json ~= '' and json or nil)
   elseif kind == 'fail' then
     end_job(job, ran, { 'error', reason, error_class, traceback })
   elseif kind == 'release' then
     put_back(job, true)
   else
     if kind == 'retry' then count_attempt(job) end
+    if kind == 'retry' and json ~= '' then log_attempt(job, json) end
     at_once = tonumber(delay) == 0
     if at_once then put_back(job, false) else schedule(job, now + tonumber(delay)) end
   end
@@ -127,7 +147,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback)
   return kind == 'ack' or kind == 'fail'
 end
 
-local OUTCOME = 8
+local OUTCOME = 9
 
 -- Apply the outcomes starting at ARGV[from]. Return a string with "1" or "0" for each.
 local function finish_all(from, count)

@@ -2,7 +2,7 @@
 --
 -- NEEDS    meta positions
 -- USES     backlog
--- KEYS     task meta details msg_id finished timeouts line
+-- KEYS     task meta details msg_id finished timeouts line attempts
 --
 -- task      hash: id -> JSON {"task_name": ..., "args": ..., "kwargs": ...}, never decoded in Lua
 -- details   hash: id -> "delivery_count given parent_id msg_id", if any is set. `given` is 1 for a
@@ -10,7 +10,8 @@
 -- timeouts  hash: id -> the number of expired leases
 -- msg_id    hash: msg_id -> id
 -- finished  sorted set: "i" + custom id and "m" + msg_id of ended jobs, scored by the time of their
---           outbox entry. Also "e" + the name of each bulk enqueue that another process recovered.
+--           outbox entry, and "r" + id if they failed or have a result. Also "e" + the name of each
+--           bulk enqueue that another process recovered.
 
 local function write_meta(job, at)
   local created = ''
@@ -84,6 +85,7 @@ local function erase(id)
   call('HDEL', key.meta, id)
   call('HDEL', key.details, id)
   call('HDEL', key.timeouts, id)
+  call('HDEL', key.attempts, id)
 end
 
 return { write_meta = write_meta, join = join, restore_position = restore_position, leave = leave,

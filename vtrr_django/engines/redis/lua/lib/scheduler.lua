@@ -3,7 +3,7 @@
 -- NEEDS    finish
 -- USES     legacy cost
 -- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
---          timeouts state
+--          timeouts state attempts
 
 local ADOPTIONS = 500
 
@@ -47,8 +47,8 @@ local function save_leases(jobs, expires, worker, token)
   return tasks
 end
 
--- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details ("" where there are
--- none), token.
+-- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details, attempts ("" where
+-- there are none), token.
 local function lease(n, worker, seconds, token)
   if call('HEXISTS', key.state, 'paused') == 1 then return {} end
   local jobs, adoptions, adopted = {}, 0, nil
@@ -77,14 +77,15 @@ local function lease(n, worker, seconds, token)
   local tasks = save_leases(jobs, text((now + seconds * 1e6) / 1e6), worker, token)
   local reply = {}
   for index, job in ipairs(jobs) do
-    local timeouts, details = '', ''
+    local timeouts, details, log = '', '', ''
     if job.more then
       timeouts = call('HGET', key.timeouts, job.id) or ''
       details = call('HGET', key.details, job.id) or ''
+      log = call('HGET', key.attempts, job.id) or ''
     end
-    local at = 6 * index
-    reply[at - 5], reply[at - 4], reply[at - 3] = job.id, tasks[index], job.meta
-    reply[at - 2], reply[at - 1], reply[at] = timeouts, details, token .. index
+    local at = 7 * index
+    reply[at - 6], reply[at - 5], reply[at - 4] = job.id, tasks[index], job.meta
+    reply[at - 3], reply[at - 2], reply[at - 1], reply[at] = timeouts, details, log, token .. index
   end
   return reply
 end

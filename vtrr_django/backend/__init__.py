@@ -1,0 +1,6 @@
+"""A backend for Django's Tasks framework. This can be imported before the apps are ready."""
+
+from vtrr_django.backend.backend import FairBackend
+from vtrr_django.backend.task import FairTask
+
+__all__ = ["FairBackend", "FairTask"]

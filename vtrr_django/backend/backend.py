@@ -1,0 +1,136 @@
+"""``FairBackend``: enqueue Django's tasks as jobs, and read their results."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+from django.conf import settings
+from django.core import checks
+from django.core.exceptions import SuspiciousOperation
+from django.utils import timezone
+
+from vtrr_django import conf
+from vtrr_django.backend.checks import check_backend
+from vtrr_django.backend.compat import (
+    BaseTaskBackend,
+    InvalidTask,
+    TaskResultDoesNotExist,
+    normalize_json,
+    signals,
+)
+from vtrr_django.backend.lookup import find_job, new_result_id
+from vtrr_django.backend.results import new_result, stored_result
+from vtrr_django.backend.task import FairTask, dump_metadata, import_task, load_task, with_options
+from vtrr_django.conf.task_backends import declared_queues
+from vtrr_django.domain.current_tenant import current_tenant
+from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.payload import add_metadata
+from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.queues.enqueue import store
+from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.scope import require_database
+from vtrr_django.tasks.validation import new_job
+
+
+class FairBackend(BaseTaskBackend):  # type: ignore[misc]
+    """Stores each task in the queue of its ``queue_name``, which is fair between tenants.
+
+    Django creates one instance for each thread, possibly before the apps are ready.
+    """
+
+    task_class = FairTask
+    supports_defer = True
+    supports_async_task = True
+    supports_get_result = True
+    supports_priority = True
+
+    def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
+        self.alias = alias
+        self.options = params.get("OPTIONS", {})
+        self._params = params
+
+    @property
+    def queues(self) -> Collection[str]:
+        """The valid values of ``queue_name``. Without ``QUEUES``, those are all of ``VTRR``'s."""
+        if (declared := declared_queues(self._params)) is not None:
+            return set(declared)
+        try:
+            return set(conf.queue_names(getattr(settings, "VTRR", {})))
+        except ConfigurationError:
+            return set()  # The system checks report this. Importing a task must not fail.
+
+    def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Store a job for the task and return its ``TaskResult``.
+
+        Raises:
+            InvalidTask: The task is invalid, or a worker could not import it.
+            TypeError: An argument has a type that JSON doesn't support.
+            ValidationError: An argument cannot be stored for another reason, such as NaN.
+            StoreUnavailable: The database or Redis is unavailable.
+        """
+        self.validate_task(task)
+        _require_importable(task)
+        queue, key = get_queue(task.queue_name), getattr(task, "partition_key", None)
+        if getattr(task, "atomic", False):
+            require_database(queue)
+        key = (current_tenant() if key is None else key) or ""
+        item = {
+            "args": normalize_json(args),
+            "kwargs": normalize_json(kwargs),
+            "priority": int(task.priority),
+            "scheduled_at": task.run_after,
+            "weight": getattr(task, "weight", 1),
+            "msg_id": getattr(task, "msg_id", None),
+        }
+        fresh_id, max_bytes = new_result_id(queue.name), queue.config.max_payload_bytes
+        job = new_job(task.module_path, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
+        now = timezone.now()
+        payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
+        [job_id] = store(queue, [job._replace(payload=payload, activate_later=True)], None)
+        task = with_options(task, backend=self.alias, partition_key=key or None)
+        result = new_result(task, job_id, item["args"], item["kwargs"], now)
+        if job_id != fresh_id:  # The msg_id is known. Its job may be waiting for a commit.
+            return self._result(queue.find(job_id)) or result
+        signals.task_enqueued.send_robust(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> Any:
+        """Return the current ``TaskResult`` of a job.
+
+        Raises:
+            TaskResultDoesNotExist: The id is unknown or malformed, or the result has expired.
+            ImportError: The task no longer exists.
+            SuspiciousOperation: The job's task name leads to something other than a task.
+        """
+        try:
+            job = find_job(str(result_id))
+        except ValidationError:
+            job = None
+        expired = job is not None and job.status == "completed" and not job.has_result
+        if expired or (result := self._result(job)) is None:
+            raise TaskResultDoesNotExist(result_id)
+        return result
+
+    def _result(self, job: JobStatus | None) -> Any:
+        """Return the job's ``TaskResult``, or None if it doesn't belong to a Django task."""
+        if job is None or (metadata := json.loads(job.payload).get("metadata")) is None:
+            return None
+        task = load_task(job, metadata, self.alias)
+        return stored_result(task, job, datetime.fromisoformat(metadata["enqueued_at"]))
+
+    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
+        """Run the system checks of this backend."""
+        return check_backend(self.alias, self._params)
+
+
+def _require_importable(task: Any) -> None:
+    try:
+        import_task(task.module_path)
+    except (ImportError, SuspiciousOperation) as error:
+        raise InvalidTask(
+            f"A worker could not import the task {task.module_path}. Define it with @task at the "
+            "top level of a module."
+        ) from error

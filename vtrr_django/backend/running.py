@@ -1,0 +1,92 @@
+"""Run the job of a Django task, and send Django's signals."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+from typing import Any, cast
+
+from django.core.exceptions import SuspiciousOperation
+from django.utils import timezone
+
+from vtrr_django.backend import results
+from vtrr_django.backend.backend import FairBackend
+from vtrr_django.backend.compat import (
+    TaskContext,
+    TaskResultStatus,
+    normalize_json,
+    signals,
+    task_backends,
+)
+from vtrr_django.backend.task import load_task
+from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
+from vtrr_django.execution import context as execution
+from vtrr_django.execution.leases import Lease
+from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.task import Owner, Runnable, reject_awaitable, synchronous
+
+_OPTIONS = TaskOptions(store_result=True)
+
+
+class TaskRun(Runnable):
+    """One attempt of a Django task. Creating it imports the task."""
+
+    def __init__(self, queue: Owner, job: LeasedJob) -> None:
+        super().__init__(queue, job.task_name, _OPTIONS)
+        metadata = cast("dict[str, Any]", job.metadata)
+        self.atomic = metadata.get("atomic", False)
+        self._refusal: SuspiciousOperation | None = None
+        alias = metadata["backend"]
+        try:
+            task = load_task(job, metadata, alias)
+        except SuspiciousOperation as error:
+            self._refusal = error
+            return
+        # The backend may have been renamed or replaced while the job was waiting.
+        self._sender = type(task_backends[alias]) if alias in task_backends else FairBackend
+        enqueued_at = datetime.fromisoformat(metadata["enqueued_at"])
+        self._result = results.new_result(task, job.id, job.args, job.kwargs, enqueued_at)
+        self._value = None
+
+    def started(self, lease: Lease, context: execution.TaskContext) -> None:
+        if self._refusal is not None:
+            context.given_up = self._refusal
+            raise self._refusal
+        job, tracker, result = lease.job, lease.tracker, self._result
+        results.add_earlier_attempts(result, job, job.delivery_count + job.timeouts)
+        leased_at = job.lease_expires_at - timedelta(seconds=tracker.config.lease_seconds)
+        results.add_attempt(result, tracker.worker_id, leased_at)
+        results.update(result, status=TaskResultStatus.RUNNING)
+        signals.task_started.send_robust(self._sender, task_result=result)
+
+    def run(self, context: execution.TaskContext, job: LeasedJob) -> object:
+        task = self._result.task
+        first = [TaskContext(task_result=self._result)] if task.takes_context else []
+        try:
+            value = synchronous(task.func, self.name)(*first, *job.args, **job.kwargs)
+        except SystemExit as error:
+            context.given_up = error
+            raise
+        try:
+            self._value = normalize_json(reject_awaitable(value, self.name))
+        except (TypeError, ValueError, RecursionError) as error:
+            context.given_up = error  # A retry would repeat the task's side effects in vain.
+            raise
+        return self._value
+
+    def ended(self, lease: Lease, outcome: Outcome) -> None:
+        if self._refusal is not None or outcome.kind not in (OutcomeKind.ACK, OutcomeKind.FAIL):
+            return
+        result = self._result
+        # The project's receivers may read the stored result. Django's own receiver only logs, so
+        # without others, the outcome can be saved with the rest of its batch.
+        if len(signals.task_finished.receivers) > 1:
+            lease.tracker.save_now(lease, outcome)
+        if lease.lost:
+            return
+        if outcome.kind is OutcomeKind.ACK:
+            results.update(result, status=TaskResultStatus.SUCCESSFUL, _return_value=self._value)
+        else:
+            results.update(result, status=TaskResultStatus.FAILED)
+            results.add_error(result, outcome.error_class, outcome.traceback)
+        results.set_finished_at(result, timezone.now())
+        signals.task_finished.send_robust(self._sender, task_result=result)

@@ -1,0 +1,36 @@
+"""Read the entries of ``settings.TASKS`` that use ``FairBackend``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from django.conf import settings
+from django.utils.module_loading import import_string
+
+_PACKAGE = "vtrr_django.backend."
+
+
+def fair_backends() -> list[Mapping[str, Any]]:
+    """Return the entries whose ``BACKEND`` is ``FairBackend`` or a subclass."""
+    tasks = getattr(settings, "TASKS", None)
+    entries = tasks.values() if isinstance(tasks, Mapping) else ()
+    return [one for one in entries if isinstance(one, Mapping) and _is_fair(one.get("BACKEND"))]
+
+
+def declared_queues(params: Mapping[str, Any]) -> list[str] | None:
+    """Return an entry's ``QUEUES``, or None if that is missing or not a list of strings."""
+    names = params.get("QUEUES")
+    if isinstance(names, (list, tuple, set)) and all(isinstance(name, str) for name in names):
+        return list(names)
+    return None
+
+
+def _is_fair(path: object) -> bool:
+    if not isinstance(path, str) or path.startswith(_PACKAGE):
+        return isinstance(path, str)
+    try:
+        bases = getattr(import_string(path), "__mro__", ())
+    except ImportError:
+        return False  # Django reports this when the backend is used.
+    return any(base.__module__.startswith(_PACKAGE) for base in bases)

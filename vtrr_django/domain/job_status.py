@@ -1,0 +1,80 @@
+"""The value that ``Queue.find()`` returns."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Literal
+
+from vtrr_django.domain.attempts import Attempt
+from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.states import State
+
+Status = Literal["waiting", "running", "completed", "failed"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class JobStatus:
+    """A snapshot of a job in any state.
+
+    Attributes:
+        payload: The JSON text ``{"args": [...], "kwargs": {...}}``.
+        worker_id, started_at: Those of the current or last run. None while the job is waiting.
+        result_json: The return value as JSON text, or None if it was not stored or has expired.
+        reason, error_class, traceback: Why the job failed.
+        earlier_attempts: Expired leases, and the retries of a task that stores results. A completed
+            job keeps them as long as its result.
+    """
+
+    id: str
+    queue: str
+    status: Status
+    task_name: str
+    payload: str
+    partition_key: str
+    weight: int
+    priority: int
+    delivery_count: int
+    timeouts: int
+    msg_id: str | None
+    enqueued_at: datetime | None
+    worker_id: str | None
+    started_at: datetime | None
+    finished_at: datetime | None = None
+    result_json: str | None = None
+    reason: str = ""
+    error_class: str = ""
+    traceback: str = ""
+    earlier_attempts: tuple[Attempt, ...] = ()
+
+    @property
+    def has_result(self) -> bool:
+        """Whether a return value is available. The value itself may be None."""
+        return self.result_json is not None
+
+    @property
+    def result(self) -> Any:
+        """The task's return value, or None if there is none."""
+        return None if self.result_json is None else json.loads(self.result_json)
+
+
+def unfinished_status(job: JobInfo, earlier_attempts: tuple[Attempt, ...] = ()) -> JobStatus:
+    """Return the status of a ready, scheduled or leased job."""
+    return JobStatus(
+        id=job.id,
+        queue=job.queue,
+        status="running" if job.state is State.LEASED else "waiting",
+        task_name=job.task_name,
+        payload=job.payload,
+        partition_key=job.partition_key,
+        weight=job.weight,
+        priority=job.priority,
+        delivery_count=job.delivery_count,
+        timeouts=job.timeouts,
+        msg_id=job.msg_id,
+        enqueued_at=job.enqueued_at,
+        worker_id=job.worker_id,
+        started_at=job.leased_at,
+        earlier_attempts=earlier_attempts,
+    )

@@ -1,0 +1,76 @@
+"""Find a job in any state. Jobs move from the queue to the outbox and then to the database.
+
+Reading in the same order cannot miss a job that is moving.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from vtrr_django.domain.attempts import read_attempts
+from vtrr_django.domain.job_status import JobStatus, unfinished_status
+from vtrr_django.domain.states import State
+from vtrr_django.engines.redis.codec import text
+from vtrr_django.engines.redis.commands import Commands
+from vtrr_django.engines.redis.job_info import JobRef, decode_job
+from vtrr_django.engines.redis.outbox import Outbox
+from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.find import find_job, is_expired
+from vtrr_django.engines.sql.history import EndedJob
+from vtrr_django.engines.sql.store import Store
+
+
+@dataclass
+class Finder:
+    """Finds one queue's jobs. It writes nothing, so it also works inside a transaction."""
+
+    commands: Commands
+    outbox: Outbox
+    store: Store
+    result_ttl: float | None
+
+    def find(self, job_id: str) -> JobStatus | None:
+        # Indexing every completed job would cost too much memory, so the last resort is a scan.
+        return self._look_up(job_id) or self._scan(job_id) or self._look_up(job_id)
+
+    def _look_up(self, job_id: str) -> JobStatus | None:
+        queue = self.commands.queue
+        first, *live = self.commands.run("job_status", job_id)
+        if live:
+            task, *records, attempts = live
+            state = State.LEASED if text(first) == "1" else State.READY
+            job = decode_job(queue, state, JobRef(job_id), task, records)
+            return unfinished_status(job, read_attempts(text(attempts)))
+        unarchived = self._latest(self.outbox.unarchived({job_id: text(first)}))
+        return unarchived or find_job(self.store, queue, job_id, self.result_ttl)
+
+    def _scan(self, job_id: str) -> JobStatus | None:
+        return self._latest(self.outbox.scan_completed(job_id))
+
+    def _latest(self, runs: list[EndedJob]) -> JobStatus | None:
+        if not runs:
+            return None
+        job = max(runs, key=lambda run: run.ended_at)
+        finished_at = from_microseconds(job.ended_at)
+        expired = is_expired(finished_at, datetime.now(UTC), self.result_ttl)
+        return JobStatus(
+            id=job.id,
+            queue=self.commands.queue,
+            status="failed" if job.failure else "completed",
+            task_name=job.task_name,
+            payload=job.payload,
+            partition_key=job.partition_key,
+            weight=job.weight,
+            priority=-job.precedence,
+            delivery_count=job.delivery_count,
+            timeouts=job.timeouts,
+            msg_id=job.msg_id,
+            enqueued_at=from_microseconds(job.created_at),
+            worker_id=job.claimed_by,
+            started_at=from_microseconds(job.claimed_at),
+            finished_at=finished_at,
+            result_json=None if expired else job.result,
+            earlier_attempts=read_attempts(job.attempts),
+            **(job.failure._asdict() if job.failure else {}),
+        )

@@ -1,0 +1,97 @@
+"""Find a job in any state. One query reads all tables, so it cannot miss a job that is moving."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from itertools import islice
+from typing import Any
+
+from django.conf import settings
+from django.utils import timezone
+
+from vtrr_django.domain.attempts import read_attempts
+from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT
+from vtrr_django.engines.sql.store import Store
+
+_COMMON = "task_name payload partition_key weight delivery_count timeouts msg_id"
+_ENDED = f"{_COMMON} priority worker_id created_at claimed_at"
+_COLUMNS = {
+    JOB: f"{_COMMON} precedence claimed_by created_at claimed_at state attempts".split(),
+    RESULT: f"{_ENDED} completed_at result attempts".split(),
+    COMPLETED: f"{_ENDED} completed_at".split(),
+    FAILED: f"{_ENDED} failed_at reason error_class traceback attempts".split(),
+}
+_SELECT = ", ".join(f"{table}.{name}" for table, names in _COLUMNS.items() for name in names)
+_JOINS = " ".join(
+    f"LEFT JOIN {table} ON {table}.queue = %s AND {table}.id = %s" for table in _COLUMNS
+)
+
+
+def find_job(store: Store, queue: str, job_id: str, result_ttl: float | None) -> JobStatus | None:
+    """Return the live job with this id, or else its latest finished run."""
+    dialect = store.dialect
+    [row] = store.read(
+        f"SELECT {dialect.clock}, {_SELECT} FROM (SELECT 1 AS one) start {_JOINS}",
+        [*dialect.clock_params(), *[queue, job_id] * len(_COLUMNS)],
+    )
+    values = iter(row)
+    now = from_microseconds(int(next(values)))
+    runs = []
+    for table, names in _COLUMNS.items():
+        fields = dict(zip(names, islice(values, len(names)), strict=True))
+        if fields["task_name"] is None:
+            continue
+        fields |= {"id": job_id, "queue": queue}
+        fields["earlier_attempts"] = read_attempts(fields.pop("attempts", None))
+        if table == JOB:
+            return _live(fields)
+        job = _finished(store, fields)
+        if not (job.has_result and is_expired(job.finished_at, now, result_ttl)):
+            runs.append(job)
+    # If a run has both a result and a history row, max() returns the first.
+    return max(runs, key=lambda job: job.finished_at or now, default=None)
+
+
+def is_expired(finished_at: datetime | None, now: datetime, result_ttl: float | None) -> bool:
+    """Return whether a result is older than ``RESULT_TTL``. It may not have been pruned yet."""
+    if finished_at is None or result_ttl is None:
+        return False
+    return (now - finished_at).total_seconds() >= result_ttl
+
+
+def used_queues(store: Store) -> list[str]:
+    """Return the queues that have run jobs, whether or not they are still configured."""
+    return [name for (name,) in store.read(f"SELECT queue FROM {QUEUE}")]
+
+
+def _live(fields: dict[str, Any]) -> JobStatus:
+    claimed_at = fields.pop("claimed_at")
+    return JobStatus(
+        status="running" if fields.pop("state") == LEASED else "waiting",
+        priority=-fields.pop("precedence"),
+        worker_id=fields.pop("claimed_by"),
+        enqueued_at=from_microseconds(fields.pop("created_at")),
+        started_at=None if claimed_at is None else from_microseconds(claimed_at),
+        **fields,
+    )
+
+
+def _finished(store: Store, fields: dict[str, Any]) -> JobStatus:
+    # Raw queries return naive values, in the time zone that Django stored them in.
+    zone = store.connection.timezone if settings.USE_TZ else timezone.get_default_timezone()
+
+    def pop_time(name: str) -> datetime | None:
+        value: datetime | None = fields.pop(name)
+        return None if value is None else value.replace(tzinfo=value.tzinfo or zone).astimezone(UTC)
+
+    failed = "failed_at" in fields
+    return JobStatus(
+        status="failed" if failed else "completed",
+        enqueued_at=pop_time("created_at"),
+        started_at=pop_time("claimed_at"),
+        finished_at=pop_time("failed_at" if failed else "completed_at"),
+        result_json=fields.pop("result", None),
+        **fields,
+    )

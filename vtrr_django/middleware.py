@@ -1,0 +1,41 @@
+"""Give jobs the tenant of the request that enqueues them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from asgiref.sync import iscoroutinefunction
+from django.core.exceptions import ImproperlyConfigured
+from django.http import HttpRequest
+from django.utils.decorators import sync_and_async_middleware
+
+from vtrr_django.conf import get_settings
+from vtrr_django.domain.current_tenant import tenant
+
+_Handler = Callable[[HttpRequest], Any]
+
+
+@sync_and_async_middleware
+def tenant_middleware(get_response: _Handler) -> _Handler:
+    """Run each request in a ``tenant()`` block, with the key from ``VTRR["REQUEST_TENANT"]``.
+
+    That function is called when a job is enqueued, so it sees a user that the view authenticated.
+    """
+    get_key = get_settings().request_tenant
+    if get_key is None:
+        raise ImproperlyConfigured(
+            "tenant_middleware requires VTRR['REQUEST_TENANT']. Set it to a function that takes a "
+            "request and returns its tenant's key."
+        )
+
+    def middleware(request: HttpRequest) -> Any:
+        with tenant(partial(get_key, request)):
+            return get_response(request)
+
+    async def async_middleware(request: HttpRequest) -> Any:
+        with tenant(partial(get_key, request)):
+            return await get_response(request)
+
+    return async_middleware if iscoroutinefunction(get_response) else middleware
