@@ -27,7 +27,9 @@ from vtrr_django import get_queue
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,
+    JobResult,
 )
+from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -211,3 +213,22 @@ def test_live_parent_is_linked_and_the_same_queue_is_preferred(queue, other, roo
             assert "invoice-1" in page.text
             links = [link["href"] for link in page.select(".vtrr-id a")]
             assert links == ([job_url(owner, "invoice-1")] if owner else [])
+
+
+def test_a_result_is_shown_like_the_arguments(queue, root, staff, settings):
+    def redact(task_name, args, kwargs):
+        return args, {key: value for key, value in kwargs.items() if key != "token"}
+
+    settings.VTRR = settings.VTRR | {"REDACT": redact}
+    task = queue.task(store_result=True)(lambda self: {"token": "t0p", "html": "<b>bold"})
+    url = job_url(queue, task.enqueue(partition_key="acme"))
+    run_jobs(queue)
+    viewer = staff("view_queuestate", "view_completedjob")
+    for page_url in (url, history_url(CompletedJob.objects.get())):
+        text = get_page(root, page_url).text
+        assert ("<b>bold" in text, "t0p" in text) == (True, False)
+        assert "bold" not in get_page(viewer, page_url).text
+    CompletedJob.objects.all().delete()
+    assert "<b>bold" in get_page(root, url).text
+    JobResult.objects.update(completed_at="2020-01-01T00:00Z")
+    get_page(root, url, status=404)

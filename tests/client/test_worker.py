@@ -16,7 +16,7 @@ from tests.client.fakes import FakeApi, lost, says, silent, unsent
 from tests.clock import Clock
 from tests.races.waiting import until
 from tests.worker.fakes import Running
-from vtrr_django import ConfigurationError, Discard, RetryPolicy, Snooze
+from vtrr_django import ConfigurationError, Discard, RetryPolicy, Snooze, tenant
 from vtrr_django.client import RemoteQueue, leases, transport
 from vtrr_django.client.serialization import ResponseBody
 
@@ -257,3 +257,12 @@ def test_what_is_declared_after_the_worker_was_made_is_run(api):
     publish(queue, "x")
     assert worker.run_burst().succeeded == 1
     assert next(ran) == 1
+
+
+def test_a_stored_result_is_sent_with_the_outcome(api):
+    queue = api.queue()
+    task = queue.task(store_result=True)(lambda self: {"rows": (1, 2)})
+    with tenant("acme"):
+        task.enqueue()
+    queue.worker(**FAST).run_burst()
+    assert api.outcomes[0]["result"] == {"value": {"rows": [1, 2]}}

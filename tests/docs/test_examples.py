@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import django
 import pytest
 
 from tests.docs.pages import PAGES, ROOT, blocks, section
@@ -45,6 +46,11 @@ EXPECTED = {
         + "print(client.get('/admin/vtrr_django/completedjob/').text)",
         "Initech",
     ),
+    "django-tasks": (
+        "queue.worker(burst=True, max_jobs=2).run()\nresult.refresh()\nprint(result.return_value)",
+        "invoice-7.pdf",
+    ),
+    "tenant-context": (WORK, "Processing a.pdf for acme\nProcessing b.pdf for acme"),
     "settings": ("print(get_queue('reports').config.completed_retention)", "50000"),
     "commands": ("print('limit', queue.partitions()[0].limit)", "limit 4"),
 }
@@ -84,7 +90,10 @@ def add_files(project, page):
     """Append each block that starts with a file name to that file. Return the other blocks."""
     snippets = ""
     for code in blocks(page, "python"):
+        if django.VERSION < (6, 0):
+            code = code.replace("django.tasks", "django_tasks")  # noqa: PLW2901
         if name := re.match(r"# (\S+\.py)\n", code):
+            (project / name[1]).parent.mkdir(exist_ok=True)
             with (project / name[1]).open("a") as file:
                 file.write(code)
         else:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from importlib import import_module
 from typing import Any, Self
@@ -119,6 +119,6 @@ def with_options(task: Any, **options: Any) -> Any:
     Options that the task's class doesn't have are ignored.
     """
     copy = object.__new__(type(task))
-    for field in fields(task):
-        object.__setattr__(copy, field.name, options.get(field.name, getattr(task, field.name)))
+    for name in task.__dataclass_fields__:
+        object.__setattr__(copy, name, options[name] if name in options else getattr(task, name))
     return copy

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -26,6 +29,8 @@ class Dialect:
         named_locks: Whether enqueues of the same key are serialized with GET_LOCK. In InnoDB, two
             transactions waiting for a third deadlock when it rolls back.
         relax_commit: A statement that lets the commit return before it is on disk, if any.
+        json_rows: Whether to send many rows as one JSON value. psycopg parses a statement again
+            each time if it has over 50 parameters, which costs more than the INSERT.
         token: Builds a lease token from a prefix parameter and the row's ``seq``.
     """
 
@@ -43,6 +48,7 @@ class Dialect:
     skips_equal_keys: bool = False
     named_locks: bool = False
     relax_commit: str = ""
+    json_rows: bool = False
     token: str = "CONCAT(%s, seq)"
 
     def using(self, index: str) -> str:
@@ -60,6 +66,18 @@ class Dialect:
             f"DELETE {table} FROM ({listed}) listed STRAIGHT_JOIN {table} "
             f"ON {table}.{column} = listed.chosen WHERE TRUE"
         )
+
+    def row_source(
+        self, table: str, columns: str, rows: Sequence[Sequence[Any]]
+    ) -> tuple[str, list[Any]]:
+        """Return the part of an INSERT that provides its rows, and the parameters."""
+        if self.json_rows:
+            names = columns.split(", ")
+            objects = [dict(zip(names, row, strict=True)) for row in rows]
+            sql = f"SELECT {columns} FROM json_populate_recordset(NULL::{table}, %s::json)"
+            return sql, [json.dumps(objects, ensure_ascii=False, default=str)]
+        row = f"({', '.join(['%s'] * len(rows[0]))})"
+        return f"VALUES {', '.join([row] * len(rows))}", [value for row in rows for value in row]
 
     def clock_params(self) -> list[int]:
         """Return the parameters for ``clock``."""
@@ -82,6 +100,7 @@ POSTGRESQL = Dialect(
     lock_skip=" FOR NO KEY UPDATE SKIP LOCKED",
     lock_wait=" FOR NO KEY UPDATE",
     relax_commit="SET LOCAL synchronous_commit TO off",
+    json_rows=True,
     token="%s::text || seq",
 )
 

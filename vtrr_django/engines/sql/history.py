@@ -136,13 +136,15 @@ class History:
         """Insert failed jobs and results, and completed jobs unless their retention is 0."""
         if self.config.rerun_finished_ids:
             jobs = self._drop_earlier_runs(cursor, jobs)
+        values = partial(self._values, adapt=self.store.time_adapter())
+        completed = [(job, values(job)) for job in jobs if job.failure is None]
         if self.config.completed_retention != 0:
-            rows = [self._values(job) for job in jobs if job.failure is None]
+            rows = [row for _, row in completed]
             self._insert(cursor, COMPLETED, f"{_HISTORY_COLUMNS}, completed_at", rows)
-        if rows := [[*self._values(job), job.result, job.attempts] for job in jobs if job.result]:
+        if rows := [[*row, job.result, job.attempts] for job, row in completed if job.result]:
             self._insert(cursor, RESULT, _RESULT_COLUMNS, rows, overwrite=True)
         rows = [
-            [*self._values(job), fail.reason, fail.error_class[:255], fail.traceback, job.attempts]
+            [*values(job), fail.reason, fail.error_class[:255], fail.traceback, job.attempts]
             for job in jobs
             if (fail := job.failure)
         ]
@@ -166,8 +168,7 @@ class History:
                     _delete(cursor, table, [seq])
         return list(latest.values())
 
-    def _values(self, job: EndedJob) -> list[Any]:
-        adapt = self.store.adapt_time
+    def _values(self, job: EndedJob, adapt: Callable[[int], Any]) -> list[Any]:
         return [
             *(job.id, self.name, job.partition_key, job.task_name, job.payload, job.weight),
             *(-job.precedence, job.delivery_count, job.timeouts, job.msg_id, job.parent_id),
@@ -194,12 +195,8 @@ class History:
                 f"{name} = {dialect.incoming.format(column=name)}" for name in columns.split(", ")
             )
         for packet in insert_batches(rows, text_length):
-            cursor.run(
-                f"{start} {table} ({columns}) VALUES "
-                + ", ".join([placeholders(rows[0])] * len(packet))
-                + end,
-                [value for row in packet for value in row],
-            )
+            source, params = dialect.row_source(table, columns, packet)
+            cursor.run(f"{start} {table} ({columns}) {source}{end}", params)
 
     def find(self, cursor: Cursor, table: str, ids: Sequence[str]) -> list[tuple[int, str]]:
         """Return the seq and id of the jobs that are in a history table."""

@@ -207,7 +207,12 @@ class Store:
 
     def adapt_time(self, microseconds: int) -> Any:
         """Return a time as a ``DateTimeField`` parameter of this database."""
-        return self.connection.ops.adapt_datetimefield_value(field_time(microseconds))
+        return self.time_adapter()(microseconds)
+
+    def time_adapter(self) -> Callable[[int], Any]:
+        """Return a faster :meth:`adapt_time` for this thread. Looking up a connection is slow."""
+        adapt = self.connection.ops.adapt_datetimefield_value
+        return lambda microseconds: adapt(field_time(microseconds))
 
     def in_cursor(self, work: Callable[[Cursor], T]) -> T:
         """Run ``work`` with a cursor, in whatever transaction is open."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from tests.contrib.celery.project.plan import current
 from tests.settings import *  # noqa: F403 - a Django settings module
 
@@ -14,3 +16,5 @@ CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True
 CELERY_WORKER_PREFETCH_MULTIPLIER = 1
 CELERY_WORKER_HIJACK_ROOT_LOGGER = False
 globals().update({f"CELERY_{name.upper()}": value for name, value in _plan.celery.items()})
+if "VTRR_TEST_DJANGO_TASKS" in os.environ:
+    TASKS = {"default": {"BACKEND": "vtrr_django.backend.FairBackend"}}

@@ -520,7 +520,7 @@ def _declare(queue: str) -> Any:
     return get_queue(plan.name_of(queue)).task(**OPTIONS.get(kind, {}))(task)
 
 
-TASKS = {queue: _declare(queue) for queue in plan.queues}
+TASKS = {queue: _declare(queue) for queue in plan.queues if not queue.startswith("django")}
 
 
 class JournalHandler(logging.Handler):

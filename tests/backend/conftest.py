@@ -1,0 +1,29 @@
+import pytest
+
+from tests.backend import tasks
+from vtrr_django.backend.compat import signals
+
+
+@pytest.fixture(autouse=True)
+def _fair_backend(settings):
+    settings.TASKS = {"default": tasks.FAIR, "immediate": tasks.IMMEDIATE | {"QUEUES": []}}
+    tasks.calls.clear()
+
+
+@pytest.fixture
+def queue(make_queue):
+    return make_queue(RETRY=None)
+
+
+@pytest.fixture
+def connect():
+    """A function that connects a receiver to one of Django's task signals, for this test."""
+    connected = []
+
+    def connect(name, receiver):
+        connected.append((getattr(signals, name), receiver))
+        getattr(signals, name).connect(receiver)
+
+    yield connect
+    for signal, receiver in connected:
+        signal.disconnect(receiver)

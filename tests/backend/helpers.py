@@ -1,0 +1,18 @@
+from vtrr_django.backend.compat import task_backends
+
+
+def on(queue, task, **options):
+    """Return a task for this test's queue."""
+    return task.using(queue_name=queue.name, **options)
+
+
+def work(queue, *results, worker_id="me"):
+    """Run a worker until the queue is empty, then refresh the results."""
+    summary = queue.worker(worker_id=worker_id, poll_interval=0.005).run_burst()
+    for result in results:
+        result.refresh()
+    return summary
+
+
+def get_result(result_id):
+    return task_backends["default"].get_result(result_id)

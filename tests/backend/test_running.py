@@ -1,0 +1,226 @@
+"""Django's tasks under ``vtrr_worker``: outcomes, attempts, order and signals."""
+
+import logging
+import sys
+from datetime import timedelta
+
+import pytest
+from django.core.exceptions import SuspiciousOperation
+from django.utils import timezone
+
+from tests.backend import tasks
+from tests.backend.helpers import get_result, on, work
+from tests.races.waiting import until
+from vtrr_django import Discard, SoftTimeLimitExceeded, ValidationError, tenant
+from vtrr_django.backend import FairBackend
+from vtrr_django.backend.compat import PACKAGE
+from vtrr_django.models import Job
+
+sqlite = pytest.mark.stores("sqlite")
+RETRY_TWICE = {"max_retries": 2, "base_delay": 0, "jitter": False}
+
+
+def test_a_successful_task(queue):
+    result = on(queue, tasks.describe, partition_key="acme").enqueue()
+    enqueued_at = result.enqueued_at
+    work(queue, result)
+    assert (result.status, result.worker_ids, result.errors) == ("SUCCESSFUL", ["me"], [])
+    assert result.return_value == {
+        "id": result.id,
+        "status": "RUNNING",
+        "worker_ids": ["me"],
+        "errors": 0,
+        "started_at": result.started_at.isoformat(),
+        "tenant": "acme",
+    }
+    assert enqueued_at == result.enqueued_at <= result.started_at == result.last_attempted_at
+    assert result.started_at <= result.finished_at <= timezone.now()
+
+
+def test_a_failed_task(queue):
+    result = on(queue, tasks.misbehave).enqueue("raise")
+    work(queue, result)
+    [error] = result.errors
+    assert (result.status, result.attempts, error.exception_class) == ("FAILED", 1, ValueError)
+    assert error.traceback.endswith("ValueError: no such invoice\n")
+    assert "/vtrr_django/" not in error.traceback
+    assert result.enqueued_at <= result.started_at <= result.finished_at
+    with pytest.raises(ValueError, match="Task failed"):
+        _ = result.return_value
+    assert queue.requeue() == [result.id]
+    result.refresh()
+    assert (result.status, result.attempts, result.errors) == ("READY", 0, [])
+
+
+@sqlite
+@pytest.mark.parametrize(
+    ("how", "error_class", "text"),
+    [
+        ("exit", SystemExit, "time to go"),
+        ("async exit", SystemExit, "time to go"),
+        ("set", TypeError, "Unsupported type"),
+        ("nan", ValidationError, "finite"),
+        ("key", ValidationError, "keys"),
+        ("large", ValidationError, "MAX_RESULT_BYTES"),
+        ("discard", Discard, "not wanted"),
+    ],
+)
+def test_failures_that_are_not_retried(make_queue, how, error_class, text):
+    queue = make_queue(RETRY=RETRY_TWICE, MAX_RESULT_BYTES=200)
+    task, args = (tasks.async_exit, []) if how == "async exit" else (tasks.misbehave, [how])
+    result = on(queue, task).enqueue(*args)
+    work(queue, result)
+    [error] = result.errors
+    assert (result.status, error.exception_class) == ("FAILED", error_class)
+    assert text in error.traceback
+
+
+@sqlite
+def test_a_keyboard_interrupt_is_a_crash_and_a_snooze_is_no_attempt(queue):
+    crashed, snoozed = (on(queue, tasks.misbehave).enqueue(how) for how in ("interrupt", "snooze"))
+    work(queue, crashed, snoozed)
+    assert (crashed.status, crashed.attempts) == ("RUNNING", 1)
+    assert (snoozed.status, snoozed.attempts, snoozed.errors) == ("READY", 0, [])
+
+
+def test_the_queues_retries_apply(make_queue):
+    queue = make_queue(RETRY=RETRY_TWICE)
+    recovers, fails = (on(queue, tasks.describe).enqueue(fail_until=n) for n in (2, 3))
+    work(queue, recovers, fails)
+    assert (recovers.return_value["worker_ids"], recovers.return_value["errors"]) == (["me"] * 3, 2)
+    assert recovers.return_value["started_at"] == recovers.started_at.isoformat()
+    assert recovers.started_at < recovers.last_attempted_at
+    assert (recovers.attempts, len(recovers.errors), fails.attempts) == (3, 2, 3)
+    messages = [error.traceback.splitlines()[-1] for error in fails.errors]
+    assert messages == [f"ValueError: attempt {n}" for n in (1, 2, 3)]
+
+
+@sqlite
+def test_the_queues_time_limit_pause_and_shares_apply(make_queue):
+    queue = make_queue(RETRY=None, SOFT_TIME_LIMIT=0.3, SHARES={"gold": 3})
+    queue.pause("paused")
+    for key in ("paused", "gold", "free") * 4:
+        on(queue, tasks.echo, partition_key=key).enqueue(key)
+    slow = on(queue, tasks.misbehave).enqueue("loop")
+    work(queue, slow)
+    assert slow.errors[0].exception_class is SoftTimeLimitExceeded
+    assert (len(tasks.calls), tasks.calls[:6].count(("gold",))) == (8, 4)
+
+
+def test_priority_then_due_time_then_order(store, queue):
+    def enqueue(label, hours=None, **options):
+        run_after = hours and timedelta(hours=hours)
+        on(queue, tasks.echo, run_after=run_after, **options).enqueue(label)
+
+    enqueue("low", priority=-1)
+    enqueue("due second", 2)
+    enqueue("due first", 1)
+    enqueue("high, due last", 3, priority=5)
+    enqueue("not due", 9, priority=100)
+    enqueue("one")
+    enqueue("two")
+    store.advance(queue.name, 4 * 3600)
+    work(queue)
+    expected = ["high, due last", "one", "two", "due first", "due second", "low"]
+    assert [label for (label,) in tasks.calls] == expected
+
+
+def test_a_small_tenant_does_not_wait_for_a_backlog(queue):
+    for key in ["big"] * 30 + ["small"]:
+        with tenant(key):
+            on(queue, tasks.echo).enqueue(key)
+    work(queue)
+    assert tasks.calls.index(("small",)) == 1
+
+
+def serve(part, worker_id):
+    part.queue.worker(worker_id=worker_id).run_burst()
+
+
+@pytest.mark.parametrize("kills", [1, 2])
+def test_a_killed_worker_is_an_attempt(store, make_queue, make_process_group, kills):
+    queue = make_queue(MAX_TIMEOUTS=2)
+    result = on(queue, tasks.describe).enqueue(kill_until=kills)
+    group = make_process_group(queue)
+    for name in ["first", "second"][:kills]:
+        process = group.start(f"{__name__}:serve", worker_id=name)
+        until(lambda process=process: group.check() or process.exitcode, "the worker to die")
+        result.refresh()
+        assert (result.status, result.worker_ids[-1]) == ("RUNNING", name)
+        store.advance(queue.name, 3600)
+        assert queue.reclaim() == 1
+    work(queue, result, worker_id="second")
+    assert result.worker_ids == ["first", "second"]
+    if kills == 1:
+        assert (result.return_value["worker_ids"], result.errors) == (["first", "second"], [])
+    else:
+        assert [error.exception_class for error in result.errors] == [TimeoutError]
+
+
+@sqlite
+@pytest.mark.parametrize(
+    ("path", "refused"),
+    [("tests.backend.tasks.undecorated", True), ("tests.backend.tasks.gone", False)],
+)
+def test_a_path_that_is_not_a_task_is_never_called(queue, path, refused):
+    result = on(queue, tasks.echo).enqueue()
+    Job.objects.update(task_name=path)
+    work(queue)
+    # A missing task may be part of a deployment that has not reached this worker.
+    assert (queue.find(result.id).status, tasks.calls) == ("failed" if refused else "waiting", [])
+    with pytest.raises(SuspiciousOperation if refused else ImportError):
+        result.refresh()
+
+
+@sqlite
+def test_other_jobs_cannot_name_a_django_task(queue):
+    queue.put_all([{"task": tasks.echo.module_path}])
+    assert (work(queue).snoozed, tasks.calls) == (1, [])
+
+
+@pytest.mark.stores("sqlite", "redis")
+def test_signals(make_queue, connect):
+    queue, sent = make_queue(RETRY=RETRY_TWICE | {"max_retries": 1}), []
+
+    def receiver(sender, task_result, **_):
+        stored = get_result(task_result.id)
+        assert (sender, stored.attempts) == (FairBackend, task_result.attempts)
+        assert (stored.errors, stored._return_value) == (
+            task_result.errors,
+            task_result._return_value,
+        )
+        sent.append((task_result.status, stored.status, sys.exc_info()[0]))
+
+    connect("task_started", receiver)
+    connect("task_finished", receiver)
+    started = ("RUNNING", "RUNNING", None)
+    on(queue, tasks.echo).enqueue()
+    assert work(queue).succeeded == 1
+    assert sent == [started, ("SUCCESSFUL", "SUCCESSFUL", None)]
+    sent.clear()
+    on(queue, tasks.misbehave).enqueue("raise")
+    summary = work(queue)
+    assert sent == [started, started, ("FAILED", "FAILED", ValueError)]
+    assert (summary.retried, summary.failed, summary.lost) == (1, 1, 0)
+
+
+@sqlite
+@pytest.mark.parametrize("name", ["task_enqueued", "task_started", "task_finished"])
+def test_a_failing_receiver_changes_nothing(queue, connect, name):
+    def receiver(**_):
+        raise SystemExit if name == "task_finished" else RuntimeError
+
+    connect(name, receiver)
+    result = on(queue, tasks.echo).enqueue(1)
+    work(queue, result)
+    assert (result.return_value, result.errors, result.attempts) == ([[1], {}], [], 1)
+
+
+@sqlite
+def test_django_logs_each_step(queue, caplog):
+    caplog.set_level(logging.DEBUG, PACKAGE)
+    on(queue, tasks.misbehave).enqueue("raise")
+    work(queue)
+    records = [record for record in caplog.records if record.name == PACKAGE]
+    assert [record.levelname for record in records] == ["DEBUG", "INFO", "ERROR"]
+    assert records[-1].exc_info[0] is ValueError
