@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
+from importlib import import_module
 
 from django.apps import AppConfig, apps
 from django.utils.translation import gettext_lazy
@@ -18,10 +20,14 @@ class VTRRConfig(AppConfig):
     def ready(self) -> None:
         """Register the system checks, the signal receivers and the Celery tasks."""
         from vtrr_django import checks
+        from vtrr_django.conf.task_backends import fair_backends
         from vtrr_django.queues import job_log
         from vtrr_django.queues.base import attach_all
 
         checks.register()
+        if fair_backends():
+            with suppress(ImportError):  # Without the backport, no task can be declared.
+                import_module("vtrr_django.backend")  # Django checks TASKS only if it is loaded.
         job_log.connect()
         attach_all()
         if sys.modules.get("celery"):  # Celery is slow to import, and any app would have loaded it.

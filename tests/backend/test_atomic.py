@@ -1,10 +1,14 @@
 """``atomic=True``: a job's writes and its completion are one transaction."""
 
 import random
+import sqlite3
 import threading
 import time
+from contextlib import closing, contextmanager
 
 import pytest
+from celery import Celery
+from celery.exceptions import Ignore
 from django.db import connections, transaction
 
 from tests.backend import tasks
@@ -14,8 +18,9 @@ from tests.errors import invalid
 from tests.races.waiting import until
 from vtrr_django import Snooze
 from vtrr_django.client import RemoteQueue
+from vtrr_django.connections import DjangoHooks
 from vtrr_django.models import CompletedJob, QueueTotals
-from vtrr_django.signals import job_finished
+from vtrr_django.signals import job_finished, job_started
 from vtrr_django.testing import isolate_queues, run_jobs
 
 pytestmark = pytest.mark.stores(*SQL_STORES)
@@ -51,6 +56,63 @@ def test_other_outcomes_roll_back_too(store, queue, counter, how):
     write.enqueue(partition_key="a")
     summary = work(queue)
     assert (summary.jobs, summary.succeeded, counter()) == (1, 0, 0)
+
+
+@pytest.mark.stores("sqlite", "postgres")
+@pytest.mark.parametrize("cause", ["open block", "scope"])
+def test_a_job_whose_transaction_is_not_committed_fails(store, queue, counter, settings, cause):
+    @contextmanager
+    def rolls_back(key):
+        with transaction.atomic(using=store.alias):
+            yield
+            transaction.set_rollback(True, using=store.alias)
+
+    @queue.task(atomic=True)
+    def write(self):
+        tasks.increment_counter(store.alias)
+        if cause == "open block":
+            transaction.atomic(using=store.alias).__enter__()
+
+    if cause == "scope":
+        settings.VTRR = settings.VTRR | {"TENANT_SCOPE": rolls_back}
+    job_id = write.enqueue(partition_key="a")
+    work(queue)
+    assert (queue.find(job_id).status, counter()) == ("failed", 0)
+
+
+@pytest.mark.stores("sqlite")
+def test_waiting_for_sqlites_lock_uses_no_retry(store, queue, counter, request):
+    other = sqlite3.connect(connections["default"].settings_dict["NAME"], check_same_thread=False)
+    request.addfinalizer(other.close)
+
+    def lock(**_):
+        job_started.disconnect(lock)
+        connections["default"].cursor().execute("PRAGMA busy_timeout = 1")
+        other.execute("BEGIN IMMEDIATE")
+
+    class Unlock(DjangoHooks):
+        def after_job(self):
+            other.rollback()
+
+    job_started.connect(lock)
+    on(queue, tasks.increment, atomic=True).enqueue(store.alias)
+    summary = queue.worker(hooks=Unlock()).run_burst()
+    assert (summary.snoozed, summary.succeeded, counter()) == (1, 1, 1)
+
+
+@pytest.mark.stores("sqlite")
+def test_celerys_ignore_commits(store, make_queue, counter):
+    queue = make_queue(CELERY_QUEUE="ignored")
+
+    with closing(Celery(set_as_current=True)), isolate_queues():
+
+        @queue.task(atomic=True)
+        def write(self):
+            tasks.increment_counter(store.alias)
+            raise Ignore
+
+        write.enqueue(partition_key="a")
+        assert (run_jobs(queue).succeeded, counter()) == (1, 1)
 
 
 @pytest.mark.stores("postgres", "mariadb")  # On SQLite, the job's lock prevents a reclaim.

@@ -13,9 +13,10 @@ from django.utils import timezone
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
 from tests.errors import invalid
-from vtrr_django import get_queue, tenant
+from vtrr_django import DuplicateJobError, get_queue, tenant
 from vtrr_django.backend import FairBackend, FairTask
 from vtrr_django.backend.compat import InvalidTask, Task, TaskResultDoesNotExist, task_backends
+from vtrr_django.models import JobResult
 from vtrr_django.testing import assert_enqueued, isolate_queues, run_jobs
 
 sqlite = pytest.mark.stores("sqlite")
@@ -88,6 +89,16 @@ def test_a_repeated_msg_id_returns_the_first_result(queue, connect):
     assert task.enqueue("second") == first
     work(queue, first)
     assert task.enqueue("third") == first
+    for other in (
+        task.using(partition_key="globex"),
+        on(queue, tasks.describe, msg_id="invoice-7"),
+    ):
+        with pytest.raises(DuplicateJobError):
+            other.enqueue()
+    queue.archive()
+    JobResult.objects.using(queue.config.database).delete()
+    expired = task.enqueue("fourth")
+    assert (expired.id, expired.is_finished) == (first.id, False)
     assert (sent, tasks.calls) == ([first.id], [("first",)])
 
 
@@ -114,6 +125,8 @@ def test_invalid_arguments_store_nothing(queue):
     for value in (timezone.now(), {1}):
         with pytest.raises(TypeError, match="Unsupported type"):
             task.enqueue(value)
+    with pytest.raises(TypeError, match=r"using\(partition_key"):
+        on(queue, tasks.resize).enqueue(7, partition_key="acme")
     with invalid("args[0][1]"):
         task.enqueue((0, float("nan")))
     with invalid("kwargs.rows"):

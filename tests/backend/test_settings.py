@@ -27,7 +27,29 @@ def early(): ...
 assert "vtrr_django.models" not in sys.modules
 django.setup()
 print(type(early).__name__, *(message.id for message in early.get_backend().check()))
+try:
+    early.enqueue()
+except Exception as error:
+    print("INSTALLED_APPS" in str(error) and type(error).__name__)
 """
+
+NO_TASK_IMPORTED = """
+import django
+from django.conf import settings
+from django.core.checks import run_checks
+settings.configure(
+    INSTALLED_APPS=["vtrr_django"],
+    TASKS={"default": {"BACKEND": "vtrr_django.backend.FairBackend", "QUEUES": ["emails"]}},
+    VTRR={"QUEUES": {"default": {}}},
+)
+django.setup()
+print("vtrr.E019" in [message.id for message in run_checks()])
+"""
+
+SCRIPTS = {
+    "declares a task before setup": (EARLY_IMPORT, "FairTask vtrr.E018\nImproperlyConfigured\n"),
+    "checks TASKS": (NO_TASK_IMPORTED, "True\n"),
+}
 
 
 class OwnBackend(FairBackend):
@@ -38,9 +60,10 @@ def check_ids():
     return [message.id for message in task_backends["default"].check()]
 
 
-def test_a_task_can_be_declared_before_the_apps_are_ready():
-    output = subprocess.check_output([sys.executable, "-c", EARLY_IMPORT], cwd=ROOT, text=True)
-    assert output == "FairTask vtrr.E018\n"
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_a_new_process(script):
+    code, expected = SCRIPTS[script]
+    assert subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True) == expected
 
 
 @pytest.mark.parametrize("path", [tasks.FAIR["BACKEND"], f"{__name__}.OwnBackend"])

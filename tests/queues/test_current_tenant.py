@@ -7,12 +7,13 @@ from dataclasses import dataclass
 import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import User
+from django.core.checks import run_checks
 from django.core.exceptions import ImproperlyConfigured
 from django.test import RequestFactory
 
 from tests.errors import invalid
 from tests.races.waiting import PATIENCE, until
-from vtrr_django import Discard, SoftTimeLimitExceeded, current_tenant, tenant
+from vtrr_django import SoftTimeLimitExceeded, current_tenant, tenant
 from vtrr_django.client import Liteworks
 from vtrr_django.middleware import tenant_middleware
 from vtrr_django.testing import run_jobs
@@ -139,11 +140,12 @@ def test_a_deleted_tenant_fails_its_job_but_other_errors_are_retried(queue, scop
     assert (deleted.delivery_count, unreachable.delivery_count, scope) == (0, 1, [])
 
 
-def test_a_scope_cannot_turn_an_exception_into_a_success(queue, settings):
-    settings.VTRR = settings.VTRR | {"TENANT_SCOPE": lambda key: suppress(ZeroDivisionError)}
+@pytest.mark.parametrize("broken", [lambda key: suppress(ZeroDivisionError), lambda key: key])
+def test_a_broken_scope_fails_the_job_and_is_named(queue, settings, broken):
+    settings.VTRR = settings.VTRR | {"TENANT_SCOPE": broken}
     job_id = queue.task(lambda self: 1 / 0).enqueue(partition_key="a")
     run_jobs(queue)
-    assert queue.find(job_id).error_class.endswith(Discard.__name__)
+    assert "TENANT_SCOPE" in queue.find(job_id).reason
 
 
 def test_the_middleware_reads_the_tenant_when_a_job_is_enqueued(queue, settings):
@@ -152,6 +154,9 @@ def test_the_middleware_reads_the_tenant_when_a_job_is_enqueued(queue, settings)
     user, task = User.objects.create_user("ann"), queue.task(lambda self: None)
     get_key = {"REQUEST_TENANT": lambda request: User.objects.get(username=request.name).pk}
     settings.VTRR = settings.VTRR | get_key
+    assert [message.id for message in run_checks(tags=["vtrr"])] == ["vtrr.W009"]
+    settings.MIDDLEWARE = ["vtrr_django.middleware.tenant_middleware"]
+    assert run_checks(tags=["vtrr"]) == []
 
     def view(request):
         request.name = "ann"

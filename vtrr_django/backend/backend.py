@@ -7,13 +7,15 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
+from django.apps import apps
 from django.conf import settings
 from django.core import checks
-from django.core.exceptions import SuspiciousOperation
+from django.core.exceptions import ImproperlyConfigured, SuspiciousOperation
 from django.utils import timezone
+from django.utils.inspect import func_accepts_kwargs, func_supports_parameter
 
 from vtrr_django import conf
-from vtrr_django.backend.checks import check_backend
+from vtrr_django.backend.checks import INSTALL_HINT, check_backend
 from vtrr_django.backend.compat import (
     BaseTaskBackend,
     InvalidTask,
@@ -28,10 +30,10 @@ from vtrr_django.conf.task_backends import declared_queues
 from vtrr_django.domain.current_tenant import current_tenant
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.payload import add_metadata
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
+from vtrr_django.queues.atomic import require_database
 from vtrr_django.queues.enqueue import store
 from vtrr_django.queues.registry import get_queue
-from vtrr_django.queues.scope import require_database
 from vtrr_django.tasks.validation import new_job
 
 
@@ -69,10 +71,11 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
             InvalidTask: The task is invalid, or a worker could not import it.
             TypeError: An argument has a type that JSON doesn't support.
             ValidationError: An argument cannot be stored for another reason, such as NaN.
+            DuplicateJobError: Another task or tenant has used the ``msg_id``.
             StoreUnavailable: The database or Redis is unavailable.
         """
         self.validate_task(task)
-        _require_importable(task)
+        _check_call(task, kwargs)
         queue, key = get_queue(task.queue_name), getattr(task, "partition_key", None)
         if getattr(task, "atomic", False):
             require_database(queue)
@@ -92,8 +95,14 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
         [job_id] = store(queue, [job._replace(payload=payload, activate_later=True)], None)
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, job_id, item["args"], item["kwargs"], now)
-        if job_id != fresh_id:  # The msg_id is known. Its job may be waiting for a commit.
-            return self._result(queue.find(job_id)) or result
+        if job_id != fresh_id:
+            first = queue.find(job_id)  # It may be waiting for a commit, or have expired.
+            if first and (first.task_name, first.partition_key) != (job.task_name, key):
+                raise DuplicateJobError(
+                    f"The msg_id {job.msg_id!r} belongs to another task or tenant on queue "
+                    f"{queue.name!r}. Include the task and the tenant in the msg_id."
+                )
+            return self._result(first) or result
         signals.task_enqueued.send_robust(type(self), task_result=result)
         return result
 
@@ -109,14 +118,15 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
             job = find_job(str(result_id))
         except ValidationError:
             job = None
-        expired = job is not None and job.status == "completed" and not job.has_result
-        if expired or (result := self._result(job)) is None:
+        if (result := self._result(job)) is None:
             raise TaskResultDoesNotExist(result_id)
         return result
 
     def _result(self, job: JobStatus | None) -> Any:
-        """Return the job's ``TaskResult``, or None if it doesn't belong to a Django task."""
-        if job is None or (metadata := json.loads(job.payload).get("metadata")) is None:
+        """Return the job's ``TaskResult``, unless it has expired or is not a Django task's."""
+        if job is None or (job.status == "completed" and not job.has_result):
+            return None
+        if (metadata := json.loads(job.payload).get("metadata")) is None:
             return None
         task = load_task(job, metadata, self.alias)
         return stored_result(task, job, datetime.fromisoformat(metadata["enqueued_at"]))
@@ -126,7 +136,16 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
         return check_backend(self.alias, self._params)
 
 
-def _require_importable(task: Any) -> None:
+def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:
+    if not apps.is_installed("vtrr_django"):
+        raise ImproperlyConfigured(f"FairBackend needs its app. {INSTALL_HINT}")
+    if "partition_key" in kwargs and not (
+        func_accepts_kwargs(task.func) or func_supports_parameter(task.func, "partition_key")
+    ):
+        raise TypeError(
+            f"{task.name}() has no partition_key argument. To set the tenant, call "
+            f"{task.name}.using(partition_key=...).enqueue(...)."
+        )
     try:
         import_task(task.module_path)
     except (ImportError, SuspiciousOperation) as error:

@@ -13,12 +13,14 @@ from vtrr_django import conf
 from vtrr_django.conf.task_backends import declared_queues
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
 
+INSTALL_HINT = 'Add "vtrr_django" to INSTALLED_APPS and run "manage.py migrate".'
+
 
 def check_backend(alias: str, params: Mapping[str, Any]) -> list[checks.CheckMessage]:
     """E018: The app is not installed. E019: ``QUEUES`` is invalid. W009: ``OPTIONS`` is ignored."""
     path = f"settings.TASKS[{alias!r}]"
     if not apps.is_installed("vtrr_django"):
-        hint = 'Add "vtrr_django" to INSTALLED_APPS and run "manage.py migrate".'
+        hint = INSTALL_HINT
         return [checks.Error("FairBackend needs its app.", hint=hint, obj=path, id="vtrr.E018")]
     hint = "List only queues from VTRR['QUEUES'], or remove QUEUES to allow all of them."
     messages: list[checks.CheckMessage] = [

@@ -17,6 +17,7 @@ except ImportError as error:
         'django-tasks" (the vtrr-django[tasks] extra).'
     ) from error
 
+import_module(f"{PACKAGE}.checks")  # This registers the check that calls each backend's.
 _base, _exceptions = import_module(f"{PACKAGE}.base"), import_module(f"{PACKAGE}.exceptions")
 
 signals: Any = import_module(f"{PACKAGE}.signals")

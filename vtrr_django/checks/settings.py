@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
+from django.conf import settings
 from django.core import checks
 from django.core.checks import CheckMessage, Error
 
@@ -14,6 +15,7 @@ from vtrr_django.conf import errors
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
 
+_MIDDLEWARE = "vtrr_django.middleware.tenant_middleware"
 _REDIS_KEYS = ("CACHE", "URL", "HASH_TAG", "MIN_REPLICAS")
 _CELERY_KEYS = ("DRAIN_SECONDS", "RECLAIM_QUEUE")
 
@@ -35,6 +37,20 @@ def check_unused(**kwargs: Any) -> list[CheckMessage]:
     return [
         message for name, config in configured_queues() for message in _check_unused(name, config)
     ]
+
+
+def check_middleware(**kwargs: Any) -> list[CheckMessage]:
+    """W009: ``REQUEST_TENANT`` is set, but its middleware is not installed."""
+    value = getattr(settings, "VTRR", None)
+    if not (isinstance(value, Mapping) and value.get("REQUEST_TENANT")):
+        return []
+    warning = checks.Warning(
+        "REQUEST_TENANT has no effect because its middleware is not installed.",
+        hint=f'Add "{_MIDDLEWARE}" to MIDDLEWARE.',
+        obj="settings.VTRR['REQUEST_TENANT']",
+        id="vtrr.W009",
+    )
+    return [] if _MIDDLEWARE in settings.MIDDLEWARE else [warning]
 
 
 def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:

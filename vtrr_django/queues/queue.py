@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from asgiref.sync import sync_to_async
 
@@ -15,17 +15,11 @@ from vtrr_django.domain.batches import batched
 from vtrr_django.domain.current_tenant import CURRENT, message_tenant
 from vtrr_django.domain.ids import new_job_id, new_job_ids
 from vtrr_django.domain.job import (
-    JobInfo,
-    JobPage,
     LeasedJob,
     Outcome,
-    PartitionStats,
-    QueueStats,
     Renewal,
 )
-from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.messages import encode, message_name
-from vtrr_django.domain.states import State
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.engines.sql.transactions import after_commit
@@ -36,8 +30,10 @@ from vtrr_django.exceptions import (
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues import events, scope
-from vtrr_django.queues.base import BaseQueue, logger
+from vtrr_django.queues.atomic import Call, require_database
+from vtrr_django.queues.base import logger
 from vtrr_django.queues.enqueue import lock_for_writing, store, store_once
+from vtrr_django.queues.inspect import InspectableQueue, checked_key
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
 from vtrr_django.stats.unblocking import is_blocked, is_unblocked
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
@@ -45,22 +41,14 @@ from vtrr_django.tasks.task import Task
 from vtrr_django.tasks.validation import jobs_from_items, new_job
 from vtrr_django.worker.worker import Worker
 
-if TYPE_CHECKING:
-    from vtrr_django.stats.reader import Reader
-
-
 MAX_PER_LEASE = 1000
 MAX_PER_REQUEUE = 1_000_000
 
 BATCH = 500
 """The number of jobs that :meth:`Queue.put_each` stores at a time."""
 
-MAX_PER_PAGE = 1000
 
-_LIVE_STATES = {state.name.lower(): state for state in (State.READY, State.SCHEDULED, State.LEASED)}
-
-
-class Queue(BaseQueue, FinishMixin):
+class Queue(InspectableQueue, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.
@@ -109,6 +97,10 @@ class Queue(BaseQueue, FinishMixin):
         )
         return store(self, [job], on_commit)[0]
 
+    async def apublish(self, message: object, **options: Any) -> str:
+        """Asynchronous version of :meth:`publish`."""
+        return await sync_to_async(self.publish)(message, **options)
+
     def put(
         self,
         task: Task,
@@ -121,7 +113,7 @@ class Queue(BaseQueue, FinishMixin):
         """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
         partition_key = checks.check_partition_key(partition_key, "partition_key", required=True)
         if task.atomic:
-            scope.require_database(self)
+            require_database(self)
         max_bytes = self.config.max_payload_bytes
         jobs = []
         for index, (item, fresh_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
@@ -270,7 +262,7 @@ class Queue(BaseQueue, FinishMixin):
         events.finished(self, outcomes, done, names, worker_id=worker_id)
         return done, jobs
 
-    def call_in_scope(self, lease: Lease, call: scope.Call, *, atomic: bool) -> Outcome | None:
+    def call_in_scope(self, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
         """Run a job inside ``TENANT_SCOPE``, and in a transaction if needed. Workers call this."""
         return scope.call_in_scope(self, lease, call, atomic=atomic)
 
@@ -377,13 +369,13 @@ class Queue(BaseQueue, FinishMixin):
 
     def pause(self, partition_key: Key | None = None) -> None:
         """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
-        key = _checked_key(partition_key)
+        key = checked_key(partition_key)
         lock_for_writing(self.engine)
         self.engine.pause(key, shares=self._shares_of(key))
 
     def resume(self, partition_key: Key | None = None) -> None:
         """Resume the queue, or one tenant, after :meth:`pause`."""
-        key, _ = _checked_key(partition_key), self.dispatcher
+        key, _ = checked_key(partition_key), self.dispatcher
         lock_for_writing(self.engine)
         was_blocked = is_blocked(self.engine, key)
         self.engine.resume(key, shares=self._shares_of(key))
@@ -444,7 +436,7 @@ class Queue(BaseQueue, FinishMixin):
 
     def purge(self, partition_key: Key | None = None) -> int:
         """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
-        return self.engine.purge(_checked_key(partition_key))
+        return self.engine.purge(checked_key(partition_key))
 
     def requeue(
         self,
@@ -472,7 +464,7 @@ class Queue(BaseQueue, FinishMixin):
                 the number of jobs already requeued.
         """
         checks.check_integer(limit, "limit", 1, MAX_PER_REQUEUE)
-        key = _checked_key(partition_key)
+        key = checked_key(partition_key)
         if ids is not None and key is not None:
             raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
         requeued = requeue_failed(self, None if ids is None else _checked_ids(ids), limit, key)
@@ -514,112 +506,6 @@ class Queue(BaseQueue, FinishMixin):
             for job, fresh_id in zip(failed, new_job_ids(len(failed)), strict=True)
         ]
         return store_once(self, copies, None) if copies else []
-
-    # Inspection
-
-    def jobs(
-        self,
-        state: str = "ready",
-        *,
-        partition_key: Key | None = None,
-        after: str | None = None,
-        limit: int = 50,
-    ) -> JobPage:
-        """Return a page of ready, scheduled or running jobs.
-
-        Ready jobs are grouped by tenant, in the order they will run. Scheduled jobs are ordered
-        by due time, and running jobs by lease expiry. A page takes bounded time in a queue of
-        any size. Jobs that change state between pages may be missed or repeated. A page of one
-        tenant's scheduled or running jobs can be short or empty and still have a next page.
-
-        Args:
-            state: "ready", "scheduled" or "leased" (running).
-            partition_key: Return only this tenant's jobs.
-            after: The ``next`` value of the previous page. Omit it for the first page.
-            limit: The maximum page size, 1 to 1,000.
-
-        Raises:
-            ValidationError: An argument is invalid.
-        """
-        if not isinstance(state, str) or state not in _LIVE_STATES:
-            raise ValidationError(
-                "state", f"Must be one of {', '.join(_LIVE_STATES)}, not {checks.describe(state)}."
-            )
-        checks.check_integer(limit, "limit", 1, MAX_PER_PAGE)
-        key = _checked_key(partition_key)
-        return self.engine.jobs(_LIVE_STATES[state], partition_key=key, after=after, limit=limit)
-
-    def job(self, job_id: Key) -> JobInfo | None:
-        """Return the ready, scheduled or running job with this id, or None."""
-        return self.engine.job(checks.check_lookup_id(job_id, "job_id"))
-
-    def find(self, job_id: Key) -> JobStatus | None:
-        """Return whether a job is waiting, running, completed or failed, with its result.
-
-        Return None if the job is unknown, was cancelled or discarded, or has been pruned.
-        """
-        return self.engine.find(checks.check_lookup_id(job_id, "job_id"))
-
-    async def afind(self, job_id: Key) -> JobStatus | None:
-        """Asynchronous version of :meth:`find`."""
-        return await sync_to_async(self.find)(job_id)
-
-    def depth(self) -> QueueStats:
-        """Count ready, scheduled and running jobs, and the tenants that are waiting.
-
-        This doesn't query the history, so the fields for finished jobs are zero or empty.
-        """
-        return self.engine.depth()
-
-    def stats(self) -> dict[str, Any]:
-        """Return the queue's counts and most recent runs and failures.
-
-        Keys: ``queue engine paused ready claimed scheduled failed completed
-        partitions_waiting oldest_ready_at oldest_wait_seconds recent_failures recent_runs``.
-        """
-        stats = self.engine.stats()
-        return {
-            "queue": self.name,
-            "engine": self.config.engine,
-            "paused": stats.paused,
-            "ready": stats.ready,
-            "claimed": stats.leased,
-            "scheduled": stats.scheduled,
-            "failed": stats.failed,
-            "completed": stats.completed,
-            "partitions_waiting": stats.partitions_waiting,
-            "oldest_ready_at": stats.oldest_ready_at,
-            "oldest_wait_seconds": stats.oldest_wait_seconds,
-            "recent_failures": stats.recent_failures,
-            "recent_runs": stats.recent_runs,
-        }
-
-    @property
-    def figures(self) -> Reader:
-        """A reader for the statistics that :meth:`measure` has saved."""
-        from vtrr_django.stats.reader import Reader  # as in measure()
-
-        return Reader(self.name, self._database())
-
-    def partitions(
-        self, partition_key: Key | None = None, *, limit: int = 1000
-    ) -> list[PartitionStats]:
-        """Return tenants with unfinished jobs or their own settings, most ready jobs first."""
-        return self.engine.partitions(partition_key=_checked_key(partition_key), limit=limit)
-
-    async def apublish(self, message: object, **options: Any) -> str:
-        """Asynchronous version of :meth:`publish`."""
-        return await sync_to_async(self.publish)(message, **options)
-
-    async def astats(self) -> dict[str, Any]:
-        """Asynchronous version of :meth:`stats`."""
-        return await sync_to_async(self.stats)()
-
-
-def _checked_key(partition_key: Key | None) -> str | None:
-    if partition_key is None:
-        return None
-    return checks.check_partition_key(partition_key, "partition_key", required=False)
 
 
 def _checked_ids(ids: object) -> list[str]:

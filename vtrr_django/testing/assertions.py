@@ -14,7 +14,8 @@ from vtrr_django.domain.messages import encode
 from vtrr_django.domain.payload import dump_payload, load_payload
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.queue import MAX_PER_PAGE, Queue
+from vtrr_django.queues.inspect import MAX_PER_PAGE
+from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.task import Handler, Task
 from vtrr_django.tasks.validation import new_job

@@ -150,7 +150,12 @@ class CeleryRunner(Runner):
         return attempt.requested_retry
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        value = self._call_in_pool(lease, runnable, context)
+        try:
+            value = self._call_in_pool(lease, runnable, context)
+        except Ignore:
+            if not runnable.atomic:
+                raise
+            value = None  # Ignore completes the job, so its writes must be committed.
         if (retry := cast("Attempt", context).requested_retry) is not None:
             raise retry
         return value

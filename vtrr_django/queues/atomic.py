@@ -1,0 +1,88 @@
+"""Commit the writes of an atomic task together with its job's completion, or not at all."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, cast
+
+from django.db import OperationalError, transaction
+
+from vtrr_django.domain.job import Outcome
+from vtrr_django.engines.sql.store import is_contention
+from vtrr_django.exceptions import Snooze, ValidationError
+from vtrr_django.execution.leases import Lease
+from vtrr_django.queues import events
+from vtrr_django.queues.base import BaseQueue
+
+if TYPE_CHECKING:
+    from vtrr_django.engines.sql.engine import SQLEngine
+
+Call = Callable[[], Outcome | None]
+
+
+def require_database(queue: BaseQueue) -> SQLEngine:
+    """Return the queue's engine, or raise ValidationError if it cannot run atomic tasks."""
+    # In tests, a Redis queue has a database engine, but it must still be rejected.
+    if queue.config.engine == "redis" or not hasattr(queue.engine, "finish_in_transaction"):
+        raise ValidationError(
+            "atomic",
+            f"Queue {queue.name!r} is not stored in a database, so a job's writes and its "
+            "completion cannot share a transaction. Use a queue whose ENGINE is 'orm'.",
+        )
+    return cast("SQLEngine", queue.engine)
+
+
+class AtomicJob:
+    """One attempt of an atomic task.
+
+    ``lease.outcome`` is only set after the commit. Otherwise, a worker that is shutting down could
+    save it from another thread, without the writes.
+    """
+
+    def __init__(self, queue: BaseQueue, lease: Lease, call: Call) -> None:
+        self._queue, self._lease, self._call = queue, lease, call
+        self._engine = require_database(queue)
+        self._in_callers_transaction = self._engine.store.in_transaction  # As in eager mode.
+        self._outcome: Outcome | None = None
+
+    def run(self) -> Outcome | None:
+        """Run the job and complete it in one transaction."""
+        store, started = self._engine.store, False
+        try:
+            with transaction.atomic(using=store.alias):
+                store.lock_for_writing()
+                started = True
+                # This precedes the job's own callbacks, because one of them may raise an exception.
+                transaction.on_commit(lambda: self._settle(True), using=store.alias, robust=True)
+                self._outcome = outcome = self._call()
+                self._lease.committing = True
+                if outcome is None or not self._engine.finish_in_transaction(outcome):
+                    transaction.set_rollback(True, using=store.alias)
+                    self._settle(False)
+        except OperationalError as error:
+            if started or not is_contention(error):
+                raise
+            raise Snooze from error  # Waiting for SQLite's lock must not use up a retry.
+        return outcome
+
+    def confirm(self) -> None:
+        """Raise an exception unless the transaction has ended. Call this outside all scopes."""
+        if self._in_callers_transaction:
+            self._settle(True)
+        elif self._outcome is not None and not self._lease.saved:
+            raise transaction.TransactionManagementError(
+                "The job's transaction was not committed. The task left an atomic() block open, "
+                "or TENANT_SCOPE rolled it back."
+            )
+
+    def _settle(self, accepted: bool) -> None:
+        queue, lease, tracker = self._queue, self._lease, self._lease.tracker
+        if self._outcome is None or lease.saved:
+            return
+        outcomes = [self._outcome]
+        lease.outcome, lease.saved = self._outcome, True
+        tracker.settle([lease], outcomes, [accepted])
+        names = queue.recorder.finished(outcomes, [accepted])
+        if accepted:
+            self._engine.after_commit(lease.job.partition_key)
+            events.finished(queue, outcomes, [True], names, worker_id=tracker.worker_id)
