@@ -65,4 +65,6 @@ LOGGING = {
     "disable_existing_loggers": False,
     "handlers": {"stderr": {"class": "logging.StreamHandler"}},
     "root": {"handlers": ["stderr"], "level": "WARNING"},
+    # The peer's worker silences this logger itself, so do the same for both sides.
+    "loggers": {"django.tasks": {"level": "WARNING"}},
 }

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import time
-from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -66,18 +63,6 @@ class Dialect:
             f"DELETE {table} FROM ({listed}) listed STRAIGHT_JOIN {table} "
             f"ON {table}.{column} = listed.chosen WHERE TRUE"
         )
-
-    def row_source(
-        self, table: str, columns: str, rows: Sequence[Sequence[Any]]
-    ) -> tuple[str, list[Any]]:
-        """Return the part of an INSERT that provides its rows, and the parameters."""
-        if self.json_rows:
-            names = columns.split(", ")
-            objects = [dict(zip(names, row, strict=True)) for row in rows]
-            sql = f"SELECT {columns} FROM json_populate_recordset(NULL::{table}, %s::json)"
-            return sql, [json.dumps(objects, ensure_ascii=False, default=str)]
-        row = f"({', '.join(['%s'] * len(rows[0]))})"
-        return f"VALUES {', '.join([row] * len(rows))}", [value for row in rows for value in row]
 
     def clock_params(self) -> list[int]:
         """Return the parameters for ``clock``."""

@@ -12,6 +12,7 @@ from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.values import pluralize
+from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
 from vtrr_django.engines.sql.models import (
     COMPLETED,
     FAILED,
@@ -24,9 +25,7 @@ from vtrr_django.engines.sql.store import (
     Cursor,
     Store,
     field_time,
-    insert_batches,
     placeholders,
-    text_length,
 )
 from vtrr_django.exceptions import count_progress
 
@@ -36,10 +35,17 @@ ENDED_COLUMNS = (
     "attempts"
 )
 _HISTORY_COLUMNS = (
-    "id, queue, partition_key, task_name, payload, weight, priority, delivery_count, timeouts, "
-    "msg_id, parent_id, worker_id, created_at, ready_at, claimed_at, runtime"
+    *("id", "queue", "partition_key", "task_name", "payload", "weight", "priority"),
+    *("delivery_count", "timeouts", "msg_id", "parent_id", "worker_id", "created_at"),
+    *("ready_at", "claimed_at", "runtime"),
 )
-_RESULT_COLUMNS = f"{_HISTORY_COLUMNS}, completed_at, result, attempts"
+# A row can already exist if two enqueues raced with the same id. The job must still finish, so the
+# first row is kept. A result can outlive the history, and then its id can be reused.
+_COMPLETED = Table(COMPLETED, [*_HISTORY_COLUMNS, "completed_at"])
+_RESULTS = Table(RESULT, [*_COMPLETED.columns, "result", "attempts"], overwrite=True)
+_FAILED = Table(
+    FAILED, [*_HISTORY_COLUMNS, "failed_at", "reason", "error_class", "traceback", "attempts"]
+)
 _NEW_JOB_COLUMNS = "id, task_name, payload, partition_key, weight, priority"
 
 _RECENT = 20
@@ -137,20 +143,19 @@ class History:
         if self.config.rerun_finished_ids:
             jobs = self._drop_earlier_runs(cursor, jobs)
         values = partial(self._values, adapt=self.store.time_adapter())
-        completed = [(job, values(job)) for job in jobs if job.failure is None]
-        if self.config.completed_retention != 0:
-            rows = [row for _, row in completed]
-            self._insert(cursor, COMPLETED, f"{_HISTORY_COLUMNS}, completed_at", rows)
-        if rows := [[*row, job.result, job.attempts] for job, row in completed if job.result]:
-            self._insert(cursor, RESULT, _RESULT_COLUMNS, rows, overwrite=True)
-        rows = [
-            [*values(job), fail.reason, fail.error_class[:255], fail.traceback, job.attempts]
-            for job in jobs
-            if (fail := job.failure)
-        ]
-        if rows:
-            columns = f"{_HISTORY_COLUMNS}, failed_at, reason, error_class, traceback, attempts"
-            self._insert(cursor, FAILED, columns, rows)
+        history = [] if self.config.completed_retention == 0 else [_COMPLETED]
+        completed, results, failed = [], [], []
+        for job in jobs:
+            if job.failure:
+                reason, error_class, traceback = job.failure
+                failed.append([*values(job), reason, error_class[:255], traceback, job.attempts])
+            elif job.result:
+                results.append([*values(job), job.result, job.attempts])
+            elif history:
+                completed.append(values(job))
+        insert_rows(cursor, history, completed)
+        insert_rows(cursor, [*history, _RESULTS], results)
+        insert_rows(cursor, [_FAILED], failed)
 
     def _drop_earlier_runs(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> list[EndedJob]:
         """Delete the rows that ``jobs`` replace, and return the jobs that are not outdated.
@@ -175,28 +180,6 @@ class History:
             *(job.claimed_by or "", adapt(job.created_at), adapt(job.scheduled_at)),
             *(adapt(job.claimed_at), job.runtime, adapt(job.ended_at)),
         ]
-
-    def _insert(
-        self,
-        cursor: Cursor,
-        table: str,
-        columns: str,
-        rows: list[list[Any]],
-        *,
-        overwrite: bool = False,
-    ) -> None:
-        # A row can already exist if two enqueues raced with the same id. The job must still finish,
-        # so the first row is kept. A result can outlive the history, and then its id can be reused.
-        dialect = cursor.dialect
-        start, end = dialect.insert_new, dialect.ignore_conflict
-        if overwrite:
-            start = "INSERT INTO"
-            end = dialect.on_conflict.format(key="queue, id") + ", ".join(
-                f"{name} = {dialect.incoming.format(column=name)}" for name in columns.split(", ")
-            )
-        for packet in insert_batches(rows, text_length):
-            source, params = dialect.row_source(table, columns, packet)
-            cursor.run(f"{start} {table} ({columns}) {source}{end}", params)
 
     def find(self, cursor: Cursor, table: str, ids: Sequence[str]) -> list[tuple[int, str]]:
         """Return the seq and id of the jobs that are in a history table."""

@@ -23,7 +23,7 @@ from vtrr_django.engines.sql.models import (
     SCHEDULED,
 )
 from vtrr_django.engines.sql.partitions import Partitions
-from vtrr_django.engines.sql.store import Cursor, Store, placeholders
+from vtrr_django.engines.sql.store import Cursor, Store
 
 _SWEEP_BATCH = 500
 
@@ -69,11 +69,11 @@ class Reclaimer:
                 f"ORDER BY lease_expires_at LIMIT %s{dialect.lock_skip}",
                 [self.name, NOT_ACTIVATED, limit],
             )
-            if seqs := [seq for seq, _ in rows]:
+            if rows:
+                seqs = ", ".join(f"{seq:d}" for seq, _ in rows)  # Drivers bind 500 values slowly.
                 cursor.run(
                     f"UPDATE {JOB}{dialect.using('PRIMARY')} SET lease_expires_at = NULL "
-                    f"WHERE seq IN {placeholders(seqs)}",
-                    seqs,
+                    f"WHERE seq IN ({seqs})"
                 )
             return [key for _, key in rows]
 

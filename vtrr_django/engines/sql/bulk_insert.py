@@ -1,0 +1,54 @@
+"""Insert finished jobs into the history and result tables."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from vtrr_django.engines.sql.dialect import Dialect
+from vtrr_django.engines.sql.store import Cursor, insert_batches, placeholders, text_length
+
+
+class Table(NamedTuple):
+    """A table and its columns. ``overwrite`` replaces a row with the same id, else that is kept."""
+
+    name: str
+    columns: Sequence[str]
+    overwrite: bool = False
+
+
+def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> None:
+    """Insert each row into every table. Rows match the last table, and begin like the others."""
+    for batch in insert_batches(rows, text_length):
+        if cursor.dialect.json_rows:
+            _insert_as_json(cursor, tables, batch)
+            continue
+        for table in tables:
+            values = ", ".join([placeholders(table.columns)] * len(batch))
+            params = [value for row in batch for value in row[: len(table.columns)]]
+            cursor.run(_statement(cursor.dialect, table, f"VALUES {values}"), params)
+
+
+def _insert_as_json(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> None:
+    """Fill all tables with one statement that has one parameter."""
+    *first, last = (
+        _statement(cursor.dialect, table, f"SELECT {', '.join(table.columns)} FROM ended")
+        for table in tables
+    )
+    widest = tables[-1]
+    source = f"ended AS (SELECT * FROM json_populate_recordset(NULL::{widest.name}, %s::json))"
+    queries = [source, *(f"insert_{number} AS ({sql})" for number, sql in enumerate(first))]
+    objects = [dict(zip(widest.columns, row, strict=True)) for row in rows]
+    data = json.dumps(objects, ensure_ascii=False, default=str)
+    cursor.run(f"WITH {', '.join(queries)} {last}", [data])
+
+
+def _statement(dialect: Dialect, table: Table, source: str) -> str:
+    start, end = dialect.insert_new, dialect.ignore_conflict
+    if table.overwrite:
+        start = "INSERT INTO"
+        end = dialect.on_conflict.format(key="queue, id") + ", ".join(
+            f"{name} = {dialect.incoming.format(column=name)}" for name in table.columns
+        )
+    return f"{start} {table.name} ({', '.join(table.columns)}) {source}{end}"
