@@ -9,7 +9,7 @@ from django.db.models import F
 from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, put, take
 from vtrr_django.domain import attempts
 from vtrr_django.domain.job import LEASE_TIMEOUT, OutcomeKind
-from vtrr_django.models import JobResult
+from vtrr_django.models import CompletedJob, JobResult
 
 RESULT = '{"text":"K\u00f6ln \U0001f600 \\"\\\\ %s","n":123456789012345678901234567890}'
 
@@ -94,7 +94,8 @@ def test_a_result_expires_although_its_job_is_in_the_history(store):
     for leased in take(engine, 2):
         end(engine, leased, result="7")
     rows = results(store, engine)
-    rows.filter(id=old).update(completed_at=F("completed_at") - timedelta(seconds=61))
+    for table in (rows, CompletedJob.objects.using(store.history_alias)):
+        table.filter(id=old).update(completed_at=F("completed_at") - timedelta(seconds=61))
     assert (engine.find(old).status, engine.find(old).has_result) == ("completed", False)
     store.engine_named(engine.name, result_ttl=None).prune()
     assert rows.count() == 2
