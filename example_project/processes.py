@@ -155,7 +155,8 @@ def time_limit(seconds: float) -> Iterator[None]:
         raise DeadlinePassed(f"Timed out after {seconds:g} seconds.")
 
     with _handling(ring, signal.SIGALRM):
-        signal.setitimer(signal.ITIMER_REAL, seconds)
+        # Repeat, because Python ignores an exception that is raised in a finalizer.
+        signal.setitimer(signal.ITIMER_REAL, seconds, 0.5)
         try:
             yield
         finally:
