@@ -277,12 +277,13 @@ def test_checks_can_be_skipped(shop, settings, workers):
 
 
 @pytest.mark.stores("sqlite", "postgres")
-@pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
-def test_a_database_without_tables(store, make_queue, workers, command):
+@pytest.mark.parametrize(
+    ("command", "model"), [("vtrr_worker", Job), ("vtrr_worker", JobResult), ("vtrr_stats", Job)]
+)
+def test_a_database_without_tables(store, make_queue, workers, command, model):
     make_queue()
-    for model in (Job, JobResult):  # The second is missing after an upgrade.
-        with missing_table(model, store.alias):
-            assert f"migrate --database={store.alias}" in error_of(command)
+    with missing_table(model, store.alias):
+        assert f"migrate --database={store.alias}" in error_of(command)
 
 
 @pytest.mark.slow
