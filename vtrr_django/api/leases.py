@@ -145,7 +145,7 @@ def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outco
             runtime=item.get("runtime"),
         )
         if "result" in item and outcome.kind is OutcomeKind.ACK:
-            outcome = _with_result(queue, outcome, item["result"]["value"])
+            outcome = _with_result(queue, outcome, item["result"].get("value"))
         outcomes.append(outcome)
     return outcomes
 

@@ -139,7 +139,7 @@ _EFFECTS = {
 }
 _KINDS = [kind.value for kind in limits.OutcomeKind]
 _KIND = choice(_KINDS, " ".join(f"{kind}: {_EFFECTS[kind]}" for kind in _KINDS))
-_VALUE = Object(["value"], value=Field({}, description="The return value, which can be null."))
+_VALUE = Object(value=Field({}, description="The return value. Default: null."))
 _RESULT = Field(
     _VALUE.schema,
     _VALUE.clean,

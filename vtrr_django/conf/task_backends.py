@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from django.conf import settings
+from django.core.exceptions import AppRegistryNotReady, ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 _PACKAGE = "vtrr_django.backend."
@@ -31,6 +32,6 @@ def _is_fair(path: object) -> bool:
         return isinstance(path, str)
     try:
         bases = getattr(import_string(path), "__mro__", ())
-    except ImportError:
-        return False  # Django reports this when the backend is used.
+    except (ImportError, AppRegistryNotReady, ImproperlyConfigured):
+        return False  # Ours can always be imported. Django reports errors when a backend is used.
     return any(base.__module__.startswith(_PACKAGE) for base in bases)

@@ -187,7 +187,7 @@ class Runner:
 
 
 def _ended(lease: Lease, runnable: Runnable, outcome: Outcome | None) -> Outcome | None:
-    """Tell the task about its outcome, which nothing can change anymore."""
+    """Report an outcome to its task. An exception from the task doesn't change it."""
     if outcome is None:
         return None
     try:

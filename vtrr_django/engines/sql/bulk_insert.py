@@ -11,7 +11,7 @@ from vtrr_django.engines.sql.store import Cursor, insert_batches, placeholders, 
 
 
 class Table(NamedTuple):
-    """A table and its columns. ``overwrite`` replaces a row with the same id, else that is kept."""
+    """A table and its columns. A row with the same id is kept, unless ``overwrite`` is set."""
 
     name: str
     columns: Sequence[str]
@@ -19,7 +19,7 @@ class Table(NamedTuple):
 
 
 def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> None:
-    """Insert each row into every table. Rows match the last table, and begin like the others."""
+    """Insert each row into every table. The last table must start with the others' columns."""
     for batch in insert_batches(rows, text_length):
         if cursor.dialect.json_rows:
             _insert_as_json(cursor, tables, batch)
