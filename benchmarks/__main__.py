@@ -1,5 +1,11 @@
 """Compare speed, memory and fairness with other queues in one run.
 
+These run real workers beside those of Huey, Procrastinate, django-ox and Celery:
+
+  throughput      single enqueues, no-op jobs and worker memory
+  pickup          how soon an idle worker starts a job, and its CPU use
+  waits           a small tenant's wait behind 1,000, 10,000 and 100,000 jobs
+
 --database selects where jobs are stored. "redis" starts a temporary Redis server, keeps the
 history in SQLite, and has its own benchmarks:
 
@@ -34,6 +40,8 @@ import django
 
 from benchmarks import (
     celery_runner,
+    chart,
+    comparison,
     databases,
     enqueue,
     lease,
@@ -49,6 +57,11 @@ from benchmarks.results import Bench, Result, table
 Measurement = Callable[[Bench], Iterator[Result]]
 
 MEASUREMENTS: dict[str, Measurement] = {
+    "throughput": comparison.measure_throughput,
+    "pickup": comparison.measure_pickup,
+    "waits": comparison.measure_waits,
+    "processes": comparison.measure_processes,
+    "memory": comparison.measure_memory,
     "enqueue": enqueue.measure,
     "lease": lease.measure,
     "backlog": lease.measure_backlog,
@@ -66,7 +79,7 @@ MEASUREMENTS: dict[str, Measurement] = {
 }
 SQL_ONLY = {"enqueue", "lease", "backlog"}
 REDIS_ONLY = {name for name in MEASUREMENTS if name.startswith("redis-")} | {"celery"}
-NEED_PEER = {"work", "fairness", "tasks"}
+NEED_PEER = {"throughput", "pickup", "waits", "work", "fairness", "tasks"}
 
 PROFILES = {
     "profile_enqueue": 500,
@@ -94,6 +107,7 @@ def main() -> int:
     names = [name for name in options.names if name != "profile"]
     peer = _peer() if NEED_PEER.intersection(names) else None
     results: list[Result] = []
+    points: list[chart.Point] = []
     failed: list[str] = []
     print(
         f"Python {platform.python_version()}, Django {django.__version__}, "
@@ -109,11 +123,14 @@ def main() -> int:
                 try:
                     with _bench(kind, made, options, peer) as bench:
                         results += MEASUREMENTS[name](bench)
+                        points += bench.points
                 except AgentFailed as error:  # Print the other results anyway.
                     failed.append(f"{kind}: {name}: {error}")
                     print(f"Failed: {failed[-1]}", flush=True)
         if results:
             print(f"\n{table(results)}\n\n{_summary(results, time.monotonic() - started)}")
+        if options.chart and points:
+            options.chart.write_text(chart.draw(points))
         _profile(options, kinds, results, made)
     return 1 if failed else 0
 
@@ -161,6 +178,7 @@ def _parse() -> argparse.Namespace:
         help="fraction of the data for the pages benchmark (default: 1, or 0.01 with --quick)",
     )
     parser.add_argument("--page", default="", help="open only pages with this in their names")
+    parser.add_argument("--chart", type=Path, help="write the waits benchmark to this SVG file")
     options = parser.parse_args()
     if options.scale is None:
         options.scale = 0.01 if options.quick else 1.0

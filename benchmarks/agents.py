@@ -28,6 +28,12 @@ def environment(site: str, databases: dict[str, Any], **settings: Any) -> dict[s
     }
 
 
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time that a process has used. This needs Linux."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
 class Agent:
     """A Django process that calls the functions of one module in ``benchmarks.sites``.
 
@@ -65,14 +71,24 @@ class Agent:
         traceback: TracebackType | None,
     ) -> None:
         self._process.terminate()
+        if self._process.stdin is not None:
+            self._process.stdin.close()  # A worker handles the signal and then reads its next call.
         try:
             self._process.wait(5)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
-        for pipe in (self._process.stdin, self._process.stdout):
-            if pipe is not None:
-                pipe.close()
+        if self._process.stdout is not None:
+            self._process.stdout.close()
+
+    def megabytes(self) -> float:
+        """Return the process's resident memory. This needs Linux."""
+        pages = Path(f"/proc/{self._process.pid}/statm").read_text().split()[1]
+        return int(pages) * os.sysconf("SC_PAGE_SIZE") / 2**20
+
+    def cpu_seconds(self) -> float:
+        """Return the CPU time that the process has used."""
+        return cpu_seconds(self._process.pid)
 
     def call(self, function: str, **arguments: Any) -> Any:
         """Call one of the site's functions and return its result."""

@@ -17,7 +17,7 @@ from statistics import median
 from types import TracebackType
 from typing import Any, Self
 
-from benchmarks.agents import Agent, environment
+from benchmarks.agents import Agent, cpu_seconds, environment
 from benchmarks.peers import OLD, ROOT, why_no_vtrr_queue
 from benchmarks.results import Bench, Result, Target, rate
 
@@ -129,9 +129,9 @@ class Side:
         except OSError:  # not Linux
             return {}
         return {
-            "parent": _cpu_of(parent),
-            "pool": sum(_cpu_of(int(child)) for child in children.split()),
-            "Redis": _cpu_of(self._agent.call("server_pid")),
+            "parent": cpu_seconds(parent),
+            "pool": sum(cpu_seconds(int(child)) for child in children.split()),
+            "Redis": cpu_seconds(self._agent.call("server_pid")),
         }
 
     def profile(self, jobs: int) -> str:
@@ -141,11 +141,6 @@ class Side:
         self._worker.terminate()
         self._worker.wait(TIMEOUT)
         return str(self._agent.call("read_profile", n=jobs))
-
-
-def _cpu_of(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def measure(bench: Bench) -> Iterator[Result]:
@@ -182,7 +177,7 @@ def measure(bench: Bench) -> Iterator[Result]:
 
 def _results(kind: str, jobs: int, rounds: list[dict[str, Timings]]) -> Iterator[Result]:
     names = {"ours": "vtrr-django", "drain": "DRAIN_SECONDS=1", "theirs": OLD}
-    targets = {"ours": Target(bound=1), "drain": Target(bound=3)}
+    targets = {"ours": Target(bound=1.2), "drain": Target(bound=3)}
     for label in [name for name in names if name in rounds[0]]:
         total = {
             side: [timings[side].enqueued + timings[side].worked for timings in rounds]

@@ -25,7 +25,7 @@ def measure(bench: Bench) -> Iterator[Result]:
                 ours=_rate(pairs, 0, 20),
                 other=f"create() {_rate(pairs, 1, 20)}",
                 ratios=[created / enqueued for enqueued, created in pairs],
-                target=None if idle else Target(bound=0.8),
+                target=Target(bound=0.6 if idle else 0.8),
                 profile="profile_enqueue",
             )
         pairs = [

@@ -1,4 +1,4 @@
-"""The libraries to compare with. django-tasks-db gets a separate virtual environment."""
+"""The libraries to compare with. Most get a separate virtual environment."""
 
 from __future__ import annotations
 
@@ -59,18 +59,21 @@ def python() -> Path:
             text=True,
         )
     except subprocess.CalledProcessError as error:
-        raise PeerMissing(f"pip could not install {PEER}: {error.stderr.strip()}") from error
+        raise PeerMissing(f"pip could not install the peers: {error.stderr.strip()}") from error
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise PeerMissing(f"{PEER} could not be installed: {error}") from error
+        raise PeerMissing(f"The peers could not be installed: {error}") from error
     stamp.write_text(made_of)
     return interpreter
 
 
 def _requirements() -> list[str]:
     wanted = [f"Django=={django.__version__}", f"{PEER}>=0.13,<0.14"]
+    wanted += ["huey~=3.5.0", "procrastinate~=3.10.0"]
+    if sys.version_info >= (3, 12):
+        wanted.append("django-ox~=1.9.0")
     if django.VERSION < (6, 0):
         wanted.append("django-tasks>=0.12,<0.13")  # Django's own Tasks come with 6.0
-    for driver in ("psycopg", "psycopg-binary", "mysqlclient", "PyMySQL"):
+    for driver in ("psycopg", "psycopg-binary", "mysqlclient", "PyMySQL", "redis", "hiredis"):
         try:
             wanted.append(f"{driver}=={metadata.version(driver)}")
         except metadata.PackageNotFoundError:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median, quantiles
 from typing import Any, Literal
 
 from benchmarks.agents import Agent
+from benchmarks.chart import Point
 from benchmarks.databases import Databases
 
 VTRR_SETTINGS: dict[str, Any] = {
@@ -82,6 +83,7 @@ class Bench:
         redis: The Redis URL, if ``kind`` is ``redis``.
         scale: The fraction of the full data set for the admin pages.
         page: Only pages with this text in their names are measured.
+        points: Collects the measurements for the chart.
     """
 
     kind: str
@@ -91,6 +93,7 @@ class Bench:
     redis: str | None = None
     scale: float = 1.0
     page: str = ""
+    points: list[Point] = field(default_factory=list)
 
     def vtrr(self) -> Agent:
         """Return a process of the app on a fresh database."""

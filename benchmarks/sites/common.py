@@ -40,7 +40,7 @@ def empty_tables() -> None:
         tables = [model._meta.db_table for model in apps.get_models()]
         with connection.cursor() as cursor:
             if connection.vendor == "postgresql":
-                cursor.execute("TRUNCATE " + ", ".join(tables))
+                cursor.execute(f"TRUNCATE {', '.join(tables)} CASCADE")
                 continue
             for table in tables:
                 verb = "DELETE FROM" if connection.vendor == "sqlite" else "TRUNCATE TABLE"

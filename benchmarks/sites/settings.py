@@ -19,14 +19,23 @@ DATABASES = _config["databases"]
 if any(database["ENGINE"].endswith("mysql") for database in DATABASES.values()):
     install_mysql_driver()
 
-INSTALLED_APPS = ["django_tasks_db" if SITE == "tasks_db" else "vtrr_django"]
 VTRR = _config["vtrr"]
 MORE = _config["more"]
+_PEER_APPS = {
+    "tasks_db": ["django_tasks_db"],
+    "procrastinate": ["procrastinate.contrib.django"],
+    "ox": ["django_ox"],
+    "huey": [],
+    "celery": [],
+}
+INSTALLED_APPS = _PEER_APPS.get(MORE.get("library", SITE), ["vtrr_django"])
 globals().update({f"CELERY_{name.upper()}": value for name, value in _config["celery"].items()})
 if SITE == "tasks_db":
     TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
 elif SITE == "fair_tasks":
     TASKS = {"default": {"BACKEND": "vtrr_django.backend.FairBackend"}}
+elif MORE.get("library") == "ox":
+    TASKS = {"default": {"BACKEND": "django_ox.backend.OxBackend"}}
 
 if SITE == "pages":
     _CONTRIB = "django.contrib"

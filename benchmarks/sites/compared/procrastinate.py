@@ -1,0 +1,40 @@
+"""Procrastinate through its Django app. Async tasks spare it a thread switch for each job."""
+
+from __future__ import annotations
+
+import time
+
+from django.core.management import call_command
+from procrastinate.contrib.django import app
+
+from benchmarks.sites.compared import jobs
+
+
+@app.task
+async def no_op() -> None:
+    jobs.no_op()
+
+
+@app.task
+async def timed(tenant: str, sent_at: float, seconds: float) -> None:
+    jobs.timed(tenant, sent_at, seconds)
+
+
+def clear() -> None:
+    """Do nothing, because its jobs are in Django's tables."""
+
+
+def send_no_op(tenant: str) -> None:
+    no_op.defer()
+
+
+def send_timed(tenant: str, seconds: float) -> None:
+    timed.defer(tenant=tenant, sent_at=time.time(), seconds=seconds)
+
+
+def flood(n: int, seconds: float) -> None:
+    timed.batch_defer(*[{"tenant": "large", "sent_at": 0, "seconds": seconds}] * n)
+
+
+def work() -> None:
+    call_command("procrastinate", "worker", "--concurrency", "16", "--delete-jobs", "always")

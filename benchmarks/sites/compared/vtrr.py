@@ -1,0 +1,58 @@
+"""vtrr-django with ``vtrr_worker``."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from django.core.management import call_command
+
+from benchmarks.sites.compared import jobs
+from vtrr_django import get_queue
+
+queue = get_queue("default")
+
+
+@queue.task
+def no_op(self: Any) -> None:
+    jobs.no_op()
+
+
+@queue.task
+def timed(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
+    jobs.timed(tenant, sent_at, seconds)
+
+
+@queue.task
+def compute(self: Any, steps: int) -> None:
+    jobs.compute(steps)
+
+
+def clear() -> None:
+    if queue.config.engine == "redis":
+        queue.engine.commands.call("FLUSHDB")  # type: ignore[attr-defined]
+
+
+def send_no_op(tenant: str) -> None:
+    no_op.enqueue(partition_key=tenant)
+
+
+def send_timed(tenant: str, seconds: float) -> None:
+    timed.enqueue(tenant, time.time(), seconds, partition_key=tenant)
+
+
+def flood(n: int, seconds: float) -> None:
+    timed.queue("large", [{"args": ["large", 0, seconds]}] * n)
+
+
+def send_no_ops(n: int) -> None:
+    for tenant in range(10):
+        no_op.queue(f"tenant {tenant}", [{}] * (n // 10))
+
+
+def send_computations(n: int, steps: int) -> None:
+    compute.queue("large", [{"args": [steps]}] * n)
+
+
+def work(**options: Any) -> None:
+    call_command("vtrr_worker", verbosity=0, **options)
