@@ -13,6 +13,9 @@ STORES = {"sqlite": "SQLite", "postgres": "PostgreSQL", "redis": "Redis"}
 OUR_COLORS = ("#0b6e4f", "#1f9e6e", "#5bbf8f")
 PEER_COLORS = ("#b3541e", "#7a4fa3", "#c2408a", "#8c6d1f", "#555555")
 
+_STYLE = f'width="{WIDTH}" font-family="sans-serif" font-size="13" fill="#222"'
+_MIDDLE = 'text-anchor="middle"'
+
 
 class Point(NamedTuple):
     """One measurement. If it is ``capped``, the run was stopped and the wait is at least this."""
@@ -41,8 +44,7 @@ def draw(points: Sequence[Point]) -> str:
         return BOTTOM - (BOTTOM - TOP) * _fraction(seconds, min(WAITS), max(WAITS))
 
     parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" '
-        'font-family="sans-serif" font-size="13" fill="#222">',
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" {_STYLE}>',
         f'<rect width="{WIDTH}" height="{HEIGHT}" fill="white"/>',
         _text(20, 26, "A small tenant's p99 wait (lower is better)", 'font-weight="bold"'),
         _text((LEFT + RIGHT) / 2, BOTTOM + 45, "Another tenant's waiting jobs", _MIDDLE),
@@ -67,9 +69,6 @@ def draw(points: Sequence[Point]) -> str:
         parts.append(_dot(legend, BOTTOM - 4, "white", 'stroke="#222" stroke-width="2"'))
         parts.append(_text(legend + 14, BOTTOM, f"Still waiting after {capped[0]:.0f} s"))
     return "\n".join([*parts, "</svg>\n"])
-
-
-_MIDDLE = 'text-anchor="middle"'
 
 
 def _fraction(value: float, low: float, high: float) -> float:

@@ -48,6 +48,7 @@ def _compare(
     pair: tuple[Library, Library],
     what: str,
     show: Callable[[float], str],
+    *,
     target: Target | None = None,
 ) -> Result:
     ours, theirs = ([run[what] for run in runs[library]] for library in pair)
@@ -94,9 +95,9 @@ def measure_throughput(bench: Bench) -> Iterator[Result]:
     for peer in peers:
         enqueue_target = Target(bound=0.7) if peer == HUEY else None
         run_target = RUN_TARGETS[bench.kind] if peer == HUEY or bench.kind == "postgres" else None
-        yield _compare(bench, runs, (VTRR, peer), "enqueue one job", rate, enqueue_target)
+        yield _compare(bench, runs, (VTRR, peer), "enqueue one job", rate, target=enqueue_target)
         yield _compare(bench, runs, (VTRR, peer), "run no-op jobs", rate)
-        yield _compare(bench, runs, (TUNED, peer), "run no-op jobs", rate, run_target)
+        yield _compare(bench, runs, (TUNED, peer), "run no-op jobs", rate, target=run_target)
         yield _compare(bench, runs, (VTRR, peer), "worker memory", _megabytes)
 
 
@@ -120,7 +121,7 @@ def measure_pickup(bench: Bench) -> Iterator[Result]:
     runs = _alternate(bench, [VTRR, *peers], run)
     for peer in peers:
         target = Target(bound=1, at="most") if peer == PROCRASTINATE else None
-        yield _compare(bench, runs, (VTRR, peer), "idle pickup", _milliseconds, target)
+        yield _compare(bench, runs, (VTRR, peer), "idle pickup", _milliseconds, target=target)
     cpu = {library: [run["cpu"] for run in found] for library, found in runs.items()}
     yield Result(
         database=bench.kind,

@@ -160,6 +160,15 @@ class PersistentConnections:
             connection.close()
 
 
+def close_before_fork() -> None:
+    """Close the connections and pools that child processes would otherwise share."""
+    connections.close_all()
+    caches.close_all()
+    for connection in connections.all(initialized_only=True):
+        if pool_size(connection) is not None:
+            connection.close_pool()  # type: ignore[attr-defined]
+
+
 def pool_size(connection: BaseDatabaseWrapper) -> int | None:
     """Return the maximum size of a psycopg connection pool, or None if there is no pool."""
     pool = connection.settings_dict.get("OPTIONS", {}).get("pool")

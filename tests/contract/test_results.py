@@ -160,22 +160,23 @@ def test_the_log_is_bounded_and_goes_with_its_job(store):
     assert log_of(take(engine)[0]) == []
 
 
-def test_a_tenant_that_is_activated_later_gets_the_next_turn(store):
+def test_a_new_tenant_with_one_job_gets_the_next_turn(store):
     engine = store.engine()
     put(engine, "big", "big", "big")
     ack_all(engine, take(engine))
-    [small] = put(engine, "small", activate_later=True)
+    [small] = put(engine, "small")
     assert engine.job(small).lease_expires_at is None
     assert (engine.depth().ready, engine.depth().leased) == (3, 0)
     assert [one.partition_key for one in drain(engine)] == ["small", "big", "big"]
 
 
 def test_a_flood_of_new_jobs_hides_neither_a_tenant_nor_an_expired_lease(store, monkeypatch):
-    monkeypatch.setattr("vtrr_django.engines.sql.engine._ACTIVATIONS_PER_LEASE", 2)
+    for module in ("arrivals", "engine"):
+        monkeypatch.setattr(f"vtrr_django.engines.sql.{module}.MAX_ARRIVALS", 2)
     engine = store.engine()
     put(engine, "crashed")
     take(engine)
     for key in ("big", "big", "big", "small", "big", "big", "big"):
-        put(engine, key, activate_later=True)
+        put(engine, key)
     store.advance(engine.name, LEASE_SECONDS)
     assert {one.partition_key for one in take(engine, 3)} == {"big", "small", "crashed"}

@@ -212,7 +212,7 @@ def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
         loaded.save(using=store.alias)
     [after] = rows.all()
     assert before.created_at - after.created_at < timedelta(microseconds=precision)
-    assert after.lease_expires_at is None
+    assert (after.claimed_at, after.lease_expires_at) == (None, before.lease_expires_at)
     assert len(queue.lease()) == 1
 
 

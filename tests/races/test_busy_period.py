@@ -47,7 +47,7 @@ def test_a_job_that_arrives_while_the_busy_period_ends(store, make_queue, monkey
     wrap_step(monkeypatch, queue, "end busy period", ending.behind)
     worker = Background(lambda: queue.ack(last))
     ending.reached()
-    enqueue_notes(queue, "a")
+    enqueue_notes(queue, "a", 2)
     ending.go_on()
     assert worker.result()
     enqueue_notes(queue, "b", 20)
@@ -65,12 +65,35 @@ def test_a_partition_that_becomes_a_candidate_when_the_busy_period_has_ended(
     wrap_step(monkeypatch, queue, "refresh locked partitions", joining.behind)
     worker = Background(lambda: queue.ack(last))
     ending.reached()
-    publisher = Background(lambda: enqueue_notes(queue, "a"))
+    publisher = Background(lambda: enqueue_notes(queue, "a", 2))
     joining.reached()
     ending.go_on()
     assert worker.result()
     joining.go_on()
     publisher.result()
+    enqueue_notes(queue, "b", 20)
+    enqueue_notes(queue, "c", 20)
+    assert sorted(_next(queue, 3)) == ["a", "b", "c"]
+
+
+@crossing_rows
+def test_a_lease_that_activates_a_partition_while_the_busy_period_ends(
+    store, make_queue, monkeypatch
+):
+    queue, ending, leasing = make_queue(), Halt(), Halt()
+    last = _ahead(queue)
+    wrap_step(monkeypatch, queue, "end busy period", ending.behind)
+    wrap_step(monkeypatch, queue, "save leased partitions", leasing.before)
+    worker = Background(lambda: queue.ack(last))
+    ending.reached()
+    for _ in range(2):
+        enqueue_notes(queue, "a")
+    other_worker = Background(queue.lease)
+    leasing.reached()
+    ending.go_on()
+    assert worker.result()
+    leasing.go_on()
+    assert len(other_worker.result()) == 1
     enqueue_notes(queue, "b", 20)
     enqueue_notes(queue, "c", 20)
     assert sorted(_next(queue, 3)) == ["a", "b", "c"]

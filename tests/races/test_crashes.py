@@ -15,6 +15,7 @@ from tests.races.roles import Note, enqueue_notes
 from tests.races.stores import partition_rows
 from tests.races.waiting import until
 from vtrr_django import Queue
+from vtrr_django.models import Partition
 
 NEIGHBOURS = 8
 
@@ -31,6 +32,10 @@ def _run(queue: Queue, count: int) -> list[str]:
             ids.append(job.id)
             assert queue.ack(job)
     return ids
+
+
+def _is_active(store: Store, queue: Queue) -> bool:
+    return Partition.objects.using(store.alias).filter(queue=queue.name, eligible=True).exists()
 
 
 def _heal_by_lease(queue: Queue) -> list[str]:
@@ -74,7 +79,7 @@ def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known
         _publish(queue)
         assert len(_run(queue, 1)) == 1
     with _cut(queue, step):
-        job_id = _publish(queue)  # Django logs it: the job is committed
+        job_id = _publish(queue, msg_id="m")  # Django logs it: the job is committed
     assert job_id in heal(queue)
 
 
@@ -87,7 +92,7 @@ def test_a_process_killed_at_the_commit_of_its_enqueue(store, make_queue, make_p
     until(lambda: process.exitcode is not None, "the process to be killed")
     assert process.exitcode == -signal.SIGKILL
     (job_id,) = group.journal.first_words("published")
-    assert [partition.candidate for partition in queue.partitions()] == [False]
+    assert not _is_active(store, queue)
     assert job_id in heal(queue)
 
 
@@ -101,7 +106,7 @@ def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_proces
     until(lambda: process.exitcode is not None, "the process to be killed")
     assert process.exitcode == -signal.SIGKILL
     assert [row["id"] for row in store.history(queue.name)["completed"]] == [first]
-    assert [partition.candidate for partition in queue.partitions()] == [False]
+    assert not _is_active(store, queue)
     assert second in heal(queue)
 
 

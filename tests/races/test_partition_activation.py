@@ -7,6 +7,7 @@ neighbour and asks for the job among the next leases, where fairness puts it.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -24,6 +25,12 @@ def _publish(queue: Queue, key: str = "a", **options: Any) -> str:
     return queue.publish(Note(), partition_key=key, **options)
 
 
+@pytest.fixture(params=["worker", "enqueue"])
+def publish_late(request):
+    """Enqueue a job whose partition is activated by the next lease, or by the enqueue itself."""
+    return partial(_publish, msg_id="late" if request.param == "enqueue" else None)
+
+
 def _next(queue: Queue, count: int = 6) -> list[str]:
     """Lease and ack the next few jobs; return their ids."""
     ids = []
@@ -36,14 +43,14 @@ def _next(queue: Queue, count: int = 6) -> list[str]:
 
 @crossing_rows
 def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
-    store, make_queue, monkeypatch
+    store, make_queue, monkeypatch, publish_late
 ):
     queue, halt = make_queue(), Halt()
     _publish(queue)
     wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
     worker = Background(queue.lease)
     halt.reached()
-    late = _publish(queue)
+    late = publish_late(queue)
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert len(worker.result()) == 1
@@ -51,15 +58,34 @@ def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
 
 
 @crossing_rows
-def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
+def test_a_job_that_arrives_while_a_lease_activates_and_empties_its_partition(
     store, make_queue, monkeypatch
 ):
     queue, halt = make_queue(), Halt()
-    only = _publish(queue)
+    _publish(queue)
+    _next(queue)
+    _publish(queue)
+    wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
+    worker = Background(queue.lease)
+    halt.reached()
+    late = _publish(queue)
+    enqueue_notes(queue, "neighbour", NEIGHBOURS)
+    assert queue.lease()[0].partition_key == "neighbour"  # It skips the locked partition.
+    halt.go_on()
+    assert len(worker.result()) == 1
+    assert late in _next(queue)
+
+
+@crossing_rows
+def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
+    store, make_queue, monkeypatch, publish_late
+):
+    queue, halt = make_queue(), Halt()
+    only = _publish(queue, msg_id="activates the partition")
     wrap_step(monkeypatch, queue, "read next jobs", halt.behind)
     canceller = Background(lambda: queue.cancel(only))
     halt.reached()
-    late = _publish(queue)
+    late = publish_late(queue)
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert canceller.result() == [only]
@@ -75,7 +101,7 @@ def test_a_place_that_becomes_free_while_an_enqueue_finds_none(
     _publish(queue)
     running = queue.lease()[0]
     wrap_step(monkeypatch, queue, "count running jobs", halt.behind)
-    client = Background(lambda: _publish(queue))
+    client = Background(lambda: _publish(queue, msg_id="m"))
     halt.reached()
     assert getattr(queue, end)(running, *more)
     enqueue_notes(queue, "neighbour", NEIGHBOURS)

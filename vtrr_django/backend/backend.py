@@ -92,7 +92,7 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
         job = new_job(task.module_path, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
         now = timezone.now()
         payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
-        [job_id] = store(queue, [job._replace(payload=payload, activate_later=True)], None)
+        [job_id] = store(queue, [job._replace(payload=payload)], None)
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, job_id, item["args"], item["kwargs"], now)
         if job_id != fresh_id:

@@ -132,6 +132,7 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "TIME_LIMIT": parsers.seconds(0.001, optional=True),
     "SOFT_TIME_LIMIT": parsers.seconds(0.001, optional=True),
     "PREFETCH": parsers.integer(1),
+    "NOTIFY": parsers.boolean,
     "HEALTH_MAX_READY": parsers.integer(0, optional=True),
     "HEALTH_MAX_WAIT": parsers.seconds(1, optional=True),
 }

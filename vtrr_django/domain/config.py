@@ -46,6 +46,7 @@ class QueueConfig:
     time_limit: float | None = None
     soft_time_limit: float | None = None
     prefetch: int = 10
+    notify: bool = True
     health_max_ready: int | None = None
     health_max_wait: float | None = None
     options: Mapping[str, Any] = field(default_factory=dict)

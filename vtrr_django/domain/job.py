@@ -37,8 +37,6 @@ class NewJob(NamedTuple):
         msg_id: An idempotency key that is unique within the queue.
         given_id: Whether the caller chose ``id``, so that it must be checked for duplicates.
         delivery_count: The attempts that an imported job has already used.
-        activate_later: Lets a database engine store the job with a single statement, and leave
-            the update of its partition to the next lease.
     """
 
     id: str
@@ -53,7 +51,6 @@ class NewJob(NamedTuple):
     parent_id: str | None = None
     given_id: bool = False
     delivery_count: int = 0
-    activate_later: bool = False
 
 
 def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str) -> None:

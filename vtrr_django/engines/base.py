@@ -25,6 +25,7 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.job_status import JobStatus, unfinished_status
+from vtrr_django.domain.listener import Listener
 from vtrr_django.domain.states import State
 
 
@@ -111,6 +112,11 @@ class Engine(ABC):
         """Call :meth:`finish` and then :meth:`lease`, in one round trip if possible."""
         done = self.finish(outcomes)
         return done, self.lease(n, worker_id=worker_id, lease_seconds=lease_seconds)
+
+    @classmethod
+    def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
+        """Open a connection that reports these engines' new jobs. Return None to only poll."""
+        return None
 
     @abstractmethod
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:

@@ -19,6 +19,7 @@ from vtrr_django.domain.job import (
     LeasedJob,
     Reclaimed,
 )
+from vtrr_django.domain.listener import Listener
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import (
@@ -86,6 +87,11 @@ class BaseQueue(TaskRegistry):
                 if engine is None or engine.config is not config:
                     engine = self._set_engine(_engine_class(config.engine)(self.name, config))
         return engine
+
+    def open_listener(self, queues: Sequence[BaseQueue]) -> Listener | None:
+        """Watch queues in this queue's store for new jobs, if possible. Workers call this."""
+        engines = [queue.engine for queue in queues if queue.config.notify]
+        return engines[0].open_listener(engines) if engines else None
 
     def _database(self) -> Store:
         """Return the database that holds the queue's statistics."""

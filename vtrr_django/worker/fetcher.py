@@ -4,6 +4,9 @@ A queue is active while leasing finds jobs, and any executor may then lease from
 result it is idle, and only one executor polls it. An executor that saves outcomes always leases in
 the same call. When all queues are idle, one executor waits on a timer for the next poll and the
 others sleep, so adding executors doesn't add polls.
+
+If the store reports new jobs, the next poll is due immediately. Every idle worker gets that report,
+so a worker that keeps finding nothing responds to fewer of them.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 from vtrr_django.execution.leases import LeaseTracker
@@ -23,10 +26,16 @@ TURN_SECONDS = 0.05
 Switching costs an extra call to save the last outcomes. Longer turns delay the other queues.
 """
 
+MIN_WAKE_GAP, MAX_WAKE_GAP = 0.005, 0.2
+"""The time between wake-ups starts at 0, and doubles within this range while they find no jobs."""
+
 
 @dataclass(slots=True, eq=False)
 class PollState:
-    """The polling state of one queue, guarded by the fetcher's lock."""
+    """The polling state of one queue, guarded by the fetcher's lock.
+
+    ``wake_at`` is separate from ``poll_at``, so that a call under way cannot postpone a wake-up.
+    """
 
     tracker: LeaseTracker
     outage: Outage
@@ -39,6 +48,14 @@ class PollState:
     executors: int = 0
     last_turn: int = 0
     empty_epoch: int = -1
+    wake_at: float = math.inf
+    woken_at: float = 0.0
+    wake_gap: float = 0.0
+
+    @property
+    def due_at(self) -> float:
+        """When the next poll is due."""
+        return min(self.poll_at, self.wake_at)
 
 
 @dataclass(slots=True, eq=False)
@@ -156,6 +173,7 @@ class Fetcher:
             if turn.is_poll:
                 queue.polling = False
             self._budget += turn.count
+            queue.wake_at = math.inf
             # A late call, or one that only saved outcomes, doesn't lengthen the backoff.
             is_new = turn.conclusive or not queue.outage.failures
             if is_new and queue.version == turn.version:
@@ -171,6 +189,14 @@ class Fetcher:
                     queue.poll_at = 0.0
             self._changed.notify()
 
+    def on_jobs(self, names: Collection[str]) -> None:
+        """Poll these queues soon, because their store has reported new jobs."""
+        with self._changed:
+            for queue in self._queues:
+                if queue.tracker.name in names and not queue.outage.failures:
+                    queue.wake_at = min(queue.wake_at, queue.woken_at + queue.wake_gap)
+            self._changed.notify()
+
     def stop(self) -> None:
         """Stop leasing. Executors still get turns to save their outcomes."""
         with self._changed:
@@ -180,7 +206,7 @@ class Fetcher:
     # The following methods require the lock.
 
     def _on_jobs_found(self, queue: PollState, *, drained: bool) -> None:
-        queue.empty_polls = 0
+        queue.empty_polls, queue.wake_gap = 0, 0.0
         queue.version += 1
         quiet_until = queue.empty_at + self._poll_interval
         # If the queue is nearly empty, wake no other executor until the next poll. That poll is
@@ -205,7 +231,7 @@ class Fetcher:
     def _start_turn(
         self, executor: ExecutorState, queue: PollState, count: int, now: float, *, stale: bool
     ) -> Turn:
-        is_due = not queue.active and not queue.polling and queue.poll_at <= now
+        is_due = not queue.active and not queue.polling and queue.due_at <= now
         is_poll = count > 0 and (is_due or (self._burst and not queue.active and not queue.polling))
         turn = Turn(
             queue=queue,
@@ -218,6 +244,9 @@ class Fetcher:
         )
         if queue is not executor.queue or now - executor.since >= TURN_SECONDS:
             executor.since = now
+        if count and queue.wake_at <= now:
+            queue.wake_at, queue.woken_at = math.inf, now
+            queue.wake_gap = min(MAX_WAKE_GAP, max(MIN_WAKE_GAP, 2 * queue.wake_gap))
         executor.queue = queue
         executor.busy = True
         queue.executors += 1
@@ -249,7 +278,7 @@ class Fetcher:
     def _is_due(self, queue: PollState, now: float) -> bool:
         if queue.polling:
             return False
-        if queue.poll_at <= now:
+        if queue.due_at <= now:
             return True
         # A burst polls every queue once more after its last job has finished.
         return (
@@ -276,7 +305,7 @@ class Fetcher:
         )
 
     def _wait(self, now: float) -> None:
-        due = min((queue.poll_at for queue in self._queues if not queue.polling), default=math.inf)
+        due = min((queue.due_at for queue in self._queues if not queue.polling), default=math.inf)
         if self._budget <= 0 or due >= self._timer_at:
             self._changed.wait()
             return

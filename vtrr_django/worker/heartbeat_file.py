@@ -61,9 +61,11 @@ class HeartbeatFile:
 
     def beat(self, threads: Iterable[MonitoredThread]) -> None:
         """Update the file if all threads are responding."""
-        now = time.monotonic()
-        self._due = now + WRITE_INTERVAL
-        problem = find_problem(threads, now)
+        self.update(find_problem(threads, time.monotonic()))
+
+    def update(self, problem: str) -> None:
+        """Update the file if ``problem`` is empty. Log it when it changes."""
+        self._due = time.monotonic() + WRITE_INTERVAL
         if problem != self._problem:
             self._problem = problem
             self._log(problem)
@@ -80,7 +82,7 @@ class HeartbeatFile:
         if problem:
             logger.error("%s The heartbeat file is no longer being updated.", problem, extra=extra)
         else:
-            logger.info("All worker threads are responding again.", extra=extra)
+            logger.info("The worker is responding again.", extra=extra)
 
     def _write(self) -> None:
         temporary = f"{self.path}.new"

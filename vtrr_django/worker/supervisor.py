@@ -12,6 +12,7 @@ from functools import partial
 
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.listening import ListenerThread, Watchable
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
 from vtrr_django.execution.summary import summarize
@@ -86,6 +87,7 @@ class Supervisor:
             *(self._maintenance_thread(store, burst) for store in self._stores),
             watchdog,
         ]
+        self._listeners = [] if burst else _listeners(trackers, fetcher)
         self._flushers: list[Flusher] = []
         self._exited: set[Executor] = set()
         self._failure: BaseException | None = None
@@ -102,7 +104,7 @@ class Supervisor:
         try:
             while True:
                 try:
-                    self._start([*self._background, *self._executors])
+                    self._start([*self._background, *self._listeners, *self._executors])
                     self._supervise()
                     self._flush()
                     break
@@ -304,9 +306,21 @@ class Supervisor:
         self.fetcher.stop()
         for thread in self._background:
             thread.stop()
+        for listener in self._listeners:
+            listener.stop()
         timeout = JOIN_ABORTED_SECONDS if self.aborted else JOIN_SECONDS
         flushed = [flusher for flusher in self._flushers if flusher.done]
         join_all([*self._exited, *self._background, *flushed], timeout)
+        join_all(self._listeners, JOIN_ABORTED_SECONDS)  # One may be waiting to connect.
+
+
+def _listeners(trackers: Iterable[LeaseTracker], fetcher: Fetcher) -> list[ListenerThread]:
+    """Return a thread for each store that may be able to report new jobs."""
+    stores: dict[Hashable, list[Watchable]] = {}
+    for tracker in trackers:
+        if isinstance(tracker.source, Watchable):
+            stores.setdefault(tracker.config.place, []).append(tracker.source)
+    return [ListenerThread(queues, fetcher.on_jobs) for queues in stores.values()]
 
 
 def _group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]:

@@ -35,7 +35,7 @@ def enqueue(n: int) -> float:
 
 def trickle(n: int, pause: float, seconds: float) -> None:
     """Enqueue the small tenant's jobs. Random pauses keep them out of step with any polling."""
-    pauses = random.Random(n)  # noqa: S311 - not for security
+    pauses = random.Random(n)
     for _ in range(n):
         time.sleep(pause * pauses.uniform(0.5, 1.5))
         library.send_timed("small", seconds)

@@ -113,7 +113,7 @@ def test_every_file_and_every_key_is_used():
 
 @each_file
 def test_no_script_builds_a_key_and_none_decodes_a_payload(name):
-    text = code(name)
+    text = code(name).replace("pcall('PUBLISH'", "call('PUBLISH'")  # Only this may fail.
     for word in ("vtrr:", "cjson", "cmsgpack", "KEYS", "pcall", "key[", "loadstring"):
         assert word not in text
     for command, first in re.findall(r"\bcall\('?(\w+)'?, ([^,)]+)", text):

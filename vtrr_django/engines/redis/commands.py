@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from redis import exceptions as errors
@@ -12,6 +12,7 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
+from vtrr_django.engines.redis.listener import RedisListener, subscribe
 from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
@@ -85,6 +86,11 @@ class Commands:
     def call(self, *command: Any) -> Any:
         """Run one command."""
         return self._execute(lambda node: _send(node, *command))
+
+    def subscribe(self, channels: Mapping[str, str]) -> RedisListener | None:
+        """Subscribe to channels, given with the names of their queues."""
+        listener: RedisListener | None = self._execute(lambda node: subscribe(node, channels))
+        return listener
 
     def replication_problem(self) -> str:
         """Explain why missing replicas make enqueues fail. Return "" if they don't."""

@@ -24,6 +24,7 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.listener import Listener
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.redis import codec, inspect
@@ -123,6 +124,11 @@ class RedisEngine(Engine):
             if failures:
                 self.finish(failures)
         return [flag == "1" for flag in codec.text(done)], jobs
+
+    @classmethod
+    def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
+        queues = [engine.commands for engine in engines if isinstance(engine, RedisEngine)]
+        return queues[0].subscribe({queue.keys["queue"]: queue.queue for queue in queues})
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []

@@ -28,6 +28,7 @@ class Dialect:
         relax_commit: A statement that lets the commit return before it is on disk, if any.
         json_rows: Whether to send many rows as one JSON value. psycopg parses a statement again
             each time if it has over 50 parameters, which costs more than the INSERT.
+        notifies: Whether the database has LISTEN and NOTIFY.
         token: Builds a lease token from a prefix parameter and the row's ``seq``.
     """
 
@@ -46,6 +47,7 @@ class Dialect:
     named_locks: bool = False
     relax_commit: str = ""
     json_rows: bool = False
+    notifies: bool = False
     token: str = "CONCAT(%s, seq)"
 
     def using(self, index: str) -> str:
@@ -86,6 +88,7 @@ POSTGRESQL = Dialect(
     lock_wait=" FOR NO KEY UPDATE",
     relax_commit="SET LOCAL synchronous_commit TO off",
     json_rows=True,
+    notifies=True,
     token="%s::text || seq",
 )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -25,9 +25,11 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.listener import Listener
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.sql import inspect
+from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.enqueue import Enqueuer
@@ -35,7 +37,8 @@ from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
-from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, QUEUE, SCHEDULED
+from vtrr_django.engines.sql.models import JOB, QUEUE, SCHEDULED
+from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions, current_period
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.store import Cursor, Store
@@ -43,8 +46,6 @@ from vtrr_django.exceptions import VTRRError, count_progress
 
 _RECLAIMS_PER_LEASE = 200
 """The maximum number of jobs promoted, and of leases reclaimed, before each lease."""
-
-_ACTIVATIONS_PER_LEASE = 500
 
 _EMPTY_ROUNDS = 20
 """How often a lease is retried after finding only empty partitions."""
@@ -64,14 +65,17 @@ class SQLEngine(Engine):
         super().__init__(name, config)
         self.store = Store(config.database)
         self.transaction_alias = config.database
-        # The queue assigns shares_of later, so it must be looked up on each call.
-        self._partitions = Partitions(name, config, self.store, lambda keys: self.shares_of(keys))  # noqa: PLW0108
+        self._notifier = Notifier(name, self.store, enabled=config.notify)
+        self._partitions = Partitions(name, config, self.store, self._notifier, self._shares_of)
         self._history = History(name, config, self.store)
         self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
         self._leaser = Leaser(name, config)
         self._finisher = Finisher(name, config, self._history)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
+
+    def _shares_of(self, keys: Collection[str]) -> Mapping[str, float]:
+        return self.shares_of(keys)  # The queue assigns it after creating the engine.
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         return self._enqueuer.enqueue(jobs, shares)
@@ -91,7 +95,8 @@ class SQLEngine(Engine):
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
-        leasing = n > 0 and self._prepare_lease()
+        arrivals = self._prepare_lease() if n else Arrivals()
+        leasing = n > 0 and not arrivals.paused
 
         def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
             finished = self._finisher.finish(cursor, outcomes) if outcomes else FinishResult()
@@ -99,7 +104,7 @@ class SQLEngine(Engine):
                 return finished, LeaseResult()
             if outcomes:
                 self._partitions.before_lease(cursor, finished.freed, finished.returned)
-            return finished, self._leaser.lease(cursor, n, worker_id, lease_seconds)
+            return finished, self._leaser.lease(cursor, n, worker_id, lease_seconds, arrivals)
 
         if not outcomes and not leasing:
             return [], []
@@ -112,7 +117,8 @@ class SQLEngine(Engine):
             return done, jobs
         with self._report_errors(any(finished.done) or bool(leased.jobs)):
             stranded = self._partitions.stranded(leased.deactivated)
-            self._partitions.refresh([*finished.returned, *stranded])
+            stale = self._partitions.stale(leased.activated, leased.period)
+            self._partitions.refresh([*finished.returned, *stranded, *stale])
             self._partitions.after_finish(finished.freed - leased.still_active)
             if leasing and not leased.jobs:
                 leased.jobs = self._retry_lease(leased, n, worker_id, lease_seconds)
@@ -152,7 +158,7 @@ class SQLEngine(Engine):
                     break
                 swept = True
             leased = self.store.transact(
-                lambda cursor: self._leaser.lease(cursor, n, worker_id, lease_seconds)
+                lambda cursor: self._leaser.lease(cursor, n, worker_id, lease_seconds, Arrivals())
             )
             with self._report_errors(bool(leased.jobs)):
                 self._partitions.refresh(self._partitions.stranded(leased.deactivated))
@@ -160,29 +166,22 @@ class SQLEngine(Engine):
                 return leased.jobs
         return []
 
-    def _prepare_lease(self) -> bool:
-        """Make new, due and expired jobs available. Return False if the queue is paused."""
+    def _prepare_lease(self) -> Arrivals:
+        """Make due and expired jobs available, and find the new ones."""
         self.store.lock_for_writing()
-        clock, clock_params = self.store.dialect.clock, self.store.dialect.clock_params()
-        rows = self.store.read(
-            f"SELECT {clock}, (SELECT paused FROM {QUEUE} WHERE queue = %s), "
-            f"(SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = %s), "
-            f"(SELECT MIN(lease_expires_at) FROM {JOB} WHERE queue = %s)",
-            [*clock_params, self.name, self.name, SCHEDULED, self.name],
-        )
-        now, paused, due, expires = rows[0]
-        if expires is not None and expires <= NOT_ACTIVATED:
-            self._reclaimer.activate_new(_ACTIVATIONS_PER_LEASE)
-            [(expires,)] = self.store.read(
-                f"SELECT MIN(lease_expires_at) FROM {JOB} "
-                "WHERE queue = %s AND lease_expires_at > %s",
-                [self.name, NOT_ACTIVATED],
-            )
-        if due is not None and due <= now:
+        arrivals = read_arrivals(self.store, self.name)
+        self._partitions.refresh(arrivals.missing)
+        if len(arrivals.jobs) == MAX_ARRIVALS and not arrivals.paused:
+            self._reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
+        if arrivals.has_due:
             self._reclaimer.promote(_RECLAIMS_PER_LEASE)
-        if expires is not None and expires <= now:
+        if arrivals.has_expired:
             self._reclaim(_RECLAIMS_PER_LEASE)
-        return not paused
+        return arrivals
+
+    @classmethod
+    def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
+        return open_listener(engines[0].config.database, [engine.name for engine in engines])
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         return self.store.transact(
@@ -238,6 +237,8 @@ class SQLEngine(Engine):
             cursor.run(f"UPDATE {QUEUE} SET paused = %s WHERE queue = %s", [paused, self.name])
 
         self.store.transact(work)
+        if not paused:
+            self._notifier.send()
 
     def set_partition(
         self,

@@ -1,7 +1,7 @@
 """Enqueue jobs with plain INSERTs in the caller's transaction, and detect duplicates.
 
 Partitions are activated after the commit, so that no worker waits for the caller's transaction.
-With ``activate_later``, the job is marked instead, and the next lease activates its partition.
+A single job is marked instead, and the next lease activates its partition. See ``arrivals``.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from django.db import DatabaseError, IntegrityError
+from django.db import IntegrityError
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob, check_same_job
@@ -55,21 +55,23 @@ class Enqueuer:
     partitions: Partitions
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        ids, stored = [job.id for job in jobs], jobs
+        ids, stored, marked = [job.id for job in jobs], jobs, False
         if any(job.msg_id is not None or job.given_id for job in jobs):
             ids, stored = self.store.transact(lambda cursor: self._insert_keyed(cursor, jobs))
         elif len(jobs) != 1:
             self.store.transact(lambda cursor: self._insert_all(cursor, jobs))
-        elif self.store.call(lambda cursor: self._insert_one(cursor, jobs[0], shares)):
-            return ids
+        else:
+            # Run time is charged between leases, so it matters when the partition is activated.
+            marked = not (jobs[0].delay or jobs[0].due_at or self.config.cost == "runtime")
+            self.store.call(lambda cursor: self._insert_one(cursor, jobs[0], mark=marked))
         precedences: dict[str, int | None] = {}
         for job in stored:
             key = job.partition_key
-            if _may_be_ready(job):
+            if not marked and _may_be_ready(job):
                 lowest = precedences.get(key)
                 precedences[key] = -job.priority if lowest is None else min(lowest, -job.priority)
             elif key in shares:
-                # Save the share now, because promoting the job won't look it up.
+                # Save the share now, because the worker won't look it up.
                 precedences.setdefault(key, None)
         if precedences:
             # If this fails, Django logs the error and the next reclaim activates the partitions.
@@ -77,6 +79,8 @@ class Enqueuer:
                 self.store.alias,
                 lambda: self.partitions.refresh(self._outdated(precedences, shares), shares),
             )
+        if marked:
+            self.partitions.notifier.send(unless_busy=True)
         return ids
 
     def _outdated(
@@ -100,25 +104,13 @@ class Enqueuer:
                 outdated.append(key)
         return outdated
 
-    def _insert_one(self, cursor: Cursor, job: NewJob, shares: Mapping[str, float]) -> bool:
-        """Insert a single job. Return True if its partition is known to need no refresh."""
+    def _insert_one(self, cursor: Cursor, job: NewJob, *, mark: bool) -> None:
         values, params = self._values_sql(cursor, [job])
-        if job.activate_later and not (shares or job.delay or job.due_at):
-            marked = f"({_COLUMNS}, lease_expires_at) VALUES {values[:-1]}, {NOT_ACTIVATED})"
-            cursor.run(f"INSERT INTO {JOB} {marked}", params)
-            return True
-        cursor.run(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {values}", params)
-        if job.delay or job.due_at or self.store.in_transaction:
-            return False
-        try:
-            rows = cursor.rows(
-                "SELECT at_limit OR paused OR (eligible AND head_precedence <= %s), declared_share "
-                f"FROM {PARTITION} WHERE queue = %s AND partition_key = %s",
-                [-job.priority, self.name, job.partition_key],
-            )
-        except DatabaseError:
-            return False  # The job is committed, so a retry would store it twice.
-        return bool(rows and rows[0][0]) and shares.get(job.partition_key) in (None, rows[0][1])
+        expires = NOT_ACTIVATED if mark else "NULL"
+        cursor.run(
+            f"INSERT INTO {JOB} ({_COLUMNS}, lease_expires_at) VALUES {values[:-1]}, {expires})",
+            params,
+        )
 
     def _insert_all(self, cursor: Cursor, jobs: Sequence[NewJob], *, new_only: bool = False) -> int:
         """Insert jobs and return how many were stored. ``new_only`` skips conflicting rows."""

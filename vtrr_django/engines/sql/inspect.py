@@ -173,16 +173,22 @@ def partitions(
     for key in [*counts, *idle][:limit]:
         row = rows.get(key) or PartitionRow()
         virtual_time = row.virtual_time if row.period == period else 0.0
+        count, most = counts.get(key, {}), config.effective_limit(row.in_flight_limit)
+        # The row's own flag is outdated until a lease has seen the newest jobs.
+        has_room = most is None or count.get("leased", 0) < most
+        can_run = bool(count.get("ready")) and has_room and not row.paused
+        if can_run and not row.eligible:
+            virtual_time = max(virtual_time, current)
         stats.append(
             PartitionStats(
                 partition_key=key,
                 share=row.effective_share,
-                limit=config.effective_limit(row.in_flight_limit),
+                limit=most,
                 paused=bool(row.paused),
                 virtual_time=virtual_time,
                 lag=max(0.0, virtual_time - current),
-                candidate=bool(row.eligible),
-                **counts.get(key, {}),
+                candidate=can_run,
+                **count,
             )
         )
     return stats

@@ -23,6 +23,7 @@ from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, PARTITION, QUEUE, READY
 from vtrr_django.engines.sql.partitions import (
@@ -44,15 +45,17 @@ _job_order = itemgetter(_PRECEDENCE, _SCHEDULED, _SEQ)
 
 # All candidates have the same flags, and each column costs time in the MySQL driver.
 _CANDIDATE_COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
+_QUEUE_PERIOD = len(_CANDIDATE_COLUMNS.split())
 
 _MAX_LOCK_WAITS = 5
 
 
 @dataclass(slots=True)
 class _Candidate(PartitionRow):
-    """A locked partition with its next jobs."""
+    """A locked partition with its next jobs. If it is ``outdated``, its row must be saved."""
 
     eligible: bool = True
+    outdated: bool = False
     jobs: deque[Row] = field(default_factory=deque)
     has_more: bool = True
     capacity: float = math.inf
@@ -64,6 +67,8 @@ class LeaseResult:
     """The jobs that one transaction leased, and the keys of the partitions it locked."""
 
     jobs: list[LeasedJob] = field(default_factory=list)
+    period: int = 0
+    activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
     still_active: set[str] = field(default_factory=set)
 
@@ -75,26 +80,65 @@ class Leaser:
     name: str
     config: QueueConfig
 
-    def lease(self, cursor: Cursor, n: int, worker_id: str, lease_seconds: float) -> LeaseResult:
-        rows = self._lock_candidates(cursor, n)
-        if not rows:
-            return LeaseResult()
-        candidates = [_Candidate(*row[:-1]) for row in rows]
-        # A new period may have begun while this transaction waited for a lock.
-        period = max(rows[0][-1], *(candidate.period for candidate in candidates))
-        if stale := [candidate for candidate in candidates if candidate.period != period]:
-            current = current_virtual_time(cursor, self.name, period)
-            for candidate in stale:
-                candidate.virtual_time, candidate.leased_tag = current, 0.0
-        self._apply_limits(cursor, candidates)
-        now = self._fetch_jobs(cursor, candidates, n // len(candidates) + 1)
-        picks = self._pick(cursor, candidates, n)
-        result = LeaseResult(self._mark_leased(cursor, picks, now, worker_id, lease_seconds))
-        self._save_partitions(cursor, candidates, period, result)
+    def lease(
+        self, cursor: Cursor, n: int, worker_id: str, lease_seconds: float, arrivals: Arrivals
+    ) -> LeaseResult:
+        """Lease up to ``n`` jobs, and activate the partitions of the jobs in ``arrivals``."""
+        candidates, period = self._lock(cursor, n, arrivals.outdated)
+        result = LeaseResult(period=period)
+        picks: list[tuple[Row, float]] = []
+        if candidates:
+            self._set_start_tags(cursor, candidates, period)
+            self._apply_limits(cursor, candidates)
+            now = self._fetch_jobs(cursor, candidates, n // len(candidates) + 1)
+            picks = self._pick(cursor, candidates, n)
+            result.jobs = self._mark_leased(cursor, picks, now, worker_id, lease_seconds)
+            self._save_partitions(cursor, candidates, period, result)
+        if arrivals.jobs:
+            skipped = arrivals.outdated - {candidate.partition_key for candidate in candidates}
+            handled = {seq for seq, key in arrivals.jobs.items() if key not in skipped}
+            clear_marks(cursor, handled - {row[_SEQ] for row, _ in picks})
         return result
 
-    def _lock_candidates(self, cursor: Cursor, n: int) -> list[Row]:
+    def _lock(self, cursor: Cursor, n: int, outdated: set[str]) -> tuple[list[_Candidate], int]:
+        """Lock the next ``n`` eligible partitions and the ``outdated``. Also return the period."""
         rows = self._candidates(cursor, n, cursor.dialect.lock_skip)
+        more = self._lock_outdated(cursor, outdated) if outdated else []
+        if not rows and not more:
+            rows = self._wait_for_candidates(cursor, n)
+        by_id = {row[0]: _Candidate(*row[:-1]) for row in rows}
+        for *values, _, eligible in more:
+            candidate = by_id[values[0]] = _Candidate(*values)
+            candidate.eligible, candidate.outdated = eligible, True
+        # A new period may have begun while this transaction waited for a lock.
+        periods = [row[_QUEUE_PERIOD] for row in (*rows, *more)]
+        periods += [candidate.period for candidate in by_id.values()]
+        return list(by_id.values()), max(periods, default=0)
+
+    def _set_start_tags(
+        self, cursor: Cursor, candidates: Sequence[_Candidate], period: int
+    ) -> None:
+        """Move up the partitions that were inactive, or last active in an earlier period."""
+        current = 0.0
+        for candidate in candidates:
+            if candidate.period != period:
+                candidate.virtual_time = candidate.leased_tag = 0.0
+                candidate.outdated = True
+            elif candidate.eligible:
+                continue
+            current = current or current_virtual_time(cursor, self.name, period)
+            candidate.virtual_time = max(candidate.virtual_time, current)
+
+    def _lock_outdated(self, cursor: Cursor, keys: set[str]) -> list[Row]:
+        return cursor.rows(
+            f"SELECT {_CANDIDATE_COLUMNS}, (SELECT period FROM {QUEUE} WHERE queue = %s), eligible "
+            f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_key')} WHERE queue = %s "
+            f"AND partition_key IN {placeholders(keys)} AND NOT paused{cursor.dialect.lock_skip}",
+            [self.name, self.name, *keys],
+        )
+
+    def _wait_for_candidates(self, cursor: Cursor, n: int) -> list[Row]:
+        rows: list[Row] = []
         for _ in range(_MAX_LOCK_WAITS):
             if rows or cursor.dialect.serial or not self._candidates(cursor, 1, ""):
                 break
@@ -249,9 +293,11 @@ class Leaser:
             jobs, full = candidate.jobs, candidate.taken >= candidate.capacity
             if jobs and not full:
                 result.still_active.add(candidate.partition_key)
-                if not candidate.taken and candidate.period == period:
+                if not candidate.eligible:
+                    result.activated.append(candidate.partition_key)
+                if not (candidate.taken or candidate.outdated):
                     continue
-            else:
+            elif candidate.eligible or full:  # Otherwise no enqueue has relied on its flags.
                 result.deactivated.append(candidate.partition_key)
             head = (jobs[0][_ID], jobs[0][_PRECEDENCE]) if jobs else None
             updates.append(candidate.update_params(head, full, period))

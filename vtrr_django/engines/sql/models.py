@@ -116,7 +116,7 @@ class Job(JobFields):
     ``scheduled_at`` is when a scheduled job is due, or when a ready job joined the backlog.
     ``precedence`` is the negated priority, because MariaDB before 10.8 has no descending indexes.
     A ready job's ``lease_expires_at`` is ``NOT_ACTIVATED`` until a worker has seen it, if it was
-    enqueued with ``activate_later``.
+    enqueued by itself.
     """
 
     state = models.SmallIntegerField(

@@ -3,7 +3,7 @@
 A partition is eligible if it has a ready job, is not paused and is below its limit. The flag only
 changes under the row's lock. Rows selected by key are locked in id order to avoid deadlocks.
 
-An enqueue only inserts its job, and activates the partition in a later transaction. In between, a
+An enqueue only inserts its job, and a later transaction activates the partition. In between, a
 worker may find the partition empty and deactivate it. No job is stranded, because both sides check
 again after their own commit, so at least one sees the other. The sweep in ``reclaim`` repairs what
 a crash between those steps leaves behind.
@@ -30,6 +30,7 @@ from vtrr_django.engines.sql.models import (
     READY,
     SCHEDULED,
 )
+from vtrr_django.engines.sql.notify import Notifier
 from vtrr_django.engines.sql.store import Cursor, Read, Row, Store, placeholders
 from vtrr_django.exceptions import count_progress
 
@@ -132,6 +133,7 @@ class Partitions:
     name: str
     config: QueueConfig
     store: Store
+    notifier: Notifier
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
 
     def get(self, key: str) -> PartitionRow:
@@ -270,12 +272,16 @@ class Partitions:
 
     def _recheck(self, changes: _Changes) -> list[str]:
         """After the commit, return the partitions that concurrent transactions made outdated."""
-        stale = []
-        if changes.activated and not self.store.dialect.serial:
-            rows = self.store.read(f"SELECT period FROM {QUEUE} WHERE queue = %s", [self.name])
-            if rows and rows[0][0] > changes.period:
-                stale = changes.activated
-        return self.stranded(changes.deactivated) + stale
+        if changes.activated:
+            self.notifier.send()
+        return self.stranded(changes.deactivated) + self.stale(changes.activated, changes.period)
+
+    def stale(self, activated: list[str], period: int) -> list[str]:
+        """After the commit, return the activated partitions if their busy period has ended."""
+        if not activated or self.store.dialect.serial:
+            return []
+        rows = self.store.read(f"SELECT period FROM {QUEUE} WHERE queue = %s", [self.name])
+        return activated if rows and rows[0][0] > period else []
 
     def stranded(self, deactivated: Sequence[str]) -> list[str]:
         """After the commit, return the deactivated partitions that can run a job after all."""
@@ -303,7 +309,7 @@ class Partitions:
         """Reset all virtual times if no job is ready or leased.
 
         A partition activated concurrently would keep its old tag. Either this method finds it after
-        the commit, or the activating process notices the new period in :meth:`_recheck`.
+        the commit, or the activating process notices the new period in :meth:`stale`.
         """
         if not self._idle_period(self.store.read):
             return

@@ -58,30 +58,6 @@ class Reclaimer:
 
         self.partitions.refresh(self.store.transact(work))
 
-    def activate_new(self, limit: int) -> None:
-        """Activate the partitions of jobs that were enqueued with ``activate_later``."""
-
-        def work(cursor: Cursor) -> list[str]:
-            dialect = cursor.dialect
-            rows = cursor.rows(
-                f"SELECT seq, partition_key FROM {JOB}{dialect.using('vtrr_job_lease')} "
-                "WHERE queue = %s AND lease_expires_at <= %s "
-                f"ORDER BY lease_expires_at LIMIT %s{dialect.lock_skip}",
-                [self.name, NOT_ACTIVATED, limit],
-            )
-            if rows:
-                seqs = ", ".join(f"{seq:d}" for seq, _ in rows)  # Drivers bind 500 values slowly.
-                cursor.run(
-                    f"UPDATE {JOB}{dialect.using('PRIMARY')} SET lease_expires_at = NULL "
-                    f"WHERE seq IN ({seqs})"
-                )
-            return [key for _, key in rows]
-
-        keys = self.store.transact(work, durable=False)
-        self.partitions.refresh(keys)
-        if len(keys) == limit:
-            self.sweep()  # Other tenants must not wait until the rest of a flood has been read.
-
     def reclaim(self, cursor: Cursor, limit: int) -> list[Reclaimed]:
         """Make up to ``limit`` jobs with expired leases ready, or fail them at ``MAX_TIMEOUTS``."""
         now = cursor.now()

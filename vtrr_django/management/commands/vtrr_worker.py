@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 import threading
 from collections.abc import Sequence
 from dataclasses import fields
@@ -14,9 +15,10 @@ from django.utils import autoreload
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config, get_settings
-from vtrr_django.connections import DjangoHooks, pool_size
+from vtrr_django.connections import DjangoHooks, close_before_fork, pool_size
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import UnknownQueueError
+from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
@@ -27,6 +29,8 @@ from vtrr_django.management.commands._logging import log_to_stderr
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import known_queues
 from vtrr_django.worker import Worker, WorkerSummary, replace_process
+from vtrr_django.worker.heartbeat_file import HeartbeatFile
+from vtrr_django.worker.pool import ProcessPool
 
 BACKOFF_INTERVAL = 2.0
 RELOAD_SECONDS = 5.0
@@ -38,7 +42,7 @@ logger = logging.getLogger("vtrr_django.commands")
 
 
 class Command(QueueCommand):
-    """Run a worker in this process."""
+    """Run a worker in this process, or several in child processes."""
 
     help = (
         "Runs jobs. Tasks are loaded from the tasks module of each installed app. On SIGTERM or "
@@ -53,7 +57,17 @@ class Command(QueueCommand):
             type=int,
             default=1,
             metavar="N",
-            help="The number of jobs to run at once, each in its own thread. Default: 1.",
+            help="The number of jobs that a process runs at once, in threads. Default: 1.",
+        )
+        parser.add_argument(
+            "--processes",
+            type=int,
+            default=1,
+            metavar="N",
+            help=(
+                "The number of worker processes, for CPU-bound jobs. A process that exits is "
+                "replaced. Default: 1."
+            ),
         )
         parser.add_argument(
             "--burst",
@@ -64,14 +78,17 @@ class Command(QueueCommand):
             "--max-jobs",
             type=int,
             metavar="N",
-            help="Exit after running N jobs. Default: no limit.",
+            help=(
+                "Exit after running N jobs. With --processes, replace each process after N jobs. "
+                "Default: no limit."
+            ),
         )
         parser.add_argument(
             "--reload",
             action="store_true",
             help=(
                 "Restart when the code changes, and return running jobs to the queue. For "
-                "development. Cannot be combined with --burst or --max-jobs."
+                "development. Cannot be combined with --burst, --max-jobs or --processes."
             ),
         )
         parser.add_argument(
@@ -81,7 +98,8 @@ class Command(QueueCommand):
             metavar="SECONDS",
             help=(
                 "Seconds between polls. While the queue stays empty, shorter intervals increase "
-                "to 2 seconds. Default: 0.5."
+                "to 2 seconds. On PostgreSQL, Redis and SQLite, a new job also wakes the worker. "
+                "Default: 0.5."
             ),
         )
         parser.add_argument(
@@ -106,9 +124,13 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         if options["reload"] and (options["burst"] or options["max_jobs"] is not None):
             raise CommandError("--reload cannot be combined with --burst or --max-jobs.")
+        _check_processes(options)
         queues = _queues(options["queue"])
         worker = _worker(queues, options)
         with log_to_stderr(options["verbosity"]):
+            if options["processes"] > 1:
+                self._work_in_processes(queues, options)
+                return
             if options["reload"]:
                 self._work_and_reload(queues, worker, options)
                 return
@@ -134,6 +156,18 @@ class Command(QueueCommand):
         summary = worker.run()
         self.info(_format_summary(summary), options)
 
+    def _work_in_processes(self, queues: Sequence[Queue], options: dict[str, Any]) -> None:
+        numbers = range(1, options["processes"] + 1)
+        workers = [_worker(queues, options, number) for number in numbers]
+        heartbeat = None
+        if options["heartbeat_file"] is not None:
+            worker_id = options["worker_id"] or new_worker_id()
+            heartbeat = HeartbeatFile(options["heartbeat_file"], worker_id)
+        DjangoHooks().before_run()
+        self._prepare(queues, options)
+        close_before_fork()
+        self.info(_format_summary(ProcessPool(workers, heartbeat).run()), options)
+
     def _work_and_reload(
         self, queues: Sequence[Queue], worker: Worker, options: dict[str, Any]
     ) -> None:
@@ -156,18 +190,32 @@ class Command(QueueCommand):
                 finished.wait(RELOAD_SECONDS)
 
 
-def _worker(queues: Sequence[Queue], options: dict[str, Any]) -> Worker:
+def _check_processes(options: dict[str, Any]) -> None:
+    if options["processes"] < 1:
+        raise CommandError(f"--processes must be at least 1, not {options['processes']}.")
+    if options["processes"] > 1 and options["reload"]:
+        raise CommandError("--reload cannot be combined with --processes.")
+    if options["processes"] > 1 and not hasattr(os, "fork"):
+        raise CommandError("--processes is not supported on Windows. Start several workers.")
+
+
+def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -> Worker:
+    """Return the only worker, or the worker for child process ``number``."""
+
+    def numbered(option: str) -> Any:
+        return f"{options[option]}.{number}" if number and options[option] else options[option]
+
     return Worker(
         queues,
-        worker_id=options["worker_id"],
+        worker_id=numbered("worker_id"),
         concurrency=options["concurrency"],
         poll_interval=options["poll_interval"],
         backoff_interval=max(BACKOFF_INTERVAL, options["poll_interval"]),
         burst=options["burst"],
         max_jobs=options["max_jobs"],
         hooks=DjangoHooks(),
-        replace=replace_process,
-        heartbeat_file=options["heartbeat_file"],
+        replace=None if number else replace_process,
+        heartbeat_file=numbered("heartbeat_file"),
     )
 
 

@@ -1,7 +1,7 @@
 -- Pause or resume the queue.
 --
 -- NEEDS  clock
--- KEYS   state
+-- KEYS   state queue
 -- ARGV   2 "1" to pause, "0" to resume
 
 call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
@@ -10,4 +10,5 @@ if ARGV[2] == '1' then
   call('HSET', key.state, 'paused', text(now))
 else
   call('HDEL', key.state, 'paused')
+  redis.pcall('PUBLISH', key.queue, '') -- Wake the idle workers, as in partitions.lua.
 end

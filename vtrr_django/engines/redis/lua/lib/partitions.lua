@@ -17,6 +17,10 @@
 local touched = {}
 local any_settings
 
+-- Whether no job could be leased when this call first made a partition eligible. save() then wakes
+-- the idle workers. Otherwise they have been woken already.
+local was_empty
+
 local function partition_of(name)
   local part = touched[name]
   if part then return part end
@@ -72,6 +76,7 @@ local function refresh(part, first)
   if part.head ~= '' then
     call('ZREM', key.queue, part.head)
   else
+    if was_empty == nil then was_empty = call('EXISTS', key.queue) == 0 end
     part.at = math.max(virtual_time_of(part), current_virtual_time())
     part.moved = true
   end
@@ -133,4 +138,6 @@ local function save()
   call_with_pairs('HSET', key.partition_virtual_time, times)
   call_with_pairs('ZADD', key.waiting, waiting)
   if sequence then call('HSET', key.state, 'sequence', text(sequence)) end
+  -- An ACL may forbid PUBLISH. Workers then find the jobs by polling.
+  if was_empty and call('EXISTS', key.queue) == 1 then redis.pcall('PUBLISH', key.queue, '') end
 end

@@ -9,6 +9,7 @@ local ADOPTIONS = 500
 
 -- Remove a partition's next job from the ready jobs, and advance the virtual times.
 local function take(job, part, tag)
+  was_empty = was_empty or false
   call('ZREM', key.queue, job.id)
   local first = first_ready(part, 2)
   if first[1] then call('ZREM', key.line, first[1]) end -- It may have been deleted manually.

@@ -1,0 +1,48 @@
+"""Subscribe to the messages that scripts publish when an empty queue gets a job."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import ExitStack, closing
+from typing import Any
+
+import redis
+
+from vtrr_django.engines.redis.client import SOCKET_TIMEOUT
+from vtrr_django.engines.redis.codec import text
+
+
+class RedisListener:
+    """A subscription to one channel for each queue. ``channels`` maps them to queue names."""
+
+    interval = 60.0
+    throttled = False
+
+    def __init__(self, pubsub: Any, channels: Mapping[str, str]) -> None:
+        self._pubsub = pubsub
+        self._channels = channels
+
+    def fileno(self) -> int:
+        return int(self._pubsub.connection._sock.fileno())  # redis-py has no public way to get it.
+
+    def read(self) -> set[str]:
+        messages = iter(self._pubsub.get_message, None)
+        return {self._channels[text(message["channel"])] for message in messages}
+
+    def close(self) -> None:
+        self._pubsub.close()
+
+
+def subscribe(node: redis.Redis, channels: Mapping[str, str]) -> RedisListener | None:
+    """Subscribe on a new connection. Return None if an ACL or a proxy doesn't allow it."""
+    shared = node.connection_pool  # It may be too small to give up a connection.
+    pool = redis.ConnectionPool(shared.connection_class, **shared.connection_kwargs)
+    with ExitStack() as stack:
+        pubsub: Any = stack.enter_context(closing(redis.Redis(connection_pool=pool).pubsub()))
+        pubsub.subscribe(*channels)
+        try:
+            pubsub.get_message(timeout=SOCKET_TIMEOUT)
+        except redis.ResponseError:
+            return None
+        stack.pop_all()
+    return RedisListener(pubsub, channels)

@@ -1,0 +1,82 @@
+"""Find the jobs that were enqueued without activating their partitions.
+
+A single enqueue is one INSERT of a job that is marked as ``NOT_ACTIVATED``. The next lease makes
+the job's partition a candidate and clears the mark, in one transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
+from vtrr_django.engines.sql.store import MAX_KEYS, Cursor, Store
+
+MAX_ARRIVALS = MAX_KEYS
+"""The number of marked jobs that one lease handles."""
+
+
+@dataclass(slots=True)
+class Arrivals:
+    """The state of a queue just before a lease.
+
+    Attributes:
+        has_due, has_expired: Whether a scheduled job is due, and whether a lease has expired.
+        jobs: The partition key of each marked job, by its ``seq``.
+        outdated: Their partitions that are inactive, or whose next job has changed.
+        missing: Their partitions that have no row.
+    """
+
+    paused: bool = False
+    has_due: bool = False
+    has_expired: bool = False
+    jobs: dict[int, str] = field(default_factory=dict)
+    outdated: set[str] = field(default_factory=set)
+    missing: set[str] = field(default_factory=set)
+
+
+def read_arrivals(store: Store, queue: str) -> Arrivals:
+    """Read everything that must be done before a lease, in one query that locks nothing."""
+    dialect = store.dialect
+    rows = store.read(
+        f"SELECT (SELECT paused FROM {QUEUE} WHERE queue = %s), "
+        f"(SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = {SCHEDULED}), "
+        f"(SELECT MIN(lease_expires_at) FROM {JOB} "
+        f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED}), {dialect.clock}, NULL "
+        "UNION ALL SELECT (SELECT at_limit OR paused OR "
+        f"(eligible AND head_precedence <= marked.precedence) FROM {PARTITION} "
+        "WHERE queue = %s AND partition_key = marked.partition_key), seq, NULL, NULL, "
+        "partition_key FROM (SELECT seq, partition_key, precedence "
+        f"FROM {JOB}{dialect.using('vtrr_job_lease')} "
+        f"WHERE queue = %s AND lease_expires_at <= {NOT_ACTIVATED} "
+        f"ORDER BY lease_expires_at LIMIT {MAX_ARRIVALS}) marked",
+        [queue, queue, queue, *dialect.clock_params(), queue, queue],
+    )
+    [(paused, due, expires, now, _)] = [row for row in rows if row[-1] is None]
+    arrivals = Arrivals(
+        paused=bool(paused),
+        has_due=due is not None and due <= now,
+        has_expired=expires is not None and expires <= now,
+    )
+    for up_to_date, seq, _, _, key in rows:
+        if key is not None:
+            arrivals.jobs[seq] = key
+            if not up_to_date:
+                (arrivals.missing if up_to_date is None else arrivals.outdated).add(key)
+    return arrivals
+
+
+def clear_marks(cursor: Cursor, seqs: Collection[int]) -> None:
+    """Unmark jobs, except those that another transaction has locked."""
+    dialect = cursor.dialect
+    table = JOB + dialect.using("PRIMARY")
+    if seqs and not dialect.serial:
+        rows = cursor.rows(f"SELECT seq FROM {table} WHERE {_marked(seqs)}{dialect.lock_skip}")
+        seqs = [seq for (seq,) in rows]
+    if seqs:
+        cursor.run(f"UPDATE {table} SET lease_expires_at = NULL WHERE {_marked(seqs)}")
+
+
+def _marked(seqs: Collection[int]) -> str:
+    listed = ", ".join(f"{seq:d}" for seq in seqs)  # Drivers bind hundreds of values slowly.
+    return f"seq IN ({listed}) AND lease_expires_at = {NOT_ACTIVATED}"

@@ -1,0 +1,149 @@
+"""Wake idle workers when jobs arrive.
+
+On PostgreSQL, producers send ``NOTIFY``. On SQLite, workers run a query that takes microseconds.
+MySQL and MariaDB have nothing similar, so their workers only poll.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+from typing import Any
+
+from django.db import connections
+
+from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
+from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE
+from vtrr_django.engines.sql.store import Store, is_contention
+from vtrr_django.engines.sql.transactions import after_commit
+
+CHANNEL = "vtrr_django"
+"""The payload is the queue's name, which can be too long for a channel."""
+
+_NOTIFY = f"SELECT pg_notify('{CHANNEL}', %s)"
+_UNLESS_BUSY = (
+    f" WHERE (SELECT MIN(virtual_time) FROM {PARTITION} WHERE queue = %s AND eligible) IS NULL"
+)
+
+_HAS_JOBS = f"""
+    SELECT (
+        EXISTS (SELECT 1 FROM {PARTITION} WHERE queue = :queue AND eligible = 1) OR
+        EXISTS (SELECT 1 FROM {JOB} WHERE queue = :queue AND lease_expires_at = {NOT_ACTIVATED})
+    ) AND NOT EXISTS (SELECT 1 FROM {QUEUE} WHERE queue = :queue AND paused)
+"""
+
+
+class Notifier:
+    """Sends one queue's notifications on PostgreSQL.
+
+    Transactions that send ``NOTIFY`` commit one at a time. Each notification therefore has its own
+    transaction, which writes nothing and doesn't wait for the disk.
+    """
+
+    def __init__(self, name: str, store: Store, *, enabled: bool) -> None:
+        self._name = name
+        self._store = store
+        self._enabled = enabled
+        self._quiet_until = 0.0
+
+    def send(self, *, unless_busy: bool = False) -> None:
+        """Notify workers after the commit, unless this process has just done so.
+
+        With ``unless_busy``, nothing is sent if tenants are already waiting for a worker.
+        """
+        if self._enabled and self._store.dialect.notifies:
+            sql = _NOTIFY + _UNLESS_BUSY if unless_busy else _NOTIFY
+            # If this fails, Django logs the error and workers find the jobs by polling.
+            after_commit(self._store.alias, lambda: self._send_now(sql))
+
+    def _send_now(self, sql: str) -> None:
+        now = time.monotonic()
+        if now < self._quiet_until:
+            return
+        connection = self._store.connection
+        connection.ensure_connection()
+        # The driver's cursor keeps this occasional query out of assertNumQueries().
+        with connection.wrap_database_errors, connection.connection.cursor() as cursor:
+            cursor.execute(sql, [self._name] * sql.count("%s"))
+            if cursor.rowcount:
+                self._quiet_until = now + NOTIFY_INTERVAL
+
+
+def open_listener(alias: str, names: Sequence[str]) -> Listener | None:
+    """Open a connection that watches these queues, or return None if the database can't."""
+    django: Any = connections[alias]
+    if django.vendor == "sqlite" and not django.is_in_memory_db():
+        # Checking an in-memory database would make concurrent writes fail instead of wait.
+        return _SQLiteListener(_connect(django, timeout=0), names)
+    if django.vendor != "postgresql":
+        return None
+    with ExitStack() as stack:
+        connection = stack.enter_context(closing(_connect(django, keepalives_idle=60)))
+        connection.autocommit = True
+        with django.wrap_database_errors, connection.cursor() as cursor:
+            cursor.execute("SELECT pg_backend_pid()")
+            if cursor.fetchone()[0] != connection.info.backend_pid:
+                return None  # A pooler such as PgBouncer would notify its other clients instead.
+            cursor.execute(f"LISTEN {CHANNEL}")
+        stack.pop_all()
+    return _PostgreSQLListener(connection, names)
+
+
+def _connect(django: Any, **options: int) -> Any:
+    """Connect with Django's settings, but outside its connection pool."""
+    with django.wrap_database_errors:
+        return django.Database.connect(**django.get_connection_params() | options)
+
+
+class _PostgreSQLListener:
+    interval = 60.0
+    throttled = True
+
+    def __init__(self, connection: Any, names: Sequence[str]) -> None:
+        self._connection = connection
+        self._names = set(names)
+
+    def fileno(self) -> int:
+        return int(self._connection.fileno())
+
+    def read(self) -> set[str]:
+        connection = self._connection
+        if hasattr(connection, "pgconn"):
+            connection.pgconn.consume_input()
+            received = iter(connection.pgconn.notifies, None)
+            names = {notify.extra.decode(errors="replace") for notify in received}
+        else:  # psycopg2
+            connection.poll()
+            names = {notify.payload for notify in connection.notifies}
+            connection.notifies.clear()
+        return names & self._names
+
+    def close(self) -> None:
+        self._connection.close()
+
+
+class _SQLiteListener:
+    interval = 0.025
+    throttled = False
+
+    def __init__(self, connection: Any, names: Sequence[str]) -> None:
+        self._connection = connection
+        self._names = names
+
+    def fileno(self) -> None:
+        return None
+
+    def read(self) -> list[str]:
+        execute = self._connection.execute
+        try:
+            return [
+                name for name in self._names if execute(_HAS_JOBS, {"queue": name}).fetchall()[0][0]
+            ]
+        except self._connection.OperationalError as error:
+            if is_contention(error):
+                return []  # Without WAL, a writer blocks readers. The next check will succeed.
+            raise
+
+    def close(self) -> None:
+        self._connection.close()

@@ -1,0 +1,89 @@
+"""The thread that waits for a store to report new jobs."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+import selectors
+import socket
+import threading
+import time
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, Protocol, runtime_checkable
+
+from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
+from vtrr_django.execution.logs import Outage, logger
+
+
+@runtime_checkable
+class Watchable(Protocol):
+    """A queue whose store may be able to report new jobs."""
+
+    @property
+    def name(self) -> str: ...
+    def open_listener(self, queues: Sequence[Any]) -> Listener | None: ...
+
+
+class ListenerThread(threading.Thread):
+    """Calls ``on_jobs`` with the names of queues that may have new jobs. They share one store.
+
+    The thread reconnects after errors. It exits if the store cannot report jobs.
+    """
+
+    def __init__(
+        self, queues: Sequence[Watchable], on_jobs: Callable[[Collection[str]], object]
+    ) -> None:
+        super().__init__(name=f"vtrr-listener-{queues[0].name}", daemon=True)
+        self._queues = queues
+        self._on_jobs = on_jobs
+        self._names = [queue.name for queue in queues]
+        self._extra = {"queue": self._names[0]}
+        activity = f"listening for new jobs on queue {', '.join(self._names)}"
+        self._outage = Outage(activity, self._extra, logging.WARNING)
+        self._stopping = threading.Event()
+        self._interrupt: socket.socket | None = None
+
+    def stop(self) -> None:
+        """Ask the thread to exit, without waiting for it."""
+        self._stopping.set()
+        if self._interrupt is not None:
+            with contextlib.suppress(OSError):  # The thread has closed it.
+                self._interrupt.send(b"\0")
+
+    def run(self) -> None:
+        while not self._stopping.is_set():
+            try:
+                listener = self._queues[0].open_listener(self._queues)
+                if listener is None:
+                    message = "New jobs on queue %s are found by polling only."
+                    logger.debug(message, ", ".join(self._names), extra=self._extra)
+                    return
+                with contextlib.closing(listener):
+                    self._listen(listener)
+            except Exception as error:  # noqa: BLE001 - polling finds the jobs meanwhile
+                self._stopping.wait(self._outage.failed(error))
+
+    def _listen(self, listener: Listener) -> None:
+        interrupted, self._interrupt = socket.socketpair()
+        with interrupted, self._interrupt, selectors.DefaultSelector() as selector:
+            selector.register(interrupted, selectors.EVENT_READ)
+            if (fileno := listener.fileno()) is not None:
+                selector.register(fileno, selectors.EVENT_READ)
+            listener.read()
+            self._outage.recovered()
+            self._on_jobs(self._names)  # Jobs may have arrived while nothing was listening.
+            recent: set[str] = set()
+            repeat_at = math.inf
+            while not self._stopping.is_set():
+                selector.select(min(listener.interval, repeat_at - time.monotonic()))
+                names = set(listener.read())
+                now = time.monotonic()
+                if names and listener.throttled:
+                    # Report again later, for the jobs that producers send no notification for.
+                    recent |= names
+                    repeat_at = now + 2 * NOTIFY_INTERVAL
+                elif now >= repeat_at:
+                    names, recent, repeat_at = recent, set(), math.inf
+                if names:
+                    self._on_jobs(names)
