@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import threading
 
 import pytest
 from django.db import connections, transaction
@@ -12,8 +13,10 @@ from tests.api.api_client import Api
 from tests.clock import Clock
 from tests.management.faults import fail_after
 from tests.races.threads import Background
+from tests.races.waiting import until
 from vtrr_django import ConfigurationError, Queue, get_queue
 from vtrr_django.api import polling
+from vtrr_django.api.wakeups import Wakeups
 
 CLAIM = {"worker_id": "w", "wait": 3}
 RETRY = {"jobs": [], "retry_after": 2}
@@ -40,6 +43,7 @@ def clock(monkeypatch):
     clock = EventClock()
     clock.events = []
     monkeypatch.setattr(polling, "time", clock)
+    monkeypatch.setattr(Wakeups, "wait", lambda self, name, seconds: clock.sleep(seconds))
     return clock
 
 
@@ -60,6 +64,24 @@ def test_a_waiting_claim_gets_a_job_that_arrives_later(api, queue, clock, monkey
     clock.events = [lambda: None, publish]
     assert [job["task"] for job in api.claim(5, wait=20)] == ["late"]
     assert len(clock.pauses) == 2
+
+
+@pytest.mark.stores("sqlite", "postgres", "redis")
+def test_new_jobs_wake_every_waiting_claim(api, queue, settings, monkeypatch):
+    settings.VTRR = {**settings.VTRR, "LONG_POLLS": 3}
+    sleeping, wait = set(), Wakeups.wait
+
+    def wait_without_polling(self, name, seconds):
+        sleeping.add(threading.current_thread())
+        wait(self, name, None)
+
+    monkeypatch.setattr(Wakeups, "wait", wait_without_polling)
+    monkeypatch.setattr("vtrr_django.api.wakeups.LINGER_SECONDS", 0)
+    claims = [Background(lambda: Api(api.name).claim(wait=20)) for _ in range(3)]
+    until(lambda: len(sleeping) == 3, "the claims to wait")
+    queue.put_all([{"task": "late"}] * 3)
+    assert [len(claim.result()) for claim in claims] == [1, 1, 1]
+    until(lambda: not any("listener" in one.name for one in threading.enumerate()), "no listener")
 
 
 def test_a_finish_request_can_wait_for_the_next_job(api, queue, clock):

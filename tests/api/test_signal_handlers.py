@@ -41,7 +41,7 @@ def ends_though_interrupted_anywhere(handle: Any) -> bool:
 def test_a_second_signal_in_the_midst_of_the_first_finds_no_lock():
     made = LongPolls(threads=2)
     assert ends_though_interrupted_anywhere(made.stop)
-    assert made.poll(list, 10, HttpRequest()) == ([], polling.RETRY_AFTER)
+    assert made.poll(None, list, 10, HttpRequest()) == ([], polling.RETRY_AFTER)
 
 
 def test_a_process_that_is_to_end_at_once_takes_no_lock_of_its_pool():

@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from django.http import HttpResponse
@@ -35,7 +36,8 @@ Data = dict[str, Any]
 def claim(call: ApiCall) -> HttpResponse:
     """Lease jobs, and wait for them if requested."""
     queue, data = call.queue, call.data
-    jobs, retry_after = polls.poll(lambda: _lease(queue, data), data.get("wait", 0), call.request)
+    lease = partial(_lease, queue, data)
+    jobs, retry_after = polls.poll(queue, lease, data.get("wait", 0), call.request)
     return _jobs_response(queue, jobs, retry_after)
 
 
@@ -63,7 +65,7 @@ def finish(call: ApiCall) -> Any:
 
     retry_after = None
     if not jobs and claim.get("wait"):
-        jobs, retry_after = polls.poll(lease, claim["wait"], call.request)
+        jobs, retry_after = polls.poll(queue, lease, claim["wait"], call.request)
     return _jobs_response(queue, jobs, retry_after, done=_align(requested, done))
 
 

@@ -11,10 +11,12 @@ from typing import Final
 from django.db import connections
 from django.http import HttpRequest
 
+from vtrr_django.api.wakeups import Wakeups
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.queues.queue import Queue
 
 DEFAULT_LIMIT: Final = 8
 
@@ -41,13 +43,18 @@ class LongPolls:
         """Start with no waiting requests, as in a forked process."""
         self._count = 0
         self._lock = threading.Lock()
+        self._wakeups = Wakeups()
 
     def stop(self) -> None:
         """End all long polls and allow no more. Signal handlers call this, so it takes no lock."""
         self._stopping = True
 
     def poll(
-        self, lease: Callable[[], list[LeasedJob]], seconds: float, request: HttpRequest
+        self,
+        queue: Queue,
+        lease: Callable[[], list[LeasedJob]],
+        seconds: float,
+        request: HttpRequest,
     ) -> tuple[list[LeasedJob], int | None]:
         """Call ``lease`` until it returns jobs, the time is up or the client disconnects.
 
@@ -63,12 +70,13 @@ class LongPolls:
         with self._lock:
             if in_transaction or self._stopping or self._count >= self._limit():
                 return [], RETRY_AFTER
+            self._wakeups.watch(queue)
             self._count += 1
         try:
             hooks, interval = DjangoHooks(), _MIN_INTERVAL
             while not jobs and (remaining := deadline - time.monotonic()) > 0:
                 hooks.before_job()  # Return pooled connections while sleeping.
-                time.sleep(min(interval, remaining))
+                self._wakeups.wait(queue.name, min(interval, remaining))
                 if self._stopping or _is_disconnected(request):
                     break
                 hooks.before_store()
@@ -78,6 +86,10 @@ class LongPolls:
         finally:
             with self._lock:
                 self._count -= 1
+                if not self._count:
+                    self._wakeups.close_soon()
+                elif jobs:
+                    self._wakeups.wake([queue.name])  # There may be jobs for the next claim too.
 
     def _limit(self) -> int:
         setting = get_settings().long_polls

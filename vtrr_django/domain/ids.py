@@ -13,7 +13,6 @@ import os
 import threading
 import time
 from collections.abc import Callable
-from itertools import accumulate
 from struct import unpack
 
 from vtrr_django.domain.forks import at_fork
@@ -44,7 +43,9 @@ class IdGenerator:
             now = self._clock() // 1_000_000
             if now > self._last >> _RANDOM_BITS:
                 first = now << _RANDOM_BITS | self._random_bits()
-            numbers = list(accumulate(steps[1:], lambda last, step: last + 1 + step, initial=first))
+            numbers = [first]
+            for step in steps[1:]:
+                numbers.append(numbers[-1] + 1 + step)
             self._last = numbers[-1]
         return [_format(number) for number in numbers]
 

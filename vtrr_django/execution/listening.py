@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol, runtime_checkable
 
 from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
+from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.logs import Outage, logger
 
 
@@ -62,7 +63,9 @@ class ListenerThread(threading.Thread):
                 with contextlib.closing(listener):
                     self._listen(listener)
             except Exception as error:  # noqa: BLE001 - polling finds the jobs meanwhile
-                self._stopping.wait(self._outage.failed(error))
+                # Each driver has its own errors for a lost connection, which needs no traceback.
+                logger.debug("The listener failed.", exc_info=True, extra=self._extra)
+                self._stopping.wait(self._outage.failed(StoreUnavailable(str(error).strip())))
 
     def _listen(self, listener: Listener) -> None:
         interrupted, self._interrupt = socket.socketpair()

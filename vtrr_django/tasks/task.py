@@ -225,18 +225,11 @@ class Task(Runnable):
             DuplicateJobError: ``id`` belongs to a different job.
             StoreUnavailable: The database or Redis is unavailable.
         """
-        item = _item(
-            args,
-            kwargs=kwargs,
-            weight=weight,
-            priority=priority,
-            delay=delay,
-            scheduled_at=scheduled_at,
-            msg_id=msg_id,
-            parent_id=parent_id,
-            id=id,
-            **task_kwargs,
-        )
+        item: dict[str, Any] = {"args": list(args), "kwargs": _merge(kwargs, task_kwargs)}
+        item |= {"weight": weight, "priority": priority}
+        if not (delay is scheduled_at is msg_id is parent_id is id is None):
+            item |= {"delay": delay, "scheduled_at": scheduled_at}
+            item |= {"msg_id": msg_id, "parent_id": parent_id, "id": id}
         return self.owner.put(self, [item], partition_key, on_commit=on_commit)[0]
 
     def queue(
@@ -331,10 +324,16 @@ def _item(
     args: Sequence[Any], /, *, kwargs: Mapping[str, Any] | None = None, **more: Any
 ) -> dict[str, Any]:
     """Convert the arguments of :meth:`Task.enqueue` to an item of :meth:`Task.queue`."""
-    if kwargs is not None and not isinstance(kwargs, Mapping):
-        raise ValidationError("kwargs", f"Must be a dict, not {describe(kwargs)}.")
     options = {name: more.pop(name) for name in JOB_OPTIONS if name in more}
-    return {"args": list(args), "kwargs": {**(kwargs or {}), **more}, **options}
+    return {"args": list(args), "kwargs": _merge(kwargs, more), **options}
+
+
+def _merge(kwargs: Mapping[str, Any] | None, keywords: dict[str, Any]) -> dict[str, Any]:
+    if kwargs is None:
+        return keywords
+    if not isinstance(kwargs, Mapping):
+        raise ValidationError("kwargs", f"Must be a dict, not {describe(kwargs)}.")
+    return {**kwargs, **keywords}
 
 
 def _checked_items(tasks: object) -> list[Mapping[str, Any]]:

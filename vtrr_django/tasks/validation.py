@@ -16,8 +16,8 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payload import dump_payload
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 
-_COMMON_KEYS = frozenset(("args", "kwargs", "weight"))
-"""Most items in a bulk enqueue have only these keys, and skip the slower checks."""
+_COMMON_KEYS = frozenset(("args", "kwargs", "weight", "priority"))
+"""Most items have only these keys, and skip the slower checks."""
 
 
 def new_job(
@@ -34,21 +34,17 @@ def new_job(
     payload = dump_payload(
         item.get("args", []), item.get("kwargs", {}), max_bytes=max_bytes, path=path
     )
-    weight = 1
+    weight, priority = 1, 0
     if "weight" in item:
         weight = checks.check_weight(item["weight"], prefix + "weight")
+    if "priority" in item:
+        priority = checks.check_priority(item["priority"], prefix + "priority")
     if _COMMON_KEYS.issuperset(item):
-        return NewJob(
-            id=fresh_id,
-            task_name=task_name,
-            payload=payload,
-            partition_key=partition_key,
-            weight=weight,
-        )
+        return NewJob(fresh_id, task_name, payload, partition_key, weight, priority)
 
-    def optional(name: str, check: Callable[[Any, str], Any], default: Any = None) -> Any:
+    def optional(name: str, check: Callable[[Any, str], Any]) -> Any:
         value = item.get(name)
-        return default if value is None else check(value, prefix + name)
+        return None if value is None else check(value, prefix + name)
 
     delay = optional("delay", checks.check_delay)
     due_at = optional("scheduled_at", _check_due_at)
@@ -62,7 +58,7 @@ def new_job(
         payload=payload,
         partition_key=partition_key,
         weight=weight,
-        priority=checks.check_priority(item.get("priority", 0), prefix + "priority"),
+        priority=priority,
         delay=delay,
         due_at=due_at,
         msg_id=optional("msg_id", checks.check_msg_id),

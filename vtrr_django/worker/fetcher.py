@@ -195,7 +195,7 @@ class Fetcher:
             for queue in self._queues:
                 if queue.tracker.name in names and not queue.outage.failures:
                     queue.wake_at = min(queue.wake_at, queue.woken_at + queue.wake_gap)
-            self._changed.notify()
+            self._changed.notify(len(names))
 
     def stop(self) -> None:
         """Stop leasing. Executors still get turns to save their outcomes."""
@@ -216,7 +216,7 @@ class Fetcher:
             self._changed.notify()  # Another executor checks for more jobs.
         else:
             queue.poll_at = quiet_until
-            if self._timer_at > quiet_until:
+            if self._timer_at > queue.due_at:
                 self._changed.notify()  # An idle executor must set the timer.
 
     def _end_turn(self, executor: ExecutorState) -> None:

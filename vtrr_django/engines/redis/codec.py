@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
 from vtrr_django.domain.attempts import encode_error, read_attempts
@@ -57,8 +58,7 @@ def _valid_unicode(value: str) -> str:
 
 def task_json(task_name: str, payload: str) -> str:
     """Return the value for the ``task`` hash: the payload with the task name added."""
-    name = json.dumps(task_name, ensure_ascii=False)
-    return f'{{"task_name":{name},{payload[1:]}'
+    return f'{{"task_name":{encode_basestring(task_name)},{payload[1:]}'
 
 
 def split_task(task: str) -> tuple[str, str]:
@@ -159,11 +159,12 @@ def is_packable(jobs: Sequence[NewJob]) -> bool:
     return True
 
 
-def encode_plain(job: NewJob, share: float | None) -> tuple[str, str, int, int, str, str]:
+def encode_plain(job: NewJob, share: float | None) -> tuple[object, ...]:
     """Return the arguments for ``enqueue_one.lua``."""
     declared = "" if share is None else f"{share:.17g}"
     task = task_json(job.task_name, job.payload)
-    return job.id, job.partition_key, job.weight, job.priority, task, declared
+    packed = b"u" + bytes.fromhex(job.id.replace("-", "")) if _is_uuid(job.id) else f"t{job.id}"
+    return job.id, job.partition_key, job.weight, job.priority, task, declared, packed
 
 
 class PackedBatch(NamedTuple):

@@ -13,6 +13,7 @@ from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.engines.redis.listener import RedisListener, subscribe
+from vtrr_django.engines.redis.packed import PackedCommand
 from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
@@ -53,7 +54,7 @@ class Commands:
         self.keys = key_names(queue, hash_tag=self._router.hash_tag)
         self.rules = _rules(config)
         self._min_replicas = config.options.get("MIN_REPLICAS", 0)
-        self._scripts: dict[str, tuple[Command, Command]] = {}
+        self._scripts: dict[str, tuple[PackedCommand, Command]] = {}
         self._verified = False
 
     @property
@@ -63,13 +64,15 @@ class Commands:
     def run(self, name: str, *args: Any) -> Any:
         """Run a script with the queue's rules as its first argument."""
         by_digest, by_source = self._script(name)
-        send = self._send_and_wait if self._is_replicated(name) else _send
+        replicated = self._is_replicated(name)
 
         def operation(node: Any) -> Any:
             try:
-                return send(node, *by_digest, *args)
+                if replicated:
+                    return self._send_and_wait(node, *by_digest.start, *args)
+                return by_digest.send(node, args)
             except errors.NoScriptError:
-                return send(node, *by_source, *args)
+                return (self._send_and_wait if replicated else _send)(node, *by_source, *args)
 
         return self._execute(operation)
 
@@ -99,7 +102,7 @@ class Commands:
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _ENQUEUE_SCRIPTS
 
-    def _script(self, name: str) -> tuple[Command, Command]:
+    def _script(self, name: str) -> tuple[PackedCommand, Command]:
         """Return the start of a script's EVALSHA and EVAL commands."""
         if name not in self._scripts:
             script = load(name, replicated=self._is_replicated(name))
@@ -109,7 +112,8 @@ class Commands:
                 # again, and is left half done. With a missing key, Redis doesn't start it.
                 keys.append(self._router.absent_key)
             rest = (len(keys), *keys, self.rules)
-            self._scripts[name] = ("EVALSHA", script.digest, *rest), ("EVAL", script.source, *rest)
+            by_digest = PackedCommand(("EVALSHA", script.digest, *rest))
+            self._scripts[name] = by_digest, ("EVAL", script.source, *rest)
         return self._scripts[name]
 
     def _send_and_wait(self, node: Any, *command: Any) -> Any:

@@ -35,7 +35,7 @@ def to_microseconds(value: datetime) -> int:
 
 def from_microseconds(microseconds: int) -> datetime:
     """Return microseconds since the epoch as an aware UTC datetime."""
-    return _EPOCH + timedelta(microseconds=microseconds)
+    return _EPOCH + _MICROSECOND * microseconds
 
 
 def binary_collation(connection: BaseDatabaseWrapper, *, key: bool) -> str | None:

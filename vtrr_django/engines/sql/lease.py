@@ -15,6 +15,7 @@ import uuid
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from operator import itemgetter
 from typing import Any
 
@@ -260,9 +261,10 @@ class Leaser:
                 f"UPDATE {JOB} SET charged = %s WHERE seq = %s",
                 [(charged, row[_SEQ]) for row, charged in picks],
             )
-        return [self._leased_job(row, prefix, expires) for row, _ in picks]
+        expires_at = from_microseconds(expires)
+        return [self._leased_job(row, prefix, expires_at) for row, _ in picks]
 
-    def _leased_job(self, row: Row, prefix: str, expires: int) -> LeasedJob:
+    def _leased_job(self, row: Row, prefix: str, expires_at: datetime) -> LeasedJob:
         payload = json.loads(row[6])
         return LeasedJob(
             id=row[_ID],
@@ -277,7 +279,7 @@ class Leaser:
             delivery_count=row[7],
             timeouts=row[8],
             enqueued_at=from_microseconds(row[9]),
-            lease_expires_at=from_microseconds(expires),
+            lease_expires_at=expires_at,
             msg_id=row[10],
             parent_id=row[11],
             ready_at=from_microseconds(row[_SCHEDULED]),

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextvars import ContextVar
 from datetime import datetime
+from functools import cache
 from typing import Any, TypeVar
 
 from django.conf import settings
@@ -207,12 +208,12 @@ class Store:
 
     def adapt_time(self, microseconds: int) -> Any:
         """Return a time as a ``DateTimeField`` parameter of this database."""
-        return self.time_adapter()(microseconds)
+        return self.connection.ops.adapt_datetimefield_value(field_time(microseconds))
 
     def time_adapter(self) -> Callable[[int], Any]:
-        """Return a faster :meth:`adapt_time` for this thread. Looking up a connection is slow."""
+        """Return a faster :meth:`adapt_time` for one batch of jobs, which share most times."""
         adapt = self.connection.ops.adapt_datetimefield_value
-        return lambda microseconds: adapt(field_time(microseconds))
+        return cache(lambda microseconds: adapt(field_time(microseconds)))
 
     def in_cursor(self, work: Callable[[Cursor], T]) -> T:
         """Run ``work`` with a cursor, in whatever transaction is open."""
@@ -411,4 +412,4 @@ def insert_batches(items: Iterable[T], length: Callable[[T], int]) -> Iterator[l
 
 def text_length(row: Iterable[Any]) -> int:
     """Return the total length of the strings in a row."""
-    return sum(len(value) for value in row if isinstance(value, str))
+    return sum([len(value) for value in row if type(value) is str])

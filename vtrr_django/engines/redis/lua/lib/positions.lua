@@ -16,10 +16,9 @@ local function next_position(priority)
   return string.format('%02x%012x', 100 - priority, next_tick())
 end
 
--- Two, four or eight hex digits as one, two or four bytes.
+-- Four or eight hex digits as two or four bytes.
 local function bytes(hex)
   local number = tonumber(hex, 16)
-  if #hex == 2 then return string.char(number) end
   local high, low = math.floor(number / 65536), number % 65536
   local two = string.char(math.floor(low / 256), low % 256)
   if #hex == 4 then return two end
@@ -27,8 +26,10 @@ local function bytes(hex)
 end
 
 local function pack_position(position)
-  return bytes(string.sub(position, 1, 2)) .. bytes(string.sub(position, 3, 6)) ..
-    bytes(string.sub(position, 7))
+  local high, low = tonumber(string.sub(position, 1, 6), 16), tonumber(string.sub(position, 7), 16)
+  local floor = math.floor
+  return string.char(floor(high / 65536), floor(high / 256) % 256, high % 256,
+    floor(low / 16777216), floor(low / 65536) % 256, floor(low / 256) % 256, low % 256)
 end
 
 -- Return a UUID in lower case as its bytes, nil for any other id.

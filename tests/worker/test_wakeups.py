@@ -1,0 +1,259 @@
+"""An idle worker starts a new job without waiting for its next poll, which is an hour away."""
+
+import threading
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import takewhile
+
+import pytest
+from django.db import connections, transaction
+
+from tests.worker.fakes import MemorySource, logged, running, wait_until
+from vtrr_django import get_queue
+from vtrr_django.connections import DjangoHooks
+from vtrr_django.engines.sql import notify
+from vtrr_django.execution import listening
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.worker import NoHooks, fetcher
+
+HOUR = 3600
+waking = pytest.mark.stores("sqlite", "postgres", "redis")
+
+
+@dataclass
+class Note:
+    text: str = ""
+
+
+@pytest.fixture
+def queue(make_queue):
+    return make_queue(RECLAIM_INTERVAL=HOUR)
+
+
+@contextmanager
+def idle_worker(*queues, **options):
+    """Yield the texts of the notes that have run, and a function that waits for an idle worker."""
+    ran = []
+
+    def handle(note: Note):
+        ran.append(note.text)
+
+    for queue in queues:
+        queue.handler(handle)
+    options |= {"poll_interval": HOUR, "backoff_interval": HOUR, "hooks": DjangoHooks()}
+    with running(queues, **options) as run:
+        states = run.internals.fetcher._queues
+
+        def is_idle():
+            # The listener reports every queue when it connects, which sets woken_at.
+            return all(
+                state.woken_at and not (state.active or state.executors or state.wake_at < 1e300)
+                for state in states
+            )
+
+        wait_until(is_idle)
+        yield ran, lambda: wait_until(is_idle)
+
+
+def single(queue):
+    return lambda: queue.publish(Note("new"))
+
+
+def with_msg_id(queue):
+    return lambda: queue.publish(Note("new"), msg_id="m")
+
+
+def in_a_transaction(queue):
+    return transaction.atomic(using=queue.config.database)(single(queue))
+
+
+def queue_resumed(queue):
+    queue.pause()
+    queue.publish(Note("new"))
+    return queue.resume
+
+
+def tenant_resumed(queue):
+    queue.pause("a")
+    queue.publish(Note("new"), partition_key="a")
+    return lambda: queue.resume("a")
+
+
+def released(queue):
+    queue.publish(Note("new"))
+    [job] = queue.lease()
+    return lambda: queue.release(job)
+
+
+def below_its_limit(queue):
+    queue.set_partition("", limit=1)
+    queue.publish(Note("old"))
+    queue.publish(Note("new"))
+    [job] = queue.lease()
+    return lambda: queue.ack(job)
+
+
+@waking
+@pytest.mark.parametrize(
+    "prepare",
+    [
+        single,
+        with_msg_id,
+        in_a_transaction,
+        queue_resumed,
+        tenant_resumed,
+        released,
+        below_its_limit,
+    ],
+)
+def test_a_job_that_becomes_available_wakes_the_worker(queue, prepare, monkeypatch):
+    monkeypatch.setattr(notify, "NOTIFY_INTERVAL", 0)
+    monkeypatch.setattr(listening, "NOTIFY_INTERVAL", HOUR)  # No second report.
+    make_available = prepare(queue)
+    with idle_worker(queue) as (ran, _):
+        make_available()
+        wait_until(lambda: ran == ["new"])
+
+
+@waking
+def test_the_queues_of_a_store_share_one_listener(store, settings):
+    names = [store.new_name(), store.new_name()]
+    settings.VTRR = {"QUEUES": {name: store.settings() for name in names}}
+    with idle_worker(*map(get_queue, names)) as (ran, until_idle):
+        for count, name in enumerate(names, 1):
+            get_queue(name).publish(Note(name))
+            wait_until(lambda count=count: ran == names[:count])
+            until_idle()
+        assert len(listeners(*names)) == 1
+    wait_until(lambda: not listeners(*names))
+
+
+def listeners(*names):
+    wanted = [f"vtrr-listener-{name}" for name in names]
+    return [thread for thread in threading.enumerate() if thread.name in wanted]
+
+
+@pytest.mark.stores("postgres", "redis")
+@pytest.mark.disrupts_store
+def test_the_listener_reconnects(store, queue, caplog, monkeypatch):
+    monkeypatch.setattr("vtrr_django.execution.logs.FIRST_PAUSE", 0.01)
+    caplog.set_level("INFO", "vtrr_django.worker")
+    with idle_worker(queue) as (ran, until_idle):
+        if queue.config.engine == "redis":
+            assert queue.engine.commands.call("CLIENT", "KILL", "TYPE", "pubsub") == 1
+        else:
+            with connections[store.alias].cursor() as cursor:
+                cursor.execute(
+                    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+                    "WHERE datname = current_database() AND query LIKE 'LISTEN%'"
+                )
+        wait_until(lambda: "recovered" in caplog.text)
+        until_idle()
+        queue.publish(Note("new"))
+        wait_until(lambda: ran)
+    assert len(logged(caplog, "WARNING")) == 1
+
+
+@pytest.mark.stores("redis")
+def test_a_redis_user_without_channels_can_enqueue_and_polls(store, own_redis, make_queue):
+    server = own_redis(acl="user default on nopass ~vtrr:* resetchannels +@all")
+    queue = make_queue(URL=server.url(), CACHE=None)
+    assert queue.open_listener([queue]) is None
+    queue.publish(Note())
+    queue.resume()
+    assert len(queue.lease()) == 1
+
+
+@waking
+def test_notify_can_be_turned_off(make_queue):
+    queue = make_queue(NOTIFY=False)
+    assert queue.open_listener([queue]) is None
+
+
+@pytest.mark.stores("postgres")
+def test_a_connection_pooler_is_not_listened_through(queue, monkeypatch):
+    # A pooler reports its own number to the client, instead of the server's process id.
+    monkeypatch.setattr("psycopg.ConnectionInfo.backend_pid", -1)
+    assert queue.open_listener([queue]) is None
+
+
+@pytest.fixture
+def notifications(store, queue):
+    """A function that counts the queue's PostgreSQL notifications since its last call."""
+    connection = connections[store.alias]
+
+    def count():
+        with connection.cursor() as cursor:
+            cursor.execute(f"NOTIFY {notify.CHANNEL}, 'end'")
+        payloads = (one.payload for one in listener.notifies())
+        return list(takewhile("end".__ne__, payloads)).count(queue.name)
+
+    params = connection.get_connection_params()
+    with connection.Database.connect(**params, autocommit=True) as listener:
+        listener.execute(f"LISTEN {notify.CHANNEL}")
+        yield count
+
+
+@pytest.mark.stores("postgres")
+def test_postgresql_is_not_notified_for_every_job(store, queue, notifications, monkeypatch):
+    monkeypatch.setattr(notify, "NOTIFY_INTERVAL", 0)
+    with transaction.atomic(using=store.alias):
+        queue.publish(Note())
+        transaction.set_rollback(True, using=store.alias)
+    assert notifications() == 0
+    for _ in range(2):
+        queue.publish(Note())
+    assert notifications() == 2
+    queue.lease()
+    notifications()
+    queue.publish(Note(), partition_key="other")
+    assert notifications() == 0, "A job is waiting, so no worker is idle."
+    queue.purge()
+    monkeypatch.setattr(notify, "NOTIFY_INTERVAL", HOUR)
+    for _ in range(5):
+        queue.publish(Note())
+    assert notifications() == 1
+
+
+@pytest.mark.stores("postgres")
+def test_a_notification_is_reported_again_for_those_left_out_after_it(queue):
+    reports = []
+    thread = listening.ListenerThread([queue], reports.append)
+    thread.start()
+    try:
+        wait_until(lambda: reports)  # It has connected.
+        queue.publish(Note())
+        wait_until(lambda: reports[1:] == [{queue.name}, {queue.name}])
+    finally:
+        thread.stop()
+        thread.join()
+
+
+@pytest.fixture
+def turns():
+    """A fetcher for one queue that has been polled, and a function that takes its next turn."""
+    tracker = LeaseTracker(MemorySource("q"), "w", NoHooks())
+    options = {"max_empty": 1, "burst": False, "max_jobs": None}
+    made = fetcher.Fetcher([tracker], poll_interval=HOUR, backoff_interval=HOUR, **options)
+    executor = fetcher.ExecutorState()
+    return made, lambda: made.next_turn(executor)
+
+
+def test_a_report_during_an_empty_poll_causes_another(turns):
+    made, next_turn = turns
+    poll = next_turn()
+    made.on_jobs(["q"])
+    made.succeeded(poll, 0)
+    assert next_turn().is_poll
+
+
+def test_wakeups_that_find_nothing_are_spaced_out(turns, monkeypatch):
+    monkeypatch.setattr(fetcher, "MAX_WAKE_GAP", 0.015)
+    made, next_turn = turns
+    gaps = []
+    for found in (0, 0, 0, 1):
+        made.on_jobs(["q"])
+        turn = next_turn()
+        made.succeeded(turn, found)
+        gaps.append(turn.queue.wake_gap)
+    assert gaps == [0.005, 0.01, 0.015, 0]

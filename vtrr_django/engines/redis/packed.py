@@ -1,0 +1,55 @@
+"""Send a script call whose digest and keys were encoded in advance.
+
+A script has up to 25 keys. Encoding them for each call takes redis-py longer than the round trip.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import redis
+
+# redis-py requires a command name before 5.3, and deprecates it later.
+_COMMAND_NAME = ("EVALSHA",) if redis.VERSION[:2] < (5, 3) else ()
+
+
+class PackedCommand:
+    """The constant start of a command."""
+
+    def __init__(self, start: Sequence[Any]) -> None:
+        self.start = start
+        self._packed = _pack(start)
+
+    def send(self, node: Any, args: Sequence[Any]) -> Any:
+        """Run the command with more arguments, and return its reply without decoding it."""
+        execute = node.execute_command
+        if (
+            node.connection
+            or execute.__module__ != "redis.client"
+            or hasattr(execute, "__wrapped__")
+        ):
+            # A subclass or a tracing library must see every command.
+            return execute(*self.start, *args, NEVER_DECODE=True)
+        data = b"*%d\r\n%b%b" % (len(self.start) + len(args), self._packed, _pack(args))
+        pool = node.connection_pool
+        connection = pool.get_connection(*_COMMAND_NAME)
+
+        def exchange() -> Any:
+            connection.send_packed_command([data])
+            return connection.read_response(disable_decoding=True)
+
+        try:
+            return connection.retry.call_with_retry(exchange, lambda _: connection.disconnect())
+        except redis.ResponseError:
+            raise
+        except BaseException:
+            connection.disconnect()  # The reply may still arrive.
+            raise
+        finally:
+            pool.release(connection)
+
+
+def _pack(args: Sequence[Any]) -> bytes:
+    values = [arg if type(arg) is bytes else str(arg).encode() for arg in args]
+    return b"".join([b"$%d\r\n%b\r\n" % (len(value), value) for value in values])
