@@ -34,7 +34,7 @@ def plans_of(store: OrmStore) -> Iterator[list[tuple[str, str]]]:
     connection = connections[store.alias]
 
     def explain(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
-        if not many and sql.lstrip()[:6] in (
+        if not many and sql.lstrip(" \n(")[:6] in (
             "SELECT",
             "UPDATE",
             "DELETE",
@@ -121,13 +121,16 @@ def check_job_lifecycle(store, filled, batch):
             lease_seconds=LEASE_SECONDS,
         )
         ack_all(filled, leased[1:])
-        put(filled, "tenant-1")
+        put(filled, "tenant-1", priority=1)  # The next lease updates its partition.
+        take(filled)
         filled.cancel(put(filled, "tenant-2"))
         filled.reclaim()
     vendor = connections[store.alias].vendor
     assert len(plans) > 12
     # The sweep looks up hundreds of partitions, which may well be all there are.
-    lookups = [(sql, plan) for sql, plan in plans if not sql.lstrip().startswith("WITH")]
+    # PostgreSQL rightly scans a table this small to update ten partitions at once.
+    exempt = ("WITH", f"UPDATE {PARTITION} p ")
+    lookups = [(sql, plan) for sql, plan in plans if not sql.lstrip().startswith(exempt)]
     bad = [f"{sql}\n{plan}" for sql, plan in lookups if reads_a_whole_table(vendor, plan)]
     assert not bad, "\n\n".join(bad)
 

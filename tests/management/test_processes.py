@@ -1,5 +1,6 @@
 """``vtrr_worker --processes``."""
 
+import math
 import os
 import signal
 from pathlib import Path
@@ -13,7 +14,7 @@ from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, Job
-from vtrr_django.worker import Worker, pool
+from vtrr_django.worker import Worker, WorkerError, pool
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 
 pytestmark = pytest.mark.usefixtures("transactional_db")
@@ -113,10 +114,24 @@ def test_the_heartbeat_stops_with_that_of_any_process(tmp_path):
         [Worker([get_queue()], heartbeat_file=own)], HeartbeatFile(tmp_path / "beat", "w")
     )
     [child] = made._children
-    child.process, child.started_at = pool.multiprocessing.current_process(), -60
+    child.process, child.started_at = pool.multiprocessing.current_process(), -math.inf
     assert made._heartbeat_problem() == ""
     os.utime(own, (0, 0))
     assert str(os.getpid()) in made._heartbeat_problem()
+
+
+def test_a_burst_gives_up_if_no_process_can_start(monkeypatch, caplog):
+    def fork():
+        raise BlockingIOError("Resource temporarily unavailable")
+
+    monkeypatch.setattr(os, "fork", fork)
+    monkeypatch.setattr(pool, "MIN_RESTART_INTERVAL", 0)
+    monkeypatch.setattr(pool, "CHECK_INTERVAL", 0.001)
+    made = pool.ProcessPool([Worker([get_queue()], burst=True)])
+    with pytest.raises(WorkerError, match="crashed 5 times"):
+        made.run()
+    assert caplog.text.count("temporarily unavailable") == 5
+    assert "crashed" in made._heartbeat_problem()
 
 
 @pytest.mark.parametrize(

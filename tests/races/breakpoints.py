@@ -15,6 +15,7 @@ STEPS = {
     "read next jobs": "_partitions._heads",
     "update partitions after finish": "_partitions.after_finish",
     "save leased partitions": "_leaser._save_partitions",
+    "sweep": "_reclaimer.sweep",
     "resolve requeue conflicts": "_enqueuer._resolve_conflicts",
 }
 

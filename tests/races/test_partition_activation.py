@@ -77,6 +77,26 @@ def test_a_job_that_arrives_while_a_lease_activates_and_empties_its_partition(
 
 
 @crossing_rows
+def test_a_lease_gets_a_job_of_a_partition_that_another_lease_was_activating(
+    store, make_queue, monkeypatch
+):
+    queue, first, second = make_queue(), Halt(), Halt()
+    _publish(queue)
+    _next(queue)
+    ids = [_publish(queue) for _ in range(2)]
+    wrap_step(monkeypatch, queue, "save leased partitions", first.before)
+    wrap_step(monkeypatch, queue, "sweep", second.before)
+    one = Background(queue.lease)
+    first.reached()
+    other = Background(queue.lease)
+    second.reached()
+    first.go_on()
+    leased = one.result()
+    second.go_on()
+    assert [job.id for job in leased + other.result()] == ids
+
+
+@crossing_rows
 def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
     store, make_queue, monkeypatch, publish_late
 ):

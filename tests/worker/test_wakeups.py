@@ -1,16 +1,20 @@
 """An idle worker starts a new job without waiting for its next poll, which is an hour away."""
 
 import threading
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from itertools import takewhile
 
 import pytest
+import redis
 from django.db import connections, transaction
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from tests.worker.fakes import MemorySource, logged, running, wait_until
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.engines.redis.listener import subscribe
 from vtrr_django.engines.sql import notify
 from vtrr_django.execution import listening
 from vtrr_django.execution.leases import LeaseTracker
@@ -152,6 +156,15 @@ def test_the_listener_reconnects(store, queue, caplog, monkeypatch):
         queue.publish(Note("new"))
         wait_until(lambda: ran)
     assert len(logged(caplog, "WARNING")) == 1
+
+
+@pytest.mark.stores("redis")
+def test_a_redis_listener_fails_if_its_client_has_replaced_the_socket(store, own_redis):
+    client = own_redis().client(retry=Retry(NoBackoff(), 3), retry_on_error=[redis.ConnectionError])
+    with closing(subscribe(client, {"channel": "q"})) as listener:
+        client.client_kill_filter(_type="pubsub")
+        with pytest.raises(redis.ConnectionError):
+            wait_until(lambda: listener.read() is None)
 
 
 @pytest.mark.stores("redis")

@@ -88,7 +88,7 @@ class LongPolls:
                 self._count -= 1
                 if not self._count:
                     self._wakeups.close_soon()
-                elif jobs:
+                else:
                     self._wakeups.wake([queue.name])  # There may be jobs for the next claim too.
 
     def _limit(self) -> int:

@@ -8,6 +8,7 @@ from collections.abc import Collection
 from queue import Empty, Full
 from queue import Queue as Mailbox
 
+from vtrr_django.conf import get_settings
 from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
@@ -31,8 +32,9 @@ class Wakeups:
             self._timer.join()
             self._timer = None
         if queue.name not in self._mailboxes:
-            place = queue.config.place
-            queues = [queue, *(other for other in all_queues() if other.config.place == place)]
+            # A standalone server has one file for each queue, and opens it on first use.
+            others = [] if get_settings().standalone else all_queues()
+            queues = [queue, *(one for one in others if one.config.place == queue.config.place)]
             new = {one.name: one for one in queues if one.name not in self._mailboxes}
             self._mailboxes |= {name: Mailbox(1) for name in new}
             self._listeners.append(ListenerThread(list(new.values()), self.wake))

@@ -76,17 +76,15 @@ class ListenerThread(threading.Thread):
             listener.read()
             self._outage.recovered()
             self._on_jobs(self._names)  # Jobs may have arrived while nothing was listening.
-            recent: set[str] = set()
-            repeat_at = math.inf
+            repeat_at: dict[str, float] = {}
             while not self._stopping.is_set():
-                selector.select(min(listener.interval, repeat_at - time.monotonic()))
-                names = set(listener.read())
-                now = time.monotonic()
-                if names and listener.throttled:
+                due = min(repeat_at.values(), default=math.inf)
+                selector.select(min(listener.interval, due - time.monotonic()))
+                new, now = listener.read(), time.monotonic()
+                names = {*new, *(name for name, at in repeat_at.items() if at <= now)}
+                repeat_at = {name: at for name, at in repeat_at.items() if at > now}
+                if listener.throttled:
                     # Report again later, for the jobs that producers send no notification for.
-                    recent |= names
-                    repeat_at = now + 2 * NOTIFY_INTERVAL
-                elif now >= repeat_at:
-                    names, recent, repeat_at = recent, set(), math.inf
+                    repeat_at |= dict.fromkeys(new, now + 2 * NOTIFY_INTERVAL)
                 if names:
                     self._on_jobs(names)

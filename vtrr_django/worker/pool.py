@@ -21,6 +21,7 @@ from dataclasses import asdict, dataclass
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 
+from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.summary import WorkerSummary
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
@@ -35,6 +36,14 @@ MIN_RESTART_INTERVAL = 1.0
 
 MAX_HEARTBEAT_AGE = 30.0
 
+MAX_CRASHES = 5
+"""After this many crashes in a row, each before ``MAX_HEARTBEAT_AGE``, the pool is unhealthy."""
+
+EXIT_SECONDS = 10.0
+"""How long a child that has stopped waits for threads that its jobs left running."""
+
+_CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the log for the cause."
+
 
 @dataclass
 class _Child:
@@ -45,6 +54,11 @@ class _Child:
     summaries: Connection | None = None
     start_at: float = 0.0
     started_at: float = 0.0
+    crashes: int = 0
+
+    @property
+    def is_young(self) -> bool:
+        return time.monotonic() - self.started_at < MAX_HEARTBEAT_AGE
 
 
 class ProcessPool:
@@ -77,6 +91,8 @@ class ProcessPool:
                     self._heartbeat.update(self._heartbeat_problem())
         if len(self._received) > 1:
             raise SystemExit(128 + self._received[-1])
+        if any(child.worker.burst and child.crashes >= MAX_CRASHES for child in self._children):
+            raise WorkerError(_CRASHING)
         return WorkerSummary(aborted=False, **self._counts)
 
     def _check_children(self) -> bool:
@@ -91,6 +107,7 @@ class ProcessPool:
         return any(child.process or child.start_at < math.inf for child in self._children)
 
     def _start(self, child: _Child) -> None:
+        child.start_at, child.started_at = math.inf, time.monotonic()
         context = multiprocessing.get_context("fork")
         child.summaries, sender = context.Pipe(duplex=False)
         process = context.Process(target=self._work, args=(child.worker, sender))
@@ -99,9 +116,14 @@ class ProcessPool:
         try:
             with sender:
                 process.start()
+        except OSError as error:  # The other children can continue.
+            logger.error("Could not start a worker process: %s", error)
+            child.summaries.close()
+            self._on_crash(child)
+        else:
+            child.process = process
         finally:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
-        child.process, child.start_at, child.started_at = process, math.inf, time.monotonic()
 
     def _on_exit(self, child: _Child, pid: int | None, status: int) -> None:
         if child.summaries is not None:
@@ -110,14 +132,16 @@ class ProcessPool:
                     self._counts.update(child.summaries.recv())
         child.process = child.summaries = None
         if status != 0 and len(self._received) < 2:
-            how = (
-                f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
-            )
-            then = "" if self._received else " Starting a new one."
-            logger.error("Worker process %s %s.%s", pid, how, then)
+            how = "was killed by signal" if status < 0 else "exited with status"
+            logger.error("Worker process %s %s %d.", pid, how, abs(status))
+            self._on_crash(child)
+        else:
+            child.crashes, child.start_at = 0, math.inf if child.worker.burst else 0.0
+
+    def _on_crash(self, child: _Child) -> None:
+        child.crashes = child.crashes + 1 if child.is_young else 1
+        if child.crashes < MAX_CRASHES or not child.worker.burst:
             child.start_at = child.started_at + MIN_RESTART_INTERVAL
-        elif not child.worker.burst:
-            child.start_at = 0.0
 
     def _forward(self, number: int) -> None:
         self._received.append(number)
@@ -137,7 +161,9 @@ class ProcessPool:
 
     def _heartbeat_problem(self) -> str:
         for child in self._children:
-            if child.process is None or time.monotonic() - child.started_at < MAX_HEARTBEAT_AGE:
+            if child.is_young and child.crashes >= MAX_CRASHES:
+                return _CRASHING
+            if child.is_young or child.process is None:
                 continue
             with contextlib.suppress(FileNotFoundError):  # The worker has just stopped.
                 age = time.time() - os.stat(child.worker.heartbeat_file or "").st_mtime
@@ -159,6 +185,9 @@ class ProcessPool:
             sender.send(counts)
         if summary.stuck or summary.aborted:
             exit_hard(1)  # Threads of unfinished jobs must not keep the process alive.
+        timer = threading.Timer(EXIT_SECONDS, exit_hard, [0])
+        timer.daemon = True
+        timer.start()
 
     def _watch_parent(self, worker: Worker) -> None:
         while os.getppid() == self._pid:

@@ -21,13 +21,17 @@ class RedisListener:
     def __init__(self, pubsub: Any, channels: Mapping[str, str]) -> None:
         self._pubsub = pubsub
         self._channels = channels
+        self._socket = pubsub.connection._sock  # redis-py has no public way to get it.
 
     def fileno(self) -> int:
-        return int(self._pubsub.connection._sock.fileno())  # redis-py has no public way to get it.
+        return int(self._socket.fileno())
 
     def read(self) -> set[str]:
         messages = iter(self._pubsub.get_message, None)
-        return {self._channels[text(message["channel"])] for message in messages}
+        names = {self._channels[text(message["channel"])] for message in messages}
+        if self._pubsub.connection._sock is not self._socket:  # The client retries by itself.
+            raise redis.ConnectionError("The connection was closed.")
+        return names
 
     def close(self) -> None:
         self._pubsub.close()

@@ -6,6 +6,7 @@ A script has up to 25 keys. Encoding them for each call takes redis-py longer th
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import redis
@@ -39,8 +40,10 @@ class PackedCommand:
             connection.send_packed_command([data])
             return connection.read_response(disable_decoding=True)
 
+        # In redis-py 5, this callback raises the errors that must not be retried.
+        on_error = getattr(node, "_disconnect_raise", None) or _disconnect
         try:
-            return connection.retry.call_with_retry(exchange, lambda _: connection.disconnect())
+            return connection.retry.call_with_retry(exchange, partial(on_error, connection))
         except redis.ResponseError:
             raise
         except BaseException:
@@ -48,6 +51,10 @@ class PackedCommand:
             raise
         finally:
             pool.release(connection)
+
+
+def _disconnect(connection: Any, error: Exception) -> None:
+    connection.disconnect()
 
 
 def _pack(args: Sequence[Any]) -> bytes:

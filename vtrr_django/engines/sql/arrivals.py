@@ -40,9 +40,12 @@ def read_arrivals(store: Store, queue: str) -> Arrivals:
     dialect = store.dialect
     rows = store.read(
         f"SELECT (SELECT paused FROM {QUEUE} WHERE queue = %s), "
-        f"(SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = {SCHEDULED}), "
-        f"(SELECT MIN(lease_expires_at) FROM {JOB} "
-        f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED}), {dialect.clock}, NULL "
+        # PostgreSQL takes twice as long to plan these with MIN().
+        f"(SELECT scheduled_at FROM {JOB}{dialect.using('vtrr_job_due')} "
+        f"WHERE queue = %s AND state = {SCHEDULED} ORDER BY scheduled_at LIMIT 1), "
+        f"(SELECT lease_expires_at FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
+        f"AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1), "
+        f"{dialect.clock}, NULL "
         "UNION ALL SELECT (SELECT at_limit OR paused OR "
         f"(eligible AND head_precedence <= marked.precedence) FROM {PARTITION} "
         "WHERE queue = %s AND partition_key = marked.partition_key), seq, NULL, NULL, "

@@ -28,6 +28,7 @@ class Dialect:
         relax_commit: A statement that lets the commit return before it is on disk, if any.
         json_rows: Whether to send many rows as one JSON value. psycopg parses a statement again
             each time if it has over 50 parameters, which costs more than the INSERT.
+        union_part: Wraps a SELECT that has a LIMIT, for use in a UNION.
         notifies: Whether the database has LISTEN and NOTIFY.
         token: Builds a lease token from a prefix parameter and the row's ``seq``.
     """
@@ -47,6 +48,7 @@ class Dialect:
     named_locks: bool = False
     relax_commit: str = ""
     json_rows: bool = False
+    union_part: str = "({})"
     notifies: bool = False
     token: str = "CONCAT(%s, seq)"
 
@@ -77,6 +79,7 @@ SQLITE = Dialect(
     lock_skip="",
     lock_wait="",
     serial=True,
+    union_part="SELECT * FROM ({})",
     token="%s || seq",
 )
 

@@ -121,7 +121,7 @@ class SQLEngine(Engine):
             self._partitions.refresh([*finished.returned, *stranded, *stale])
             self._partitions.after_finish(finished.freed - leased.still_active)
             if leasing and not leased.jobs:
-                leased.jobs = self._retry_lease(leased, n, worker_id, lease_seconds)
+                leased.jobs = self._retry_lease(leased, arrivals, n, worker_id, lease_seconds)
         return finished.done, leased.jobs
 
     def finish_in_transaction(self, outcome: Outcome) -> bool:
@@ -148,13 +148,14 @@ class SQLEngine(Engine):
             self.on_left_undone(error)
 
     def _retry_lease(
-        self, leased: LeaseResult, n: int, worker_id: str, lease_seconds: float
+        self, leased: LeaseResult, arrivals: Arrivals, n: int, worker_id: str, lease_seconds: float
     ) -> list[LeasedJob]:
         """Retry an empty lease with the next partitions, and once more after a sweep."""
         swept = False
         for _ in range(_EMPTY_ROUNDS):
             if not leased.deactivated:
-                if swept or not self._reclaimer.sweep():
+                # Another worker may have activated the partitions that were outdated.
+                if swept or not (self._reclaimer.sweep() or arrivals.outdated):
                     break
                 swept = True
             leased = self.store.transact(
@@ -173,6 +174,8 @@ class SQLEngine(Engine):
         self._partitions.refresh(arrivals.missing)
         if len(arrivals.jobs) == MAX_ARRIVALS and not arrivals.paused:
             self._reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
+        if not self.store.dialect.serial and self.store.in_transaction:
+            arrivals.jobs.clear()  # Unmarking would lock the jobs until the caller commits.
         if arrivals.has_due:
             self._reclaimer.promote(_RECLAIMS_PER_LEASE)
         if arrivals.has_expired:

@@ -3,38 +3,33 @@
 One transaction leases up to ``n`` jobs in the same order as ``n`` single leases would. It locks the
 ``n`` eligible partitions with the smallest start tags and applies the fairness rule to their jobs
 in memory. No other partition can be among the first ``n``, because each locked one has a job with
-a smaller tag.
+a smaller tag. Partitions with new jobs join them, and are activated by the same transaction.
 """
 
 from __future__ import annotations
 
 import heapq
 import json
-import math
 import uuid
-from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from operator import itemgetter
-from typing import Any
 
 from vtrr_django.domain.attempts import read_attempts
-from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
+from vtrr_django.engines.sql.candidates import Candidate, lock_candidates
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, PARTITION, QUEUE, READY
+from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, READY
 from vtrr_django.engines.sql.partitions import (
-    PARTITION_COLUMNS,
-    UPDATE_PARTITION,
-    PartitionRow,
-    current_virtual_time,
+    first_jobs,
     leased_counts,
+    save_partitions,
 )
-from vtrr_django.engines.sql.store import MAX_UNION, Conflict, Cursor, Row, placeholders
+from vtrr_django.engines.sql.store import Conflict, Cursor, Row, placeholders
 
 _COLUMNS = (
     "partition_key, seq, id, precedence, weight, task_name, payload, delivery_count, timeouts, "
@@ -43,24 +38,6 @@ _COLUMNS = (
 _KEY, _SEQ, _ID, _PRECEDENCE, _WEIGHT, _TASK = range(6)
 _SCHEDULED = 12
 _job_order = itemgetter(_PRECEDENCE, _SCHEDULED, _SEQ)
-
-# All candidates have the same flags, and each column costs time in the MySQL driver.
-_CANDIDATE_COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
-_QUEUE_PERIOD = len(_CANDIDATE_COLUMNS.split())
-
-_MAX_LOCK_WAITS = 5
-
-
-@dataclass(slots=True)
-class _Candidate(PartitionRow):
-    """A locked partition with its next jobs. If it is ``outdated``, its row must be saved."""
-
-    eligible: bool = True
-    outdated: bool = False
-    jobs: deque[Row] = field(default_factory=deque)
-    has_more: bool = True
-    capacity: float = math.inf
-    taken: int = 0
 
 
 @dataclass(slots=True)
@@ -85,11 +62,10 @@ class Leaser:
         self, cursor: Cursor, n: int, worker_id: str, lease_seconds: float, arrivals: Arrivals
     ) -> LeaseResult:
         """Lease up to ``n`` jobs, and activate the partitions of the jobs in ``arrivals``."""
-        candidates, period = self._lock(cursor, n, arrivals.outdated)
+        candidates, period = lock_candidates(cursor, self.name, n, arrivals.outdated)
         result = LeaseResult(period=period)
         picks: list[tuple[Row, float]] = []
         if candidates:
-            self._set_start_tags(cursor, candidates, period)
             self._apply_limits(cursor, candidates)
             now = self._fetch_jobs(cursor, candidates, n // len(candidates) + 1)
             picks = self._pick(cursor, candidates, n)
@@ -101,65 +77,7 @@ class Leaser:
             clear_marks(cursor, handled - {row[_SEQ] for row, _ in picks})
         return result
 
-    def _lock(self, cursor: Cursor, n: int, outdated: set[str]) -> tuple[list[_Candidate], int]:
-        """Lock the next ``n`` eligible partitions and the ``outdated``. Also return the period."""
-        rows = self._candidates(cursor, n, cursor.dialect.lock_skip)
-        more = self._lock_outdated(cursor, outdated) if outdated else []
-        if not rows and not more:
-            rows = self._wait_for_candidates(cursor, n)
-        by_id = {row[0]: _Candidate(*row[:-1]) for row in rows}
-        for *values, _, eligible in more:
-            candidate = by_id[values[0]] = _Candidate(*values)
-            candidate.eligible, candidate.outdated = eligible, True
-        # A new period may have begun while this transaction waited for a lock.
-        periods = [row[_QUEUE_PERIOD] for row in (*rows, *more)]
-        periods += [candidate.period for candidate in by_id.values()]
-        return list(by_id.values()), max(periods, default=0)
-
-    def _set_start_tags(
-        self, cursor: Cursor, candidates: Sequence[_Candidate], period: int
-    ) -> None:
-        """Move up the partitions that were inactive, or last active in an earlier period."""
-        current = 0.0
-        for candidate in candidates:
-            if candidate.period != period:
-                candidate.virtual_time = candidate.leased_tag = 0.0
-                candidate.outdated = True
-            elif candidate.eligible:
-                continue
-            current = current or current_virtual_time(cursor, self.name, period)
-            candidate.virtual_time = max(candidate.virtual_time, current)
-
-    def _lock_outdated(self, cursor: Cursor, keys: set[str]) -> list[Row]:
-        return cursor.rows(
-            f"SELECT {_CANDIDATE_COLUMNS}, (SELECT period FROM {QUEUE} WHERE queue = %s), eligible "
-            f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_key')} WHERE queue = %s "
-            f"AND partition_key IN {placeholders(keys)} AND NOT paused{cursor.dialect.lock_skip}",
-            [self.name, self.name, *keys],
-        )
-
-    def _wait_for_candidates(self, cursor: Cursor, n: int) -> list[Row]:
-        rows: list[Row] = []
-        for _ in range(_MAX_LOCK_WAITS):
-            if rows or cursor.dialect.serial or not self._candidates(cursor, 1, ""):
-                break
-            # Other workers hold every eligible partition. Waiting for one is cheaper than polling.
-            # It may be empty by then, so check the others again too.
-            rows = self._candidates(cursor, 1, cursor.dialect.lock_wait)
-            rows = rows or self._candidates(cursor, n, cursor.dialect.lock_skip)
-        return rows
-
-    def _candidates(self, cursor: Cursor, n: int, lock: str) -> list[Row]:
-        # The queue's row exists, because activating a partition creates it.
-        return cursor.rows(
-            f"SELECT {_CANDIDATE_COLUMNS}, (SELECT period FROM {QUEUE} WHERE queue = %s) "
-            f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
-            "WHERE queue = %s AND eligible = %s "
-            f"ORDER BY virtual_time, head_id LIMIT %s{lock}",
-            [self.name, self.name, True, n],
-        )
-
-    def _apply_limits(self, cursor: Cursor, candidates: Sequence[_Candidate]) -> None:
+    def _apply_limits(self, cursor: Cursor, candidates: Sequence[Candidate]) -> None:
         """Set each partition's capacity. Its lock keeps other workers from leasing meanwhile."""
         limited = {}
         for candidate in candidates:
@@ -169,27 +87,19 @@ class Leaser:
         for key, count in leased_counts(cursor.rows, self.name, list(limited)).items():
             limited[key].capacity -= count
 
-    def _fetch_jobs(self, cursor: Cursor, candidates: Sequence[_Candidate], count: int) -> int:
+    def _fetch_jobs(self, cursor: Cursor, candidates: Sequence[Candidate], count: int) -> int:
         """Read the first ``count`` jobs of each partition. Return the database's time."""
-        select = (
-            f"SELECT * FROM (SELECT {_COLUMNS}, {cursor.dialect.clock} FROM {JOB} "
-            "WHERE queue = %s AND state = %s AND partition_key = %s "
-            f"ORDER BY {JOB_ORDER} LIMIT %s) head"
-        )
         by_key = {candidate.partition_key: candidate for candidate in candidates}
-        rows: list[Row] = []
-        for keys in batched(list(by_key), MAX_UNION):
-            params: list[Any] = []
-            for key in keys:
-                params += [*cursor.dialect.clock_params(), self.name, READY, key, count]
-            rows += cursor.rows(" UNION ALL ".join([select] * len(keys)), params)
-        for row in sorted(rows, key=_job_order):  # UNION ALL doesn't guarantee an order.
+        columns = f"{_COLUMNS}, {cursor.dialect.clock}"
+        params = [*cursor.dialect.clock_params(), self.name]
+        rows = first_jobs(cursor, columns, params, list(by_key), count)
+        for row in sorted(rows, key=_job_order):
             by_key[row[_KEY]].jobs.append(row)
         for candidate in candidates:
             candidate.has_more = len(candidate.jobs) >= count
         return int(rows[0][-1]) if rows else cursor.now()
 
-    def _fetch_more(self, cursor: Cursor, candidate: _Candidate, count: int) -> None:
+    def _fetch_more(self, cursor: Cursor, candidate: Candidate, count: int) -> None:
         rows = cursor.rows(
             f"SELECT {_COLUMNS} FROM {JOB} WHERE queue = %s AND state = %s AND partition_key = %s "
             f"ORDER BY {JOB_ORDER} LIMIT %s OFFSET %s",
@@ -199,7 +109,7 @@ class Leaser:
         candidate.has_more = len(rows) >= count
 
     def _pick(
-        self, cursor: Cursor, candidates: Sequence[_Candidate], n: int
+        self, cursor: Cursor, candidates: Sequence[Candidate], n: int
     ) -> list[tuple[Row, float]]:
         """Apply the fairness rule. Return each chosen job with the seconds charged for it."""
         averages = self._averages(cursor, candidates) if self.config.cost == "runtime" else None
@@ -227,7 +137,7 @@ class Leaser:
                 heapq.heappush(heap, (candidate.virtual_time, candidate.jobs[0][_ID], index))
         return picks
 
-    def _averages(self, cursor: Cursor, candidates: Sequence[_Candidate]) -> dict[Row, float]:
+    def _averages(self, cursor: Cursor, candidates: Sequence[Candidate]) -> dict[Row, float]:
         rows = cursor.rows(
             f"SELECT partition_key, task_name, seconds FROM {AVERAGE} "
             f"WHERE queue = %s AND partition_key IN {placeholders(candidates)}",
@@ -288,7 +198,7 @@ class Leaser:
         )
 
     def _save_partitions(
-        self, cursor: Cursor, candidates: Sequence[_Candidate], period: int, result: LeaseResult
+        self, cursor: Cursor, candidates: Sequence[Candidate], period: int, result: LeaseResult
     ) -> None:
         updates = []
         for candidate in candidates:
@@ -303,4 +213,4 @@ class Leaser:
                 result.deactivated.append(candidate.partition_key)
             head = (jobs[0][_ID], jobs[0][_PRECEDENCE]) if jobs else None
             updates.append(candidate.update_params(head, full, period))
-        cursor.run_each(UPDATE_PARTITION, updates)
+        save_partitions(cursor, updates)

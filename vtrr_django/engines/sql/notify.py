@@ -23,7 +23,8 @@ CHANNEL = "vtrr_django"
 
 _NOTIFY = f"SELECT pg_notify('{CHANNEL}', %s)"
 _UNLESS_BUSY = (
-    f" WHERE (SELECT MIN(virtual_time) FROM {PARTITION} WHERE queue = %s AND eligible) IS NULL"
+    f" WHERE (SELECT 1 FROM {PARTITION} WHERE queue = %s AND eligible "
+    "ORDER BY virtual_time LIMIT 1) IS NULL"
 )
 
 _HAS_JOBS = f"""

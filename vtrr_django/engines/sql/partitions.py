@@ -14,10 +14,12 @@ ignored, so incrementing the number in the queue's row resets all partitions.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from functools import partial
 
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
 from vtrr_django.engines.sql.models import (
@@ -31,7 +33,7 @@ from vtrr_django.engines.sql.models import (
     SCHEDULED,
 )
 from vtrr_django.engines.sql.notify import Notifier
-from vtrr_django.engines.sql.store import Cursor, Read, Row, Store, placeholders
+from vtrr_django.engines.sql.store import MAX_UNION, Cursor, Read, Row, Store, placeholders
 from vtrr_django.exceptions import count_progress
 
 _REFRESH_BATCH = 100
@@ -58,16 +60,22 @@ class PartitionRow:
         return self.declared_share if self.share is None else self.share
 
     def update_params(self, head: tuple[str, int] | None, full: bool, period: int) -> Row:
-        """Return the parameters of ``UPDATE_PARTITION``, given the next job's id and precedence."""
+        """Return a row for :func:`save_partitions`, given the next job's id and precedence."""
         flags = (not full, full, *head) if head else (False, False, "", 0)
         return (*flags, self.virtual_time, self.leased_tag, period, self.id)
 
 
 PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow))
 
-UPDATE_PARTITION = (
-    f"UPDATE {PARTITION} SET eligible = %s, at_limit = %s, head_id = %s, head_precedence = %s, "
-    "virtual_time = %s, leased_tag = %s, period = %s WHERE id = %s"
+_SAVED = (
+    *("eligible", "at_limit", "head_id", "head_precedence"),
+    *("virtual_time", "leased_tag", "period"),
+)
+_SAVE_ONE = f"UPDATE {PARTITION} SET {', '.join(f'{name} = %s' for name in _SAVED)} WHERE id = %s"
+_SAVE_JSON = (
+    f"UPDATE {PARTITION} p SET {', '.join(f'{name} = new.{name}' for name in _SAVED)} "
+    f"FROM json_populate_recordset(NULL::{PARTITION}, %s::json) new "
+    "WHERE p.id = new.id AND p.id = ANY(%s::bigint[])"  # The array lets it use the index.
 )
 
 
@@ -112,6 +120,38 @@ def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[Par
         [queue, *keys],
     )
     return [PartitionRow(*row) for row in rows]
+
+
+def save_partitions(cursor: Cursor, rows: Sequence[Row]) -> None:
+    """Update locked partitions with the results of :meth:`PartitionRow.update_params`."""
+    if len(rows) > 2 and cursor.dialect.json_rows:
+        objects = [dict(zip((*_SAVED, "id"), row, strict=True)) for row in rows]
+        cursor.run(_SAVE_JSON, [json.dumps(objects), [row[-1] for row in rows]])
+    else:
+        cursor.run_each(_SAVE_ONE, rows)
+
+
+def first_jobs(
+    cursor: Cursor, columns: str, params: Sequence[object], keys: list[str], count: int
+) -> list[Row]:
+    """Read each partition's first ``count`` ready jobs, and return them in no particular order.
+
+    ``params`` has the parameters of ``columns``, and then the queue's name.
+    """
+    select = (
+        f"SELECT {columns} FROM {JOB} WHERE queue = %s AND state = {READY} "
+        f"AND partition_key = {{}} ORDER BY {JOB_ORDER} LIMIT {count:d}"
+    )
+    if len(keys) > 1 and cursor.dialect.json_rows:
+        # PostgreSQL would plan each part of a UNION separately, which takes longer than running it.
+        sql = f"SELECT head.* FROM unnest(%s::text[]) wanted, LATERAL ({select}) head"
+        return cursor.rows(sql.format("wanted"), [keys, *params])
+    part = cursor.dialect.union_part.format(select.format("%s"))
+    rows: list[Row] = []
+    for batch in batched(keys, MAX_UNION):
+        values = [value for key in batch for value in (*params, key)]
+        rows += cursor.rows(" UNION ALL ".join([part] * len(batch)), values)
+    return rows
 
 
 def leased_counts(read: Read, queue: str, keys: Sequence[str]) -> dict[str, int]:
@@ -205,7 +245,7 @@ class Partitions:
         self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
     ) -> _Changes:
         rows, changes = self._lock_or_create(cursor, keys, shares)
-        heads = self._heads(cursor.rows, [row.partition_key for row in rows if not row.paused])
+        heads = self._heads(cursor, [row.partition_key for row in rows if not row.paused])
         limits = {
             row.partition_key: limit
             for row in rows
@@ -228,7 +268,7 @@ class Partitions:
                 # A job may have finished since the count, without seeing at_limit set.
                 changes.deactivated.append(key)
             updates.append(row.update_params(heads.get(key), full, changes.period))
-        cursor.run_each(UPDATE_PARTITION, updates)
+        save_partitions(cursor, updates)
         return changes
 
     def _lock_or_create(
@@ -257,17 +297,9 @@ class Partitions:
         changes.period = max([changes.period, *(row.period for row in rows)])
         return rows, changes
 
-    def _heads(self, read: Read, keys: Sequence[str]) -> dict[str, tuple[str, int]]:
+    def _heads(self, cursor: Cursor, keys: list[str]) -> dict[str, tuple[str, int]]:
         """Return the id and precedence of each partition's next job."""
-        if not keys:
-            return {}
-        select = (
-            f"SELECT * FROM (SELECT partition_key, id, precedence FROM {JOB} "
-            "WHERE queue = %s AND state = %s AND partition_key = %s "
-            f"ORDER BY {JOB_ORDER} LIMIT 1) head"
-        )
-        params = [value for key in keys for value in (self.name, READY, key)]
-        rows = read(" UNION ALL ".join([select] * len(keys)), params)
+        rows = first_jobs(cursor, "partition_key, id, precedence", [self.name], keys, 1)
         return {key: (job_id, precedence) for key, job_id, precedence in rows}
 
     def _recheck(self, changes: _Changes) -> list[str]:
@@ -283,17 +315,12 @@ class Partitions:
         rows = self.store.read(f"SELECT period FROM {QUEUE} WHERE queue = %s", [self.name])
         return activated if rows and rows[0][0] > period else []
 
-    def stranded(self, deactivated: Sequence[str]) -> list[str]:
+    def stranded(self, deactivated: list[str]) -> list[str]:
         """After the commit, return the deactivated partitions that can run a job after all."""
         if not deactivated or self.store.dialect.serial:
             return []
-        select = (
-            f"SELECT * FROM (SELECT partition_key FROM {JOB} "
-            "WHERE queue = %s AND state = %s AND partition_key = %s LIMIT 1) head"
-        )
-        params = [value for key in deactivated for value in (self.name, READY, key)]
-        rows = self.store.read(" UNION ALL ".join([select] * len(deactivated)), params)
-        return [key for (key,) in rows if self.needs_activation(key)]
+        heads = self.store.call(lambda cursor: self._heads(cursor, deactivated))
+        return [key for key in heads if self.needs_activation(key)]
 
     def needs_activation(self, key: str) -> bool:
         """Check, without locking, whether a partition with ready jobs is wrongly inactive."""

@@ -1,0 +1,107 @@
+"""Lock the partitions that a lease chooses from, and give each its start tag."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from dataclasses import dataclass, field
+
+from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.engines.sql.models import PARTITION, QUEUE
+from vtrr_django.engines.sql.partitions import PARTITION_COLUMNS, PartitionRow, current_virtual_time
+from vtrr_django.engines.sql.store import Cursor, Row, placeholders
+
+# Most candidates have the same flags, and each column costs time in the MySQL driver.
+_COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
+
+# The queue's row exists, because creating a partition creates it.
+_PERIOD = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
+
+_MAX_LOCK_WAITS = 5
+
+
+@dataclass(slots=True)
+class Candidate(PartitionRow):
+    """A locked partition with its next jobs. If it is ``outdated``, its row must be saved."""
+
+    eligible: bool = True
+    outdated: bool = False
+    jobs: deque[Row] = field(default_factory=deque)
+    has_more: bool = True
+    capacity: float = math.inf
+    taken: int = 0
+
+
+def lock_candidates(
+    cursor: Cursor, queue: str, n: int, outdated: set[str]
+) -> tuple[list[Candidate], int]:
+    """Lock the ``outdated`` partitions and the next ``n`` eligible ones. Also return the period.
+
+    Partitions that other transactions have locked are skipped, unless there are no others.
+    """
+    by_id: dict[int, Candidate] = {}
+    period, current, has_eligible = 0, 0.0, True
+    if rows := _lock_outdated(cursor, queue, outdated):
+        *_, period, tag, has_eligible = rows[0]
+        current = max(FIRST_TAG, tag or 0.0)
+        for *values, eligible, _, _, _ in rows:
+            candidate = by_id[values[0]] = Candidate(*values)
+            candidate.eligible, candidate.outdated = eligible, True
+    rows = _eligible(cursor, queue, n, cursor.dialect.lock_skip) if has_eligible else []
+    if not rows and not by_id:
+        rows = _wait_for_eligible(cursor, queue, n)
+    for row in rows:
+        by_id.setdefault(row[0], Candidate(*row[:-1]))
+    # A new period may have begun while this transaction waited for a lock.
+    latest = max([period, *(row[-1] for row in rows), *(one.period for one in by_id.values())])
+    if latest != period:
+        period, current = latest, 0.0
+    for candidate in by_id.values():
+        if candidate.period != period:
+            candidate.virtual_time = candidate.leased_tag = 0.0
+            candidate.outdated = True
+        elif candidate.eligible:
+            continue
+        current = current or current_virtual_time(cursor, queue, period)
+        candidate.virtual_time = max(candidate.virtual_time, current)
+    return list(by_id.values()), period
+
+
+def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
+    """Lock partitions by key.
+
+    Each row ends with the queue's period, its virtual time, and whether it has an eligible
+    partition. That saves two queries between a job's arrival and its start.
+    """
+    if not keys:
+        return []
+    return cursor.rows(
+        f"SELECT {_COLUMNS}, eligible, {_PERIOD}, (SELECT leased_tag FROM {PARTITION} "
+        f"WHERE queue = %s AND period = {_PERIOD} ORDER BY leased_tag DESC LIMIT 1), "
+        f"(SELECT 1 FROM {PARTITION} WHERE queue = %s AND eligible = %s "
+        "ORDER BY virtual_time LIMIT 1) "
+        f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_key')} WHERE queue = %s "
+        f"AND partition_key IN {placeholders(keys)} AND NOT paused{cursor.dialect.lock_skip}",
+        [*[queue] * 4, True, queue, *keys],
+    )
+
+
+def _wait_for_eligible(cursor: Cursor, queue: str, n: int) -> list[Row]:
+    rows: list[Row] = []
+    for _ in range(_MAX_LOCK_WAITS):
+        if rows or cursor.dialect.serial or not _eligible(cursor, queue, 1, ""):
+            break
+        # Other workers hold every eligible partition. Waiting for one is cheaper than polling.
+        # It may be empty by then, so check the others again too.
+        rows = _eligible(cursor, queue, 1, cursor.dialect.lock_wait)
+        rows = rows or _eligible(cursor, queue, n, cursor.dialect.lock_skip)
+    return rows
+
+
+def _eligible(cursor: Cursor, queue: str, n: int, lock: str) -> list[Row]:
+    return cursor.rows(
+        f"SELECT {_COLUMNS}, {_PERIOD} "
+        f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
+        f"WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT %s{lock}",
+        [queue, queue, True, n],
+    )
