@@ -11,6 +11,7 @@ from django.db import connections, transaction
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from tests.clock import Clock
 from tests.worker.fakes import MemorySource, logged, running, wait_until
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
@@ -175,6 +176,18 @@ def test_a_redis_user_without_channels_can_enqueue_and_polls(store, own_redis, m
     queue.publish(Note())
     queue.resume()
     assert len(queue.lease()) == 1
+
+
+@pytest.mark.stores("sqlite")
+def test_sqlite_is_queried_again_when_its_file_changes(queue, monkeypatch):
+    clock = Clock()
+    monkeypatch.setattr(notify, "time", clock)
+    with closing(queue.open_listener([queue])) as listener:
+        queue.publish(Note())
+        assert listener.read() == [queue.name]
+        clock.sleep(2)
+        assert listener.read() == [], "The file has not changed."
+        wait_until(lambda: queue.publish(Note()) and listener.read())
 
 
 @waking

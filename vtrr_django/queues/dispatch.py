@@ -1,4 +1,4 @@
-"""Notify Celery of new jobs, without importing it. ``vtrr_worker`` polls instead."""
+"""Notify Celery of new jobs, without importing it. ``vtrr_worker`` doesn't need this."""
 
 from __future__ import annotations
 

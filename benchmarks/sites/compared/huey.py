@@ -45,4 +45,4 @@ def flood(n: int, seconds: float) -> None:
 
 def work() -> None:
     # On SQLite it polls. This is how often vtrr_worker checks for new jobs there.
-    huey.create_consumer(periodic=False, initial_delay=0.025, max_delay=0.025).run()
+    huey.create_consumer(periodic=False, initial_delay=0.03, max_delay=0.03).run()

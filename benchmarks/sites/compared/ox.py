@@ -44,4 +44,4 @@ def flood(n: int, seconds: float) -> None:
 
 def work() -> None:
     # More threads are no faster. It polls as often as Huey does.
-    call_command("ox_worker", concurrency=4, interval=0.025, verbosity=0)
+    call_command("ox_worker", concurrency=4, interval=0.03, verbosity=0)

@@ -1,11 +1,12 @@
 """Wake idle workers when jobs arrive.
 
-On PostgreSQL, producers send ``NOTIFY``. On SQLite, workers run a query that takes microseconds.
+On PostgreSQL, producers send ``NOTIFY``. On SQLite, workers run a cheap query if the file changes.
 MySQL and MariaDB have nothing similar, so their workers only poll.
 """
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
@@ -125,17 +126,22 @@ class _PostgreSQLListener:
 
 
 class _SQLiteListener:
-    interval = 0.025
+    interval = 0.03
     throttled = False
 
     def __init__(self, connection: Any, names: Sequence[str]) -> None:
         self._connection = connection
         self._names = names
+        self._path = connection.execute("PRAGMA database_list").fetchall()[0][2]
+        self._modified = 0
+        self._query_until = 0.0
 
     def fileno(self) -> None:
         return None
 
     def read(self) -> list[str]:
+        if not self._changed_recently():
+            return []
         execute = self._connection.execute
         try:
             return [
@@ -145,6 +151,20 @@ class _SQLiteListener:
             if is_contention(error):
                 return []  # Without WAL, a writer blocks readers. The next check will succeed.
             raise
+
+    def _changed_recently(self) -> bool:
+        """Check the file's time, which costs a third of a query.
+
+        A commit becomes visible after its write, and some file systems only store whole seconds.
+        """
+        try:
+            modified = os.stat(f"{self._path}-wal").st_mtime_ns
+        except FileNotFoundError:
+            modified = os.stat(self._path).st_mtime_ns
+        now = time.monotonic()
+        if modified != self._modified:
+            self._modified, self._query_until = modified, now + 1.0
+        return now < self._query_until
 
     def close(self) -> None:
         self._connection.close()
