@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import threading
 import time
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +45,20 @@ def get_stuck(self: Any, began: str) -> None:
             threading.Event().wait(LONGEST)
         except BaseException:  # noqa: BLE001, S112 - it is stuck
             continue
+
+
+@default.task
+def terminate_a_fork(self: Any, path: str) -> None:
+    """Write the exit code of a forked process that was terminated."""
+    context = multiprocessing.get_context("fork")
+    started = context.Event()
+    child = context.Process(target=lambda: (started.set(), time.sleep(LONGEST)), daemon=True)
+    with warnings.catch_warnings(action="ignore"):  # Forking with threads is deprecated.
+        child.start()
+    started.wait(LONGEST)
+    child.terminate()
+    child.join()
+    Path(path).write_text(str(child.exitcode))
 
 
 @default.task

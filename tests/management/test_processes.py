@@ -4,6 +4,7 @@ import math
 import os
 import signal
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from django.core.management import CommandError
@@ -87,6 +88,23 @@ def test_a_process_with_a_stuck_job_is_replaced(tmp_path):
         stuck = int(worker.wait_for_file(tmp_path / "began"))
         until(lambda: not is_running(stuck), "the process to exit")
         assert len(set(occupy(worker, tmp_path, "a", "b"))) == 2
+
+
+@pytest.mark.parametrize("processes", [1, 2])
+def test_a_job_can_terminate_a_process_that_it_forked(tmp_path, processes):
+    tasks.terminate_a_fork.enqueue(str(tmp_path / "code"), partition_key="acme")
+    ended = run(tmp_path, "vtrr_worker", "--burst", f"--processes={processes}")
+    assert (tmp_path / "code").read_text() == str(-signal.SIGTERM), ended.err
+
+
+def test_a_process_stops_even_if_its_signal_handler_does_not_run(monkeypatch):
+    worker = Mock()
+    made = pool.ProcessPool([worker])
+    made._forward(signal.SIGINT)
+    monkeypatch.setattr(os, "getppid", iter([os.getpid(), 1]).__next__)
+    monkeypatch.setattr(pool, "CHECK_INTERVAL", 0)
+    made._watch_parent(worker)
+    assert [one[0] for one in worker.mock_calls] == ["stop", "abort"]  # The parent dies last.
 
 
 def write(folder, count):

@@ -72,7 +72,7 @@ class ProcessPool:
         self._heartbeat = heartbeat
         self._signals: queue.SimpleQueue[int] = queue.SimpleQueue()
         self._received: list[int] = []
-        self._aborting = mmap.mmap(-1, 1)  # Shared with the children.
+        self._signal_count = mmap.mmap(-1, 1)  # Shared with the children.
         self._counts: Counter[str] = Counter()
         self._pid = os.getpid()
 
@@ -148,7 +148,7 @@ class ProcessPool:
         if len(self._received) > 2:
             self._kill_all()
             return
-        self._aborting[0] = len(self._received) > 1
+        self._signal_count[0] = len(self._received)
         for child in self._children:
             if child.process is not None:
                 child.process.terminate()
@@ -174,7 +174,7 @@ class ProcessPool:
     # The following methods run in a child.
 
     def _work(self, worker: Worker, sender: Connection) -> None:
-        handle_signals(lambda number: worker.abort() if self._aborting[0] else worker.stop())
+        handle_signals(lambda number: self._stop(worker))
         signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
         watch = threading.Thread(target=self._watch_parent, args=[worker], daemon=True)
         watch.start()
@@ -189,8 +189,20 @@ class ProcessPool:
         timer.daemon = True
         timer.start()
 
+    def _stop(self, worker: Worker) -> None:
+        if self._signal_count[0] > 1:
+            worker.abort()
+        else:
+            worker.stop()
+
     def _watch_parent(self, worker: Worker) -> None:
+        seen = 0
         while os.getppid() == self._pid:
+            # If two signals arrive together, another thread can receive both. Python then runs
+            # no handler until the main thread wakes.
+            if (count := self._signal_count[0]) > seen:
+                seen = count
+                self._stop(worker)
             time.sleep(CHECK_INTERVAL)
         worker.abort()
         logger.error("The parent process has died. Worker process %s is stopping.", os.getpid())

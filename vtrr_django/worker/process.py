@@ -11,9 +11,21 @@ from collections.abc import Callable
 from types import FrameType
 from typing import NoReturn
 
+from vtrr_django.domain.forks import at_fork
 from vtrr_django.exceptions import WorkerError
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
+
+_handlers: set[object] = set()
+
+
+def _reset_sigterm() -> None:
+    """Let ``terminate()`` end a process that a job has forked."""
+    if any(signal.getsignal(signal.SIGTERM) is handler for handler in _handlers):
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+at_fork(after_in_child=_reset_sigterm)
 
 
 def replace_process() -> NoReturn:
@@ -59,8 +71,10 @@ def handle_signals(on_signal: Callable[[int], None]) -> Callable[[], None]:
         on_signal(number)
 
     before = {number: signal.signal(number, handler) for number in SIGNALS}
+    _handlers.add(handler)
 
     def restore() -> None:
+        _handlers.discard(handler)
         for number, previous in before.items():
             signal.signal(number, previous)
 

@@ -79,8 +79,8 @@ class Command(QueueCommand):
             type=int,
             metavar="N",
             help=(
-                "Exit after running N jobs. With --processes, replace each process after N jobs. "
-                "Default: no limit."
+                "Exit after running N jobs. With --processes, the limit applies to each process, "
+                "which is then replaced unless --burst is set. Default: no limit."
             ),
         )
         parser.add_argument(
