@@ -25,9 +25,17 @@ def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence
             _insert_as_json(cursor, tables, batch)
             continue
         for table in tables:
-            values = ", ".join([placeholders(table.columns)] * len(batch))
-            params = [value for row in batch for value in row[: len(table.columns)]]
-            cursor.run(_statement(cursor.dialect, table, f"VALUES {values}"), params)
+            _insert_as_values(cursor, table, [row[: len(table.columns)] for row in batch])
+
+
+def _insert_as_values(cursor: Cursor, table: Table, rows: Sequence[Sequence[Any]]) -> None:
+    one = placeholders(table.columns)
+    if cursor.dialect.serial:
+        # SQLite would cache a statement for each number of rows, which takes megabytes.
+        cursor.run_each(_statement(cursor.dialect, table, f"VALUES {one}"), rows)
+    else:
+        sql = _statement(cursor.dialect, table, f"VALUES {', '.join([one] * len(rows))}")
+        cursor.run(sql, [value for row in rows for value in row])
 
 
 def _insert_as_json(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> None:
