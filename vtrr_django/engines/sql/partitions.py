@@ -304,7 +304,9 @@ class Partitions:
 
     def _recheck(self, changes: _Changes) -> list[str]:
         """After the commit, return the partitions that concurrent transactions made outdated."""
-        if changes.activated:
+        # A lease in a test's transaction must not leave on_commit() callbacks. Enqueues get here
+        # after their commit, and polling covers the rest.
+        if changes.activated and not self.store.in_transaction:
             self.notifier.send()
         return self.stranded(changes.deactivated) + self.stale(changes.activated, changes.period)
 
