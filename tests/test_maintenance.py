@@ -1,7 +1,9 @@
 """The maintenance schedule that all processes share."""
 
+import time
 from unittest import mock
 
+from tests.worker.fakes import PATIENCE, MemorySource, burst, tune
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -19,3 +21,18 @@ def test_every_queue_is_reclaimed_before_history_is_written():
 
     calls = [name for name, _, _ in queues.mock_calls]
     assert calls[:4] == ["a.reclaim", "b.reclaim", "a.archive", "b.archive"]
+
+
+def test_a_worker_leases_only_after_its_first_reclaim(monkeypatch):
+    class SlowReclaim(MemorySource):
+        def reclaim(self):
+            time.sleep(0.1)
+            self.put()
+            return 1
+
+    tune(monkeypatch, first_reclaim_seconds=PATIENCE)
+    source = SlowReclaim()
+    source.task(lambda context: None)
+
+    assert burst(source).succeeded == 1
+    assert source.calls[0].found == 1

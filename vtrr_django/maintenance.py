@@ -7,6 +7,7 @@ module. It is safe for several of them to maintain the same queue at once.
 from __future__ import annotations
 
 import logging
+import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -110,12 +111,17 @@ def log_reclaimed(logger: logging.Logger, count: int, extra: dict[str, str]) -> 
 
 
 class MaintenanceThread(BackgroundThread):
-    """Runs steps when they are due, and runs ``final_steps`` once more when it stops."""
+    """Runs steps when they are due, and runs ``final_steps`` once more when it stops.
+
+    Attributes:
+        first_reclaim_done: Set when the first reclaim of every queue has succeeded or failed.
+    """
 
     def __init__(self, tracker: LeaseTracker, final_steps: Sequence[str] = ()) -> None:
         super().__init__(f"vtrr-maintenance-{tracker.name}", tracker.hooks, tracker.worker_id)
         self._queues: list[dict[str, Step]] = []
         self._final_steps = final_steps
+        self.first_reclaim_done = threading.Event()
 
     def add_queue(self, tracker: LeaseTracker, reclaim: Callable[[], object]) -> dict[str, Step]:
         """Maintain a worker's queue, and return its steps."""
@@ -134,10 +140,13 @@ class MaintenanceThread(BackgroundThread):
         return [steps[name] for name in names for steps in self._queues]
 
     def tick(self) -> float:
-        for step in self._steps():
-            if step.is_due and not self.stopping:
-                self.busy_since = time.monotonic()
-                step.try_run()
+        for name in STEPS:
+            for step in self._steps([name]):
+                if step.is_due and not self.stopping:
+                    self.busy_since = time.monotonic()
+                    step.try_run()
+            if name == "reclaim":
+                self.first_reclaim_done.set()
         return min(step.due for step in self._steps())
 
     def finalize(self) -> None:

@@ -130,8 +130,7 @@ def test_a_small_tenant_does_not_wait_for_a_backlog(queue):
         with tenant(key):
             on(queue, tasks.echo).enqueue(key)
     work(queue)
-    # It runs first if the worker's initial reclaim has the other tenant's row locked.
-    assert ("small",) in tasks.calls[:2]
+    assert tasks.calls[:3] == [("big",), ("small",), ("big",)]
 
 
 def serve(part, worker_id):

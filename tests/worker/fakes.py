@@ -31,6 +31,7 @@ def wait_until(condition: Callable[[], object], what: str = "") -> None:
 # The worker's constants and clocks that no setting controls.
 INTERNALS = {
     "abort_seconds": "worker.shutdown.ABORT_SECONDS",
+    "first_reclaim_seconds": "worker.supervisor.FIRST_RECLAIM_SECONDS",
     "join_seconds": "worker.supervisor.JOIN_SECONDS",
     "progress_interval": "worker.supervisor.PROGRESS_INTERVAL",
     "shutdown_pause": "worker.shutdown.FIRST_PAUSE",

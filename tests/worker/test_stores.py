@@ -30,6 +30,7 @@ def _quick(monkeypatch):
         prune_interval=0.01,
         first_measure=0.01,
         measure_interval=0.01,
+        first_reclaim_seconds=0.05,
         join_seconds=0.2,
         shutdown_pause=0.005,
     )

@@ -27,6 +27,7 @@ from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
 
 PROGRESS_INTERVAL = 10.0
 START_SECONDS = 1.0
+FIRST_RECLAIM_SECONDS = 2.0
 JOIN_SECONDS, JOIN_ABORTED_SECONDS = 5.0, 0.5
 
 
@@ -82,9 +83,10 @@ class Supervisor:
         ]
         self._stores = _group_by_store(trackers)
         self._renewers = [LeaseRenewer(store, fetcher, self._executors) for store in self._stores]
+        self._maintenance = [self._maintenance_thread(store, burst) for store in self._stores]
         self._background: list[BackgroundThread | Watchdog] = [
             *self._renewers,
-            *(self._maintenance_thread(store, burst) for store in self._stores),
+            *self._maintenance,
             watchdog,
         ]
         self._listeners = [] if burst else _listeners(trackers, fetcher)
@@ -104,7 +106,9 @@ class Supervisor:
         try:
             while True:
                 try:
-                    self._start([*self._background, *self._listeners, *self._executors])
+                    self._start([*self._background, *self._listeners])
+                    self._wait_for_first_reclaim()
+                    self._start(self._executors)
                     self._supervise()
                     self._flush()
                     break
@@ -175,6 +179,16 @@ class Supervisor:
             if thread.ident is None:
                 self._starting = thread
                 thread.start()
+
+    def _wait_for_first_reclaim(self) -> None:
+        """Delay the first lease, which would skip the jobs and tenants that a reclaim has locked.
+
+        The timeout keeps a blocked store from stopping the queues of other stores.
+        """
+        deadline = time.monotonic() + FIRST_RECLAIM_SECONDS
+        for thread in self._maintenance:
+            if not self.fetcher.stopping:
+                thread.first_reclaim_done.wait(max(0.0, deadline - time.monotonic()))
 
     def _supervise(self) -> None:
         while not self._is_drained() and not self.aborted:
