@@ -1,5 +1,6 @@
 """Queues on a three-node Redis Cluster. tests/chaos moves slots under load."""
 
+from contextlib import closing
 from unittest import mock
 
 import pytest
@@ -86,6 +87,16 @@ def test_queues_work_on_every_node(cluster, connect, monkeypatch):
         assert engine.partitions()[0].ready == 102
         assert [one.id for one in drain(engine, 100)] == stored
         assert engine.stats().completed == 102
+
+
+@pytest.mark.parametrize("connect", [from_url, from_cluster_cache])
+def test_one_listener_reports_the_jobs_of_every_node(cluster, connect):
+    engines = [connect(name, cluster.url()) for name in "abc"]
+    with closing(RedisEngine.open_listener(engines)) as listener:
+        listener.read()  # Redis confirms each subscription.
+        for engine in engines:
+            engine.enqueue([job("t")], {})
+            assert until(listener.read, "the notification") == {engine.name}
 
 
 def test_commands_wait_for_a_moving_slot(cluster):

@@ -1,5 +1,7 @@
 """MIN_REPLICAS and failovers. tests/chaos repeats Sentinel failovers under load."""
 
+from contextlib import closing
+
 import pytest
 import redis
 from celery import Celery
@@ -136,3 +138,17 @@ def test_min_replicas_alone_survives_a_planned_sentinel_failover(own_redis, sett
         until(enqueue_until_demoted, "the failover")
         assert set(accepted) <= {one.id for one in drain(engine_on(setup.replica, "q"))}
         assert rejected
+
+
+@pytest.mark.slow
+def test_a_listener_finds_the_master_through_sentinel(own_redis, settings):
+    with SentinelSetup() as setup:
+        settings.CACHES = {**settings.CACHES, "jobs": setup.cache()}
+        engine = RedisEngine("q", QueueConfig(options={"CACHE": "jobs"}))
+        with closing(RedisEngine.open_listener([engine])) as listener:
+            setup.failover()
+            with pytest.raises(redis.ConnectionError):
+                until(listener.read, "the old master to disconnect the listener")
+        with closing(RedisEngine.open_listener([engine])) as listener:
+            engine.enqueue([job("a")], {})
+            assert until(listener.read, "the notification") == {"q"}

@@ -28,6 +28,7 @@ class Dialect:
         relax_commit: A statement that lets the commit return before it is on disk, if any.
         json_rows: Whether to send many rows as one JSON value. psycopg parses a statement again
             each time if it has over 50 parameters, which costs more than the INSERT.
+        lateral: Whether to read several partitions with one LATERAL join instead of a UNION.
         union_part: Wraps a SELECT that has a LIMIT, for use in a UNION.
         notifies: Whether the database has LISTEN and NOTIFY.
         token: Builds a lease token from a prefix parameter and the row's ``seq``.
@@ -48,6 +49,7 @@ class Dialect:
     named_locks: bool = False
     relax_commit: str = ""
     json_rows: bool = False
+    lateral: bool = False
     union_part: str = "({})"
     notifies: bool = False
     token: str = "CONCAT(%s, seq)"
@@ -91,6 +93,7 @@ POSTGRESQL = Dialect(
     lock_wait=" FOR NO KEY UPDATE",
     relax_commit="SET LOCAL synchronous_commit TO off",
     json_rows=True,
+    lateral=True,
     notifies=True,
     token="%s::text || seq",
 )

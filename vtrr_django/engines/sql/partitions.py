@@ -142,7 +142,7 @@ def first_jobs(
         f"SELECT {columns} FROM {JOB} WHERE queue = %s AND state = {READY} "
         f"AND partition_key = {{}} ORDER BY {JOB_ORDER} LIMIT {count:d}"
     )
-    if len(keys) > 1 and cursor.dialect.json_rows:
+    if len(keys) > 1 and cursor.dialect.lateral:
         # PostgreSQL would plan each part of a UNION separately, which takes longer than running it.
         sql = f"SELECT head.* FROM unnest(%s::text[]) wanted, LATERAL ({select}) head"
         return cursor.rows(sql.format("wanted"), [keys, *params])
