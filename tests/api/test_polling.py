@@ -25,9 +25,11 @@ pytestmark = pytest.mark.stores("sqlite")
 
 
 @pytest.fixture
-def api(api, settings):
+def api(api, settings, monkeypatch):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": 1}
-    return api
+    monkeypatch.setattr("vtrr_django.api.wakeups.LINGER_SECONDS", 0.05)
+    yield api
+    until(lambda: not any("listener" in one.name for one in threading.enumerate()), "no listener")
 
 
 @pytest.fixture
@@ -76,12 +78,10 @@ def test_new_jobs_wake_every_waiting_claim(api, queue, settings, monkeypatch):
         wait(self, name, None)
 
     monkeypatch.setattr(Wakeups, "wait", wait_without_polling)
-    monkeypatch.setattr("vtrr_django.api.wakeups.LINGER_SECONDS", 0)
     claims = [Background(lambda: Api(api.name).claim(wait=20)) for _ in range(3)]
     until(lambda: len(sleeping) == 3, "the claims to wait")
     queue.put_all([{"task": "late"}] * 3)
     assert [len(claim.result()) for claim in claims] == [1, 1, 1]
-    until(lambda: not any("listener" in one.name for one in threading.enumerate()), "no listener")
 
 
 def test_a_finish_request_can_wait_for_the_next_job(api, queue, clock):

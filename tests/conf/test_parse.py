@@ -96,3 +96,30 @@ def test_the_released_path_of_the_sql_engine():
     config = parse_queue(ENGINE="vtrr_django.engines.orm.engine.OrmEngine")
 
     assert type(Queue("q", config).engine) is type(Queue("q", parse_queue()).engine)
+
+
+@pytest.fixture
+def while_parsing(monkeypatch, settings):
+    """Run a function in the middle of the next parse, as another thread could."""
+    settings.VTRR = {"LONG_POLLS": 1}
+    pending, parse = [], conf.parse
+
+    def interrupted(value):
+        if pending:
+            pending.pop()()
+        return parse(value)
+
+    monkeypatch.setattr(conf, "parse", interrupted)
+    return pending.append
+
+
+def test_threads_that_parse_at_once_get_the_same_settings(while_parsing):
+    other = []
+    while_parsing(lambda: other.append(conf.get_settings()))
+    assert conf.get_settings() is other[0]
+
+
+def test_a_change_during_a_parse_is_not_lost(while_parsing, settings):
+    while_parsing(lambda: setattr(settings, "VTRR", {"LONG_POLLS": 2}))
+    conf.get_settings()
+    assert conf.get_settings().long_polls == 2

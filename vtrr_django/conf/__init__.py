@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
@@ -52,13 +51,21 @@ class Settings:
     django_tasks: bool = False
 
 
+_cache: list[Settings] = []
+
+
 def get_settings() -> Settings:
     """Return the parsed settings.
 
     Raises:
         ConfigurationError: ``settings.VTRR`` is invalid.
     """
-    return _parsed()
+    # Threads that parse at the same time must get one object, because engines are compared by it.
+    # A result that setting_changed has outdated goes to a list that is no longer used.
+    cache = _cache
+    if not cache:
+        cache.append(_parse_current())
+    return cache[0]
 
 
 def get_config(name: str) -> QueueConfig:
@@ -78,8 +85,7 @@ def get_config(name: str) -> QueueConfig:
         ) from None
 
 
-@functools.cache
-def _parsed() -> Settings:
+def _parse_current() -> Settings:
     value = getattr(settings, "VTRR", {})
     if isinstance(value, Settings):
         return value
@@ -95,8 +101,9 @@ def _with_task_queues(value: Any) -> Any:
 
 
 def _forget(*, setting: str, **kwargs: Any) -> None:
+    global _cache  # noqa: PLW0603 - see get_settings()
     if setting in ("VTRR", "TASKS"):
-        _parsed.cache_clear()
+        _cache = []
 
 
 setting_changed.connect(_forget, dispatch_uid="vtrr_django.conf")
