@@ -22,6 +22,7 @@ import tests.app.tasks  # noqa: F401 - not first while settings lack its queue
 import vtrr_django.checks
 from tests import services
 from tests.races.roles import Note
+from tests.sqlite_locks import assert_no_commit_is_lost
 from vtrr_django import get_queue
 
 _numbers = itertools.count(1)
@@ -293,6 +294,20 @@ def test_w001_sees_a_file_that_was_switched_by_hand(databases, tmp_path):
         connection.close()
         with queue():
             assert ids() == expected
+
+
+def test_w001_keeps_the_locks_of_open_connections(databases, tmp_path):
+    path = tmp_path / "a b?#%41.sqlite3"
+    databases(default=sqlite(path, transaction_mode="IMMEDIATE"))
+    with assert_no_commit_is_lost(path), queue():
+        assert ids() == []
+
+
+def test_w001_creates_no_file(databases, tmp_path):
+    databases(default=sqlite(tmp_path / "db.sqlite3", transaction_mode="IMMEDIATE"))
+    with queue():
+        assert ids() == ["vtrr.W001"]
+    assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize("name", [":memory:", "file:memorydb_default?mode=memory&cache=shared"])

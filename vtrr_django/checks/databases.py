@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -24,10 +25,11 @@ _VENDORS = ("mysql", "postgresql", "sqlite")
 _ROUTER = f"{VTRRRouter.__module__}.{VTRRRouter.__qualname__}"
 _PRAGMAS = "PRAGMA journal_mode=WAL; PRAGMA synchronous=NORMAL;"
 _SETS_WAL = re.compile(r"journal_mode\s*=\s*['\"]?wal\b", re.IGNORECASE)
+_BUSY_SECONDS = 1
 
 
 def check_databases(**kwargs: Any) -> list[CheckMessage]:
-    """E002, E005 to E007, W001: A database's settings are unsuitable. This doesn't connect."""
+    """E002, E005 to E007, W001: A database's settings are unsuitable. No server is queried."""
     messages: list[CheckMessage] = []
     known: dict[str, None] = {}
     for name, config in configured_queues():
@@ -64,13 +66,12 @@ def _check_database(alias: str) -> Iterator[CheckMessage]:
             id="vtrr.E006",
         )
     if connection.vendor == "sqlite":
-        version = connection.get_database_version()  # This doesn't open a connection.
-        yield from _check_sqlite(alias, connection.settings_dict, version)
+        yield from _check_sqlite(alias, connection)
 
 
-def _check_sqlite(
-    alias: str, database: Mapping[str, Any], version: tuple[int, ...]
-) -> Iterator[CheckMessage]:
+def _check_sqlite(alias: str, connection: Any) -> Iterator[CheckMessage]:
+    database = connection.settings_dict
+    version = connection.get_database_version()  # This doesn't open a connection.
     if version < OLDEST_SQLITE:
         yield Error(
             f"Queues require SQLite {_dotted(OLDEST_SQLITE)} or later, but Python uses SQLite "
@@ -79,7 +80,7 @@ def _check_sqlite(
             obj=_database_path(alias),
             id="vtrr.E007",
         )
-    missing = _missing_sqlite_options(database)
+    missing = _missing_sqlite_options(database, connection.Database)
     if missing:
         yield checks.Warning(
             "SQLite is not configured for concurrent access. Workers and web requests may fail "
@@ -100,25 +101,30 @@ def _sqlite_hint(alias: str, missing: Mapping[str, str], *, has_options: bool) -
     )
 
 
-def _missing_sqlite_options(database: Mapping[str, Any]) -> dict[str, str]:
+def _missing_sqlite_options(database: Mapping[str, Any], driver: Any) -> dict[str, str]:
     name, options = str(database["NAME"]), database["OPTIONS"]
     if name == ":memory:" or "mode=memory" in name:
         return {}  # No other process can use an in-memory database.
     missing = {}
     commands = str(options.get("init_command") or "")
-    if not _SETS_WAL.search(commands) and not _is_wal(Path(name)):
+    if not _SETS_WAL.search(commands) and not _is_wal(Path(name), driver):
         missing["init_command"] = f"{_PRAGMAS} {commands}".strip()
     if str(options.get("transaction_mode")).upper() not in {"IMMEDIATE", "EXCLUSIVE"}:
         missing["transaction_mode"] = "IMMEDIATE"
     return missing
 
 
-def _is_wal(path: Path) -> bool:
-    """Return whether the file's header shows that it is already in WAL mode."""
+def _is_wal(path: Path, driver: Any) -> bool:
+    """Return whether a file exists and is already in WAL mode.
+
+    Only the backend's own copy of SQLite may open the file. Closing any other descriptor drops the
+    process's locks, and its open connections then lose commits.
+    """
     try:
-        with path.open("rb") as file:
-            return file.read(20)[18:] == b"\x02\x02"
-    except (OSError, ValueError):
+        uri = f"{path.absolute().as_uri()}?mode=rw"
+        with closing(driver.connect(uri, uri=True, timeout=_BUSY_SECONDS)) as connection:
+            return bool(connection.execute("PRAGMA journal_mode").fetchone()[0] == "wal")
+    except (driver.Error, OSError, ValueError):
         return False
 
 

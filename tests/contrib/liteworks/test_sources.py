@@ -13,6 +13,7 @@ import pytest
 from tests.contrib.liteworks.files import File, envelope
 from tests.contrib.liteworks.helpers import apply, call, counts, drain, is_empty, refusal, rejected
 from tests.management.output import line_with, numbers
+from tests.sqlite_locks import assert_no_commit_is_lost
 from vtrr_django.contrib.liteworks.importer import Importer
 from vtrr_django.contrib.liteworks.source import open_file
 
@@ -92,6 +93,11 @@ def test_what_is_no_file_of_sqlite(queue, tmp_path, make):
     told = refusal(path)
     assert str(path) in told
     assert not list(tmp_path.glob("*-wal"))
+
+
+def test_reading_a_file_keeps_the_locks_of_open_connections(queue, file):
+    with assert_no_commit_is_lost(file.path):
+        call(file)
 
 
 def test_a_path_that_cannot_be(queue):

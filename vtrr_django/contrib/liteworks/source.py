@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import os
 import sqlite3
 from collections.abc import Iterator
 from pathlib import Path
@@ -31,7 +32,6 @@ _ORDER = {JOBS: "scheduled_at", FAILED: "failed_at", COMPLETED: "completed_at"}
 
 _ID = "CAST(id AS TEXT)"
 
-_MAGIC = b"SQLite format 3\0"
 _BUSY_SECONDS = 10
 
 
@@ -237,7 +237,7 @@ class LiteworksFile:
 def open_file(path: str | Path) -> Iterator[LiteworksFile]:
     """Open a liteworks file read-only, or raise SourceError."""
     absolute = Path(path).absolute()
-    _check_header(absolute)
+    _check_path(absolute)
     with _wrap_errors(absolute):
         connection = sqlite3.connect(
             f"{absolute.as_uri()}?mode=ro", uri=True, isolation_level=None, timeout=_BUSY_SECONDS
@@ -251,18 +251,19 @@ def open_file(path: str | Path) -> Iterator[LiteworksFile]:
         yield LiteworksFile(absolute, connection)
 
 
-def _check_header(path: Path) -> None:
+def _check_path(path: Path) -> None:
+    """Check the file without opening it, which would drop this process's SQLite locks on it."""
     try:
-        if path.exists() and not path.is_file():
-            problem = "a directory" if path.is_dir() else "a pipe or a device"
-            raise SourceError(f"{path} is {problem}, not a liteworks file.")
-        with path.open("rb") as file:
-            header = file.read(len(_MAGIC))
+        size = path.stat().st_size
     except (OSError, ValueError) as error:  # NUL in the path
         raise SourceError(f"Cannot open {path}: {error}") from error
-    if header != _MAGIC:
-        problem = "It is not a SQLite database." if header else "It is empty."
-        raise _not_liteworks(path, problem)
+    if not path.is_file():
+        problem = "a directory" if path.is_dir() else "a pipe or a device"
+        raise SourceError(f"{path} is {problem}, not a liteworks file.")
+    if not os.access(path, os.R_OK):
+        raise SourceError(f"Cannot open {path}: Permission denied.")
+    if not size:
+        raise _not_liteworks(path, "It is empty.")
 
 
 @contextlib.contextmanager
@@ -271,6 +272,8 @@ def _wrap_errors(path: Path) -> Iterator[None]:
         yield
     except sqlite3.Error as error:
         code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+        if code == sqlite3.SQLITE_NOTADB:
+            raise _not_liteworks(path, "It is not a SQLite database.") from error
         hint = {
             sqlite3.SQLITE_BUSY: " Stop the liteworks server and its workers, and try again.",
             sqlite3.SQLITE_CANTOPEN: (
