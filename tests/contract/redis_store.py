@@ -42,6 +42,15 @@ if only == '' then
     redis.call('HSET', KEYS[3], info[index],
       string.format('%.0f', tonumber(claimed) - back * 1e6) .. rest)
   end
+  local function earlier(hex) return string.format('%016x', tonumber(hex, 16) - back * 1e6) end
+  local members, groups = redis.call('ZRANGE', KEYS[4], 0, -1), redis.call('ZRANGE', KEYS[5], 0, -1)
+  redis.call('DEL', KEYS[4])
+  for _, member in ipairs(members) do
+    local at = string.find(member, string.char(0), 1, true) + 2
+    redis.call('ZADD', KEYS[4], 0, string.sub(member, 1, at) ..
+      earlier(string.sub(member, at + 1, at + 16)) .. string.sub(member, at + 17))
+  end
+  for _, group in ipairs(groups) do redis.call('ZINCRBY', KEYS[5], -back, group) end
 end
 return count
 """
@@ -105,8 +114,8 @@ class RedisStore(Store):
 
     def _set_back(self, queue: str, seconds: float, worker_id: str) -> int:
         client, keys = self._client(queue)
-        names = [keys["inflight"], keys["scheduled"], keys["lease_info"]]
-        return int(client.eval(_SET_BACK, 3, *names, seconds, worker_id))
+        names = [keys[key] for key in ("inflight", "scheduled", "lease_info", "due", "due_groups")]
+        return int(client.eval(_SET_BACK, len(names), *names, seconds, worker_id))
 
     def advance(self, queue: str, seconds: float) -> None:
         self._set_back(queue, seconds, "")

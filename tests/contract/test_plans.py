@@ -1,18 +1,18 @@
-"""The statements on the hot path are served by indexes, read from the database's own plan."""
+"""Listings and overviews use indexes. ``test_statistics`` covers the frequent statements."""
 
 from __future__ import annotations
 
 import contextlib
 import json
+import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
 import pytest
 from django.db import connections
 
-from tests.contract.jobs import LEASE_SECONDS, ack_all, job, outcome, put, take
+from tests.contract.jobs import ack_all, job, put, take
 from tests.contract.stores import SQL_STORES, OrmStore
-from vtrr_django.domain.job import OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.dialect import dialect_of
 from vtrr_django.engines.sql.models import JOB, PARTITION
@@ -29,22 +29,16 @@ SORTS = ("USE TEMP B-TREE", '"Sort"', "filesort")
 
 @contextlib.contextmanager
 def plans_of(store: OrmStore) -> Iterator[list[tuple[str, str]]]:
-    """Collect (statement, plan) of all that the engine reads, changes or deletes."""
+    """Collect (statement, plan) of every query."""
     found: list[tuple[str, str]] = []
     connection = connections[store.alias]
 
     def explain(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
-        if not many and sql.lstrip(" \n(")[:6] in (
-            "SELECT",
-            "UPDATE",
-            "DELETE",
-            "WITH w",
-            "WITH n",
-            "WITH R",
-        ):
+        query = re.sub("SET LOCAL .*?; ", "", sql)
+        if query.lstrip(" \n(").startswith(("SELECT", "WITH")):
             # The driver's own cursor: one of Django's would come back to this wrapper.
             cursor = connection.connection.cursor()
-            bound = sql.replace("%s", "?") if connection.vendor == "sqlite" else sql
+            bound = query.replace("%s", "?") if connection.vendor == "sqlite" else query
             cursor.execute(EXPLAIN[connection.vendor] + bound, params)
             found.append((sql, json.dumps(cursor.fetchall(), default=str)))
             cursor.close()
@@ -100,58 +94,7 @@ def test_queries_use_indexes(store, filled):
         check_job_listing(store, filled, State.READY, "vtrr_job_line", key)
         check_job_listing(store, filled, State.SCHEDULED, "vtrr_job_due", key)
         check_job_listing(store, filled, State.LEASED, "vtrr_job_lease", key)
-    check_sweep(store, filled)
-    check_lease_order(store, filled, "ORDER BY virtual_time", "vtrr_partition_next")
-    check_lease_order(store, filled, "ORDER BY precedence", "vtrr_job_line")
-    check_job_lifecycle(store, filled, batch=1)
-    check_job_lifecycle(store, filled, batch=10)
     check_queue_overview(store, filled)
-
-
-def check_job_lifecycle(store, filled, batch):
-    with plans_of(store) as plans:
-        leased = take(filled, batch)
-        filled.renew(
-            [Renewal(job_id=leased[0].id, token=leased[0].token)], lease_seconds=LEASE_SECONDS
-        )
-        filled.finish_and_lease(
-            [outcome(OutcomeKind.ACK, leased[0])],
-            batch,
-            worker_id="w",
-            lease_seconds=LEASE_SECONDS,
-        )
-        ack_all(filled, leased[1:])
-        put(filled, "tenant-1", priority=1)  # The next lease updates its partition.
-        take(filled)
-        filled.cancel(put(filled, "tenant-2"))
-        filled.reclaim()
-    vendor = connections[store.alias].vendor
-    assert len(plans) > 12
-    # The sweep looks up hundreds of partitions, which may well be all there are.
-    # PostgreSQL rightly scans a table this small to update ten partitions at once.
-    exempt = ("WITH", f"UPDATE {PARTITION} p ")
-    lookups = [(sql, plan) for sql, plan in plans if not sql.lstrip().startswith(exempt)]
-    bad = [f"{sql}\n{plan}" for sql, plan in lookups if reads_a_whole_table(vendor, plan)]
-    assert not bad, "\n\n".join(bad)
-
-
-def check_sweep(store, filled):
-    with plans_of(store) as plans:
-        filled.reclaim()
-    [plan] = [plan for sql, plan in plans if sql.lstrip().startswith("WITH")]
-    assert "vtrr_job_line" in plan
-    # By the order of the index alone: what the planner believes of the table may be old.
-    told = {"mysql": "Using index for group-by", "postgresql": "ROW(queue, state, partition_key)"}
-    assert told.get(connections[store.alias].vendor, "(queue,state,partition_key)>") in plan
-
-
-def check_lease_order(store, filled, clause, index):
-    with plans_of(store) as plans:
-        take(filled)
-    chosen = [plan for sql, plan in plans if clause in sql]
-    assert chosen
-    assert all(index in plan for plan in chosen)
-    assert not [plan for plan in chosen for sort in SORTS if sort in plan]
 
 
 def check_job_listing(store, filled, state, index, key):

@@ -99,7 +99,8 @@ class Engine(ABC):
     def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
         """Lease up to ``n`` jobs in fair order.
 
-        This first promotes a limited number of due jobs and reclaims expired leases.
+        This first promotes a limited number of due jobs and reclaims expired leases. One
+        partition's due jobs must not keep another's from being promoted.
         """
 
     @abstractmethod

@@ -162,14 +162,13 @@ def test_sets_of_arguments_fit_on_luas_stack():
         "tokens",
         "infos",
         "asked",
-        "due",
+        "scores",
         "members",
         "ARGV",
         "entries",
         "pairs_",
         "batch.task",
         "batch.meta",
-        "batch.scheduled",
     }
     unpacked = {one for text in FILES.values() for one in re.findall(r"unpack\(([\w.]+)", text)}
     assert unpacked <= bounded, "who bounds it?"

@@ -40,7 +40,7 @@ from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100
-"""The maximum number of jobs promoted, and of leases reclaimed, in one script."""
+"""The number of leases that one script reclaims. It promotes up to twice as many jobs."""
 
 _LEASES_PER_SCRIPT = 200
 

@@ -20,6 +20,8 @@ KEYS: Final = {
     "backlog": "zset",
     "waiting": "zset",
     "scheduled": "zset",
+    "due": "zset",
+    "due_groups": "zset",
     "partition": "hash",
     "settings": "hash",
     "details": "hash",

@@ -9,11 +9,18 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
+from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
 from vtrr_django.engines.sql.store import MAX_KEYS, Cursor, Store
 
 MAX_ARRIVALS = MAX_KEYS
 """The number of marked jobs that one lease handles."""
+
+_UP_TO_DATE = Lookup(
+    PARTITION,
+    "partition_key",
+    "at_limit OR paused OR (eligible AND head_precedence <= marked.precedence)",
+)
 
 
 @dataclass(slots=True)
@@ -46,9 +53,7 @@ def read_arrivals(store: Store, queue: str) -> Arrivals:
         f"(SELECT lease_expires_at FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
         f"AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1), "
         f"{dialect.clock}, NULL "
-        "UNION ALL SELECT (SELECT at_limit OR paused OR "
-        f"(eligible AND head_precedence <= marked.precedence) FROM {PARTITION} "
-        "WHERE queue = %s AND partition_key = marked.partition_key), seq, NULL, NULL, "
+        f"UNION ALL SELECT ({_UP_TO_DATE.one(dialect, 'marked.partition_key')}), seq, NULL, NULL, "
         "partition_key FROM (SELECT seq, partition_key, precedence "
         f"FROM {JOB}{dialect.using('vtrr_job_lease')} "
         f"WHERE queue = %s AND lease_expires_at <= {NOT_ACTIVATED} "
@@ -72,14 +77,8 @@ def read_arrivals(store: Store, queue: str) -> Arrivals:
 def clear_marks(cursor: Cursor, seqs: Collection[int]) -> None:
     """Unmark jobs, except those that another transaction has locked."""
     dialect = cursor.dialect
-    table = JOB + dialect.using("PRIMARY")
+    marked = f" AND lease_expires_at + 0 = {NOT_ACTIVATED}"
     if seqs and not dialect.serial:
-        rows = cursor.rows(f"SELECT seq FROM {table} WHERE {_marked(seqs)}{dialect.lock_skip}")
-        seqs = [seq for (seq,) in rows]
-    if seqs:
-        cursor.run(f"UPDATE {table} SET lease_expires_at = NULL WHERE {_marked(seqs)}")
-
-
-def _marked(seqs: Collection[int]) -> str:
-    listed = ", ".join(f"{seq:d}" for seq in seqs)  # Drivers bind hundreds of values slowly.
-    return f"seq IN ({listed}) AND lease_expires_at = {NOT_ACTIVATED}"
+        select = select_jobs(dialect, "seq", list_seqs(seqs), marked)
+        seqs = [seq for (seq,) in cursor.rows(select + dialect.lock_skip)]
+    update_all(cursor, "lease_expires_at = NULL", [], seqs, marked)

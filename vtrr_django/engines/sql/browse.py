@@ -12,6 +12,7 @@ from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import MAX_PRIORITY, MIN_PRIORITY, JobInfo, JobPage
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED
 from vtrr_django.engines.sql.store import MAX_UNION, Row, Store, placeholders
 
@@ -95,9 +96,8 @@ class Browser:
         )
 
     def find(self, job_id: str) -> JobInfo | None:
-        rows = self.store.read(
-            f"SELECT {_COLUMNS} FROM {JOB} WHERE queue = %s AND id = %s", [self.name, job_id]
-        )
+        by_id = Lookup(JOB, "id", _COLUMNS)
+        rows = self.store.call(lambda cursor: by_id.rows(cursor, self.name, [job_id]))
         return self._info(_JobRow(*rows[0])) if rows else None
 
     def _find(
@@ -128,7 +128,7 @@ class Browser:
         A row comparison such as ``(a, b) > (x, y)`` would need only one query, but not every
         database uses an index for it.
         """
-        using = self.store.dialect.using(listing.index)
+        using = self.store.dialect.hint(listing.index)
         for same, greater in _keyset_filters(list(listing.order), position):
             equal = {**fixed, **same}
             where = "".join(f" AND {column} = %s" for column in equal)
@@ -169,7 +169,7 @@ class Browser:
         DISTINCT would scan all the jobs, and so would each step of a recursive query on MariaDB.
         """
         probe = (
-            f"SELECT precedence FROM {JOB}{self.store.dialect.using(_PARTITION_SCHEDULED.index)} "
+            f"SELECT precedence FROM {JOB}{self.store.dialect.hint(_PARTITION_SCHEDULED.index)} "
             "WHERE queue = %s AND state = %s AND partition_key = %s AND precedence = %s LIMIT 1"
         )
         values = range(-MAX_PRIORITY, -MIN_PRIORITY + 1)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from vtrr_django.engines.sql.lookups import Lookup, delete_jobs
 from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
-from vtrr_django.engines.sql.store import Cursor, Store, placeholders
+from vtrr_django.engines.sql.store import Cursor, Store
 
 
 def delete_waiting(
@@ -17,17 +18,18 @@ def delete_waiting(
     Otherwise it skips locked rows, which may belong to a long transaction.
     """
     dialect = cursor.dialect
-    index, lock = "vtrr_job_line", dialect.lock_skip
-    where, params = _partition_filter(partition_key)
-    if ids is not None:
-        index, lock = "vtrr_job_id", dialect.lock_wait
-        where, params = f" AND id IN {placeholders(ids)}", list(ids)
-    rows = cursor.rows(
-        f"SELECT seq, id, partition_key FROM {JOB}{dialect.using(index)} "
-        f"WHERE queue = %s AND state IN (%s, %s){where} LIMIT %s{lock}",
-        [queue, SCHEDULED, READY, *params, limit],
-    )
-    cursor.delete(JOB, "seq", [row[0] for row in rows], f" AND state <> {LEASED}")
+    columns = "seq, id, partition_key"
+    if ids is None:
+        where, params = _partition_filter(partition_key)
+        rows = cursor.rows(
+            f"SELECT {columns} FROM {JOB}{dialect.hint('vtrr_job_line')} "
+            f"WHERE queue = %s AND state IN (%s, %s){where} LIMIT %s{dialect.lock_skip}",
+            [queue, SCHEDULED, READY, *params, limit],
+        )
+    else:
+        waiting = Lookup(JOB, "id", columns, f" AND state <> {LEASED}", lock=dialect.lock_wait)
+        rows = waiting.rows(cursor, queue, ids)
+    delete_jobs(cursor, [row[0] for row in rows])
     return {job_id: key for _, job_id, key in rows}
 
 

@@ -7,9 +7,10 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import PARTITION, QUEUE
 from vtrr_django.engines.sql.partitions import PARTITION_COLUMNS, PartitionRow, current_virtual_time
-from vtrr_django.engines.sql.store import Cursor, Row, placeholders
+from vtrr_django.engines.sql.store import Cursor, Row
 
 # Most candidates have the same flags, and each column costs time in the MySQL driver.
 _COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
@@ -41,7 +42,7 @@ def lock_candidates(
     """
     by_id: dict[int, Candidate] = {}
     period, current, has_eligible = 0, 0.0, True
-    if rows := _lock_outdated(cursor, queue, outdated):
+    if outdated and (rows := _lock_outdated(cursor, queue, outdated)):
         *_, period, tag, has_eligible = rows[0]
         current = max(FIRST_TAG, tag or 0.0)
         for *values, eligible, _, _, _ in rows:
@@ -73,17 +74,18 @@ def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
     Each row ends with the queue's period, its virtual time, and whether it has an eligible
     partition. That saves two queries between a job's arrival and its start.
     """
-    if not keys:
-        return []
-    return cursor.rows(
-        f"SELECT {_COLUMNS}, eligible, {_PERIOD}, (SELECT leased_tag FROM {PARTITION} "
+    using = cursor.dialect.using
+    columns = (
+        f"{_COLUMNS}, eligible, {_PERIOD}, "
+        f"(SELECT leased_tag FROM {PARTITION}{using('vtrr_partition_tag')} "
         f"WHERE queue = %s AND period = {_PERIOD} ORDER BY leased_tag DESC LIMIT 1), "
-        f"(SELECT 1 FROM {PARTITION} WHERE queue = %s AND eligible = %s "
-        "ORDER BY virtual_time LIMIT 1) "
-        f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_key')} WHERE queue = %s "
-        f"AND partition_key IN {placeholders(keys)} AND NOT paused{cursor.dialect.lock_skip}",
-        [*[queue] * 4, True, queue, *keys],
+        f"(SELECT 1 FROM {PARTITION}{using('vtrr_partition_next')} "
+        "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1)"
     )
+    lookup = Lookup(
+        PARTITION, "partition_key", columns, " AND NOT paused", lock=cursor.dialect.lock_skip
+    )
+    return lookup.rows(cursor, queue, keys, [*[queue] * 4, True])
 
 
 def _wait_for_eligible(cursor: Cursor, queue: str, n: int) -> list[Row]:

@@ -7,7 +7,18 @@ from dataclasses import dataclass
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from vtrr_django.engines.sql.planner import HINT
 from vtrr_django.exceptions import ConfigurationError
+
+_SQLITE_NAMES = {
+    "vtrr_job_id": "sqlite_autoindex_vtrr_django_job_1",
+    "vtrr_job_msg_id": "sqlite_autoindex_vtrr_django_job_2",
+    "vtrr_completed_id": "sqlite_autoindex_vtrr_django_completedjob_1",
+    "vtrr_failed_id": "sqlite_autoindex_vtrr_django_failedjob_1",
+    "vtrr_result_id": "sqlite_autoindex_vtrr_django_jobresult_1",
+    "vtrr_partition_key": "sqlite_autoindex_vtrr_django_partition_1",
+}
+"""SQLite numbers the indexes of a table's unique constraints, in the order of their definition."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -22,6 +33,7 @@ class Dialect:
         on_conflict, incoming: The clause of an upsert, and its reference to a new value.
         hints: Whether locking statements must name their index. MySQL and MariaDB may scan a small
             table instead, and block on a row from another open transaction.
+        order_selects_index: Whether only ORDER BY can select an index. See ``planner``.
         skips_equal_keys: Whether GROUP BY can use a loose index scan.
         named_locks: Whether enqueues of the same key are serialized with GET_LOCK. In InnoDB, two
             transactions waiting for a third deadlock when it rolls back.
@@ -45,6 +57,7 @@ class Dialect:
     on_conflict: str = " ON CONFLICT ({key}) DO UPDATE SET "
     incoming: str = "excluded.{column}"
     hints: bool = False
+    order_selects_index: bool = False
     skips_equal_keys: bool = False
     named_locks: bool = False
     relax_commit: str = ""
@@ -55,11 +68,26 @@ class Dialect:
     token: str = "CONCAT(%s, seq)"
 
     def using(self, index: str) -> str:
-        """Return the index hint to put after the table name."""
+        """Return the text after a table name that makes a statement use an index.
+
+        On PostgreSQL, the statement must be ordered by that index, and must not need a sort.
+        """
+        return f"{HINT}{index} */" if self.order_selects_index else self.hint(index)
+
+    def hint(self, index: str) -> str:
+        """Like :meth:`using`, for a statement that may need a sort. PostgreSQL gets no hint."""
+        if self.serial and index != "PRIMARY":
+            return f" INDEXED BY {_SQLITE_NAMES.get(index, index)}"
         return f" FORCE INDEX ({index})" if self.hints else ""
 
+    def equals(self, column: str, value: object) -> str:
+        """Return a condition for a column that must stay in the ORDER BY to select an index."""
+        if self.order_selects_index:  # With =, PostgreSQL would drop the column from the ORDER BY.
+            return f"{column} BETWEEN {value} AND {value}"
+        return f"{column} = {value}"
+
     def delete_rows(self, table: str, column: str, count: int) -> str:
-        """Return a DELETE of ``count`` rows by a unique column; conditions may follow."""
+        """Return a DELETE of ``count`` rows by a unique column."""
         if not self.hints:
             return f"DELETE FROM {table} WHERE {column} IN ({', '.join(['%s'] * count)})"
         # MySQL reads an IN list as a range, which also locks the next row. A join touches only the
@@ -67,7 +95,7 @@ class Dialect:
         listed = " UNION ALL ".join(["SELECT %s AS chosen", *["SELECT %s"] * (count - 1)])
         return (
             f"DELETE {table} FROM ({listed}) listed STRAIGHT_JOIN {table} "
-            f"ON {table}.{column} = listed.chosen WHERE TRUE"
+            f"ON {table}.{column} = listed.chosen"
         )
 
     def clock_params(self) -> list[int]:
@@ -92,6 +120,7 @@ POSTGRESQL = Dialect(
     lock_skip=" FOR NO KEY UPDATE SKIP LOCKED",
     lock_wait=" FOR NO KEY UPDATE",
     relax_commit="SET LOCAL synchronous_commit TO off",
+    order_selects_index=True,
     json_rows=True,
     lateral=True,
     notifies=True,

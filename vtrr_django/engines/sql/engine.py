@@ -45,7 +45,7 @@ from vtrr_django.engines.sql.store import Cursor, Store
 from vtrr_django.exceptions import VTRRError, count_progress
 
 _RECLAIMS_PER_LEASE = 200
-"""The maximum number of jobs promoted, and of leases reclaimed, before each lease."""
+"""The size of the batches of due jobs and expired leases that are handled before each lease."""
 
 _EMPTY_ROUNDS = 20
 """How often a lease is retried after finding only empty partitions."""

@@ -18,6 +18,7 @@ from django.db import IntegrityError
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob, check_same_job
 from vtrr_django.engines.sql.fields import to_microseconds
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
     COMPLETED,
     FAILED,
@@ -90,11 +91,9 @@ class Enqueuer:
 
         ``precedences`` has each partition's lowest among the new ready jobs, or None without any.
         """
-        sql = (
-            "SELECT partition_key, eligible, at_limit OR paused, head_precedence, "
-            f"declared_share FROM {PARTITION} WHERE queue = %s AND partition_key IN"
-        )
-        rows = self.store.call(lambda cursor: cursor.rows_in(sql, [self.name], list(precedences)))
+        columns = "partition_key, eligible, at_limit OR paused, head_precedence, declared_share"
+        lookup = Lookup(PARTITION, "partition_key", columns)
+        rows = self.store.call(lambda cursor: lookup.rows(cursor, self.name, precedences))
         by_key = {row[0]: row[1:] for row in rows}
         outdated = []
         for key, lowest in precedences.items():
@@ -231,8 +230,7 @@ class Enqueuer:
 
     def in_use(self, cursor: Cursor, column: str, values: Sequence[str]) -> set[str]:
         """Return the ids or msg_ids that belong to live jobs."""
-        sql = f"SELECT {column} FROM {JOB} WHERE queue = %s AND {column} IN"
-        return {value for (value,) in cursor.rows_in(sql, [self.name], values)}
+        return {value for (value,) in Lookup(JOB, column, column).rows(cursor, self.name, values)}
 
 
 class ExistingJobs:
@@ -275,10 +273,9 @@ def find_existing(
     msg_ids = sorted({job.msg_id for job in jobs if job.msg_id is not None})
     for table in tables:
         msg_ids_only = rerun and table != JOB
-        sql = f"SELECT id, msg_id, partition_key, task_name, payload FROM {table} WHERE queue = %s"
         for column, values in (("id", [] if msg_ids_only else ids), ("msg_id", msg_ids)):
-            rows = cursor.rows_in(f"{sql} AND {column} IN", [queue], values)
-            existing.add(rows, msg_ids_only=msg_ids_only)
+            lookup = Lookup(table, column, "id, msg_id, partition_key, task_name, payload")
+            existing.add(lookup.rows(cursor, queue, values), msg_ids_only=msg_ids_only)
     return existing
 
 

@@ -12,6 +12,7 @@ from django.utils import timezone
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT
 from vtrr_django.engines.sql.store import Store
 
@@ -24,17 +25,19 @@ _COLUMNS = {
     FAILED: f"{_ENDED} failed_at reason error_class traceback attempts".split(),
 }
 _SELECT = ", ".join(f"{table}.{name}" for table, names in _COLUMNS.items() for name in names)
-_JOINS = " ".join(
-    f"LEFT JOIN {table} ON {table}.queue = %s AND {table}.id = %s" for table in _COLUMNS
-)
 
 
 def find_job(store: Store, queue: str, job_id: str, result_ttl: float | None) -> JobStatus | None:
     """Return the live job with this id, or else its latest finished run."""
     dialect = store.dialect
+    joins = " ".join(
+        f"LEFT JOIN ({Lookup(table, 'id', ', '.join(names)).one(dialect, '%s')}) {table} ON 1 = 1"
+        for table, names in _COLUMNS.items()
+    )
+    params = [queue, job_id, job_id] if dialect.order_selects_index else [queue, job_id]
     [row] = store.read(
-        f"SELECT {dialect.clock}, {_SELECT} FROM (SELECT 1 AS one) start {_JOINS}",
-        [*dialect.clock_params(), *[queue, job_id] * len(_COLUMNS)],
+        f"SELECT {dialect.clock}, {_SELECT} FROM (SELECT 1 AS one) start {joins}",
+        [*dialect.clock_params(), *params * len(_COLUMNS)],
     )
     values = iter(row)
     now = from_microseconds(int(next(values)))

@@ -1,16 +1,18 @@
-"""Finish and renew leases. Each statement checks the lease token as it changes the job."""
+"""Finish and renew leases. The lease token is checked under the lock on the job's row."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import starmap
 
 from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_charge, new_average
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
+from vtrr_django.engines.sql.lookups import Lookup, delete_by_id, delete_jobs, update_each
 from vtrr_django.engines.sql.models import (
     AVERAGE,
     CLEAR_LEASE,
@@ -24,6 +26,7 @@ from vtrr_django.engines.sql.partitions import current_period, current_virtual_t
 from vtrr_django.engines.sql.store import Cursor, placeholders
 
 _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
+_WITHOUT_PAYLOAD = ENDED_COLUMNS.replace("payload", "''")
 
 
 class SwappedTokens(Exception):
@@ -82,36 +85,39 @@ class Finisher:
 
     def _delete(self, cursor: Cursor, outcomes: Sequence[Outcome]) -> list[EndedJob]:
         dialect = cursor.dialect
-        ids = [outcome.job_id for outcome in outcomes]
-        tokens = [outcome.token for outcome in outcomes]
-        where = f"id IN {placeholders(ids)} AND token IN {placeholders(tokens)}"
+        tokens = {outcome.token for outcome in outcomes}
+        ids = {outcome.job_id for outcome in outcomes}
+        jobs: list[EndedJob] = []
         if dialect.delete_returning:
+            delete, params = delete_by_id(dialect, self.name, list(ids))
             rows = cursor.rows(
-                f"DELETE FROM {JOB} WHERE queue = %s AND {where} "
+                f"{delete} AND token IN {placeholders(tokens)} "
                 f"RETURNING {ENDED_COLUMNS}, {dialect.clock}",
-                [self.name, *ids, *tokens, *dialect.clock_params()],
+                [*params, *tokens, *dialect.clock_params()],
             )
-            return [EndedJob(*row) for row in rows]
-        jobs = self._select(cursor, where + dialect.lock_wait, [*ids, *tokens])
-        cursor.delete(JOB, "seq", [job.seq for job in jobs])
-        return jobs
+            jobs = [EndedJob(*row) for row in rows]
+        # On PostgreSQL, that statement misses a job whose lease is being renewed.
+        locked = self._lock(cursor, ids - {job.id for job in jobs}, ENDED_COLUMNS).values()
+        ours = [job for job in locked if job.token in tokens]
+        delete_jobs(cursor, [job.seq for job in ours])
+        return jobs + ours
 
-    def _select(self, cursor: Cursor, where: str, params: Sequence[object]) -> list[EndedJob]:
+    def _lock(
+        self, cursor: Cursor, ids: Iterable[str], columns: str = _WITHOUT_PAYLOAD
+    ) -> dict[str, EndedJob]:
+        """Lock the jobs that are leased, and return them by id."""
         dialect = cursor.dialect
-        rows = cursor.rows(
-            f"SELECT {ENDED_COLUMNS}, {dialect.clock} FROM {JOB}{dialect.using('vtrr_job_id')} "
-            f"WHERE queue = %s AND {where}",
-            [*dialect.clock_params(), self.name, *params],
-        )
-        return [EndedJob(*row) for row in rows]
+        columns = f"{columns}, {dialect.clock}"
+        leased = Lookup(JOB, "id", columns, f" AND state + 0 = {LEASED}", lock=dialect.lock_wait)
+        rows = leased.rows(cursor, self.name, ids, dialect.clock_params())
+        return {job.id: job for job in starmap(EndedJob, rows)}
 
     def _reschedule(
         self, cursor: Cursor, outcomes: dict[int, Outcome], returned: set[str]
     ) -> dict[int, EndedJob]:
         """Retry, snooze or release jobs. Add partitions that get a ready job to ``returned``."""
-        ids = [outcome.job_id for outcome in outcomes.values()]
-        where = f"id IN {placeholders(ids)} AND state = %s ORDER BY seq{cursor.dialect.lock_wait}"
-        jobs = {job.id: job for job in self._select(cursor, where, [*ids, LEASED])}
+        jobs = self._lock(cursor, [outcome.job_id for outcome in outcomes.values()])
+        updates = []
         accepted: dict[int, EndedJob] = {}
         for index, outcome in outcomes.items():
             job = jobs.get(outcome.job_id)
@@ -127,59 +133,44 @@ class Finisher:
             if retry and outcome.log_attempt:
                 error = encode_error(outcome.error_class, outcome.traceback)
                 log = append_attempt(log, job.claimed_at, job.claimed_by, error)
-            if cursor.run(
-                f"UPDATE {JOB} SET state = %s, scheduled_at = %s, attempts = %s, "
-                f"delivery_count = delivery_count + %s, {CLEAR_LEASE} "
-                "WHERE seq = %s AND token = %s AND state = %s",
-                [state, due, log, int(retry), job.seq, job.token, LEASED],
-            ):
-                job.runtime = _runtime(job, outcome)
-                accepted[index] = jobs.pop(job.id)
-                if state == READY:
-                    returned.add(job.partition_key)
+            updates.append((state, due, log, int(retry), job.seq))
+            job.runtime = _runtime(job, outcome)
+            accepted[index] = jobs.pop(job.id)
+            if state == READY:
+                returned.add(job.partition_key)
+        assignments = (
+            "state = %s, scheduled_at = %s, attempts = %s, "
+            f"delivery_count = delivery_count + %s, {CLEAR_LEASE}"
+        )
+        update_each(cursor, assignments, updates)
         return accepted
 
     def renew(
         self, cursor: Cursor, renewals: Sequence[Renewal], lease_seconds: float
     ) -> list[bool]:
-        clock = cursor.dialect.clock
-        done = []
-        for renewal in renewals:
-            token, new_token = renewal.token, renewal.new_token or renewal.token
-            count = renewal.delivery_count
-            changed = cursor.run(
-                f"UPDATE {JOB} SET lease_expires_at = {clock} + %s"
-                f"{', token = %s' if new_token != token else ''}"
-                f"{'' if count is None else ', delivery_count = %s'} "
-                "WHERE queue = %s AND id = %s AND token IN (%s, %s) AND state = %s",
-                [
-                    *(*cursor.dialect.clock_params(), round(lease_seconds * 1_000_000)),
-                    *((new_token,) if new_token != token else ()),
-                    *(() if count is None else (count,)),
-                    *(self.name, renewal.job_id, token, new_token, LEASED),
-                ],
-            )
-            done.append(changed == 1)
-        if self.config.cost == "runtime":
-            self._charge_renewals(cursor, [r for r, ok in zip(renewals, done, strict=True) if ok])
-        return done
-
-    def _charge_renewals(self, cursor: Cursor, renewals: Sequence[Renewal]) -> None:
-        """Charge partitions for run time that has not been charged yet."""
-        runtimes = {renewal.job_id: renewal.runtime for renewal in renewals}
-        if not runtimes:
-            return
+        jobs = self._lock(cursor, [renewal.job_id for renewal in renewals])
         owed: dict[str, list[float]] = defaultdict(list)
-        charged = []
-        where = f"id IN {placeholders(runtimes)} AND state = %s"
-        for job in self._select(cursor, where, [*runtimes, LEASED]):
-            reported = runtimes[job.id]
+        done, updates = [], []
+        for renewal in renewals:
+            job, token = jobs.get(renewal.job_id), renewal.new_token or renewal.token
+            if job is None or job.token not in (renewal.token, token):
+                done.append(False)
+                continue
+            done.append(True)
+            job.token = token
+            if renewal.delivery_count is not None:
+                job.delivery_count = renewal.delivery_count
+            reported = renewal.runtime
             elapsed = (job.ended_at - job.claimed_at) / 1e6 if reported is None else reported
-            if elapsed > job.charged:
+            if self.config.cost == "runtime" and elapsed > job.charged:
                 owed[job.partition_key].append(elapsed - job.charged)
-                charged.append((elapsed, job.seq))
-        cursor.run_each(f"UPDATE {JOB} SET charged = %s WHERE seq = %s", charged)
+                job.charged = elapsed
+            expires = job.ended_at + round(lease_seconds * 1_000_000)
+            updates.append((expires, token, job.delivery_count, job.charged, job.seq))
+        assignments = "lease_expires_at = %s, token = %s, delivery_count = %s, charged = %s"
+        update_each(cursor, assignments, updates)
         self._charge(cursor, owed)
+        return done
 
     def _settle_cost(
         self, cursor: Cursor, outcomes: Sequence[Outcome], accepted: dict[int, EndedJob]

@@ -13,6 +13,7 @@ from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
     COMPLETED,
     FAILED,
@@ -183,8 +184,7 @@ class History:
 
     def find(self, cursor: Cursor, table: str, ids: Sequence[str]) -> list[tuple[int, str]]:
         """Return the seq and id of the jobs that are in a history table."""
-        sql = f"SELECT seq, id FROM {table} WHERE queue = %s AND id IN"
-        return cursor.rows_in(sql, [self.name], ids)
+        return Lookup(table, "id", "seq, id").rows(cursor, self.name, ids)
 
     def drop_earlier_failures(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
         """Delete the failed rows of jobs that were requeued and have ended again."""

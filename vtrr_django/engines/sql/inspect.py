@@ -122,8 +122,8 @@ def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str
     )
     rows = store.read(
         f"SELECT p.queue, COUNT(CASE WHEN p.paused OR leased.jobs >= CASE {limits} END THEN ("
-        f"SELECT 1 FROM {JOB} WHERE queue = p.queue AND state = %s "
-        f"AND partition_key = p.partition_key ORDER BY {JOB_ORDER} LIMIT 1"
+        f"SELECT 1 FROM {JOB}{store.dialect.using('vtrr_job_line')} WHERE queue = p.queue "
+        f"AND state = %s AND partition_key = p.partition_key ORDER BY {JOB_ORDER} LIMIT 1"
         f") END) FROM {PARTITION} p LEFT JOIN ("
         f"SELECT queue, partition_key, COUNT(*) AS jobs FROM {JOB} "
         f"WHERE queue IN {placeholders(names)} AND state = %s GROUP BY queue, partition_key"

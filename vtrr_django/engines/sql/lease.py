@@ -23,12 +23,10 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, lock_candidates
 from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.heads import first_jobs
+from vtrr_django.engines.sql.lookups import update_all, update_each
 from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, READY
-from vtrr_django.engines.sql.partitions import (
-    first_jobs,
-    leased_counts,
-    save_partitions,
-)
+from vtrr_django.engines.sql.partitions import leased_counts, save_partitions
 from vtrr_django.engines.sql.store import Conflict, Cursor, Row, placeholders
 
 _COLUMNS = (
@@ -84,7 +82,7 @@ class Leaser:
             if (limit := self.config.effective_limit(candidate.in_flight_limit)) is not None:
                 candidate.capacity = limit
                 limited[candidate.partition_key] = candidate
-        for key, count in leased_counts(cursor.rows, self.name, list(limited)).items():
+        for key, count in leased_counts(cursor, self.name, list(limited)).items():
             limited[key].capacity -= count
 
     def _fetch_jobs(self, cursor: Cursor, candidates: Sequence[Candidate], count: int) -> int:
@@ -101,7 +99,8 @@ class Leaser:
 
     def _fetch_more(self, cursor: Cursor, candidate: Candidate, count: int) -> None:
         rows = cursor.rows(
-            f"SELECT {_COLUMNS} FROM {JOB} WHERE queue = %s AND state = %s AND partition_key = %s "
+            f"SELECT {_COLUMNS} FROM {JOB}{cursor.dialect.using('vtrr_job_line')} "
+            "WHERE queue = %s AND state = %s AND partition_key = %s "
             f"ORDER BY {JOB_ORDER} LIMIT %s OFFSET %s",
             [self.name, READY, candidate.partition_key, count, candidate.taken],
         )
@@ -158,19 +157,15 @@ class Leaser:
         expires = now + round(lease_seconds * 1_000_000)
         prefix = f"{uuid.uuid4().hex}-"
         seqs = [row[_SEQ] for row, _ in picks]
-        changed = cursor.run(
-            f"UPDATE {JOB}{cursor.dialect.using('PRIMARY')} SET state = %s, "
-            f"token = {cursor.dialect.token}, claimed_by = %s, claimed_at = %s, "
-            f"lease_expires_at = %s WHERE seq IN {placeholders(seqs)} AND state = %s",
-            [LEASED, prefix, worker_id, now, expires, *seqs, READY],
+        assignments = (
+            f"state = {LEASED}, token = {cursor.dialect.token}, claimed_by = %s, claimed_at = %s, "
+            "lease_expires_at = %s"
         )
-        if changed != len(seqs):
-            raise Conflict("A job was cancelled while it was being leased.")
+        params = [prefix, worker_id, now, expires]
+        if update_all(cursor, assignments, params, seqs, f" AND state + 0 = {READY}") != len(seqs):
+            raise Conflict("A job was changed while it was being leased.")
         if self.config.cost == "runtime":
-            cursor.run_each(
-                f"UPDATE {JOB} SET charged = %s WHERE seq = %s",
-                [(charged, row[_SEQ]) for row, charged in picks],
-            )
+            update_each(cursor, "charged = %s", [(charged, row[_SEQ]) for row, charged in picks])
         expires_at = from_microseconds(expires)
         return [self._leased_job(row, prefix, expires_at) for row, _ in picks]
 

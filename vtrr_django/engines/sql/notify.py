@@ -16,6 +16,7 @@ from django.db import connections
 
 from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE
+from vtrr_django.engines.sql.planner import execute_with_settings
 from vtrr_django.engines.sql.store import Store, is_contention
 from vtrr_django.engines.sql.transactions import after_commit
 
@@ -67,7 +68,7 @@ class Notifier:
         connection.ensure_connection()
         # The driver's cursor keeps this occasional query out of assertNumQueries().
         with connection.wrap_database_errors, connection.connection.cursor() as cursor:
-            cursor.execute(sql, [self._name] * sql.count("%s"))
+            execute_with_settings(connection, cursor, sql, [self._name] * sql.count("%s"))
             if cursor.rowcount:
                 self._quiet_until = now + NOTIFY_INTERVAL
 

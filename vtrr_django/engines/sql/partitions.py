@@ -1,7 +1,7 @@
 """Partition rows: their settings, their eligibility for leasing, and the queue's busy period.
 
 A partition is eligible if it has a ready job, is not paused and is below its limit. The flag only
-changes under the row's lock. Rows selected by key are locked in id order to avoid deadlocks.
+changes under the row's lock. Rows selected by key are locked in key order to avoid deadlocks.
 
 An enqueue only inserts its job, and a later transaction activates the partition. In between, a
 worker may find the partition empty and deactivate it. No job is stranded, because both sides check
@@ -19,21 +19,23 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from functools import partial
 
-from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.engines.sql.heads import first_jobs
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
     AVERAGE,
     JOB,
     JOB_ORDER,
     LEASED,
+    NOT_ACTIVATED,
     PARTITION,
     QUEUE,
     READY,
     SCHEDULED,
 )
 from vtrr_django.engines.sql.notify import Notifier
-from vtrr_django.engines.sql.store import MAX_UNION, Cursor, Read, Row, Store, placeholders
+from vtrr_django.engines.sql.store import Cursor, Row, Store
 from vtrr_django.exceptions import count_progress
 
 _REFRESH_BATCH = 100
@@ -66,6 +68,18 @@ class PartitionRow:
 
 
 PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow))
+
+_ROWS = Lookup(PARTITION, "partition_key", PARTITION_COLUMNS)
+_INACTIVE = Lookup(PARTITION, "partition_key", "partition_key, at_limit", " AND NOT eligible")
+_FLAGS = Lookup(
+    PARTITION,
+    "partition_key",
+    "partition_key, eligible, paused, in_flight_limit, "
+    f"period < (SELECT period FROM {QUEUE} WHERE queue = %s)",
+)
+_LEASED_COUNTS = Lookup(
+    JOB, "partition_key", "partition_key, COUNT(*)", f" AND state = {LEASED}", group=True
+)
 
 _SAVED = (
     *("eligible", "at_limit", "head_id", "head_precedence"),
@@ -105,21 +119,18 @@ def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
 
 def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
     """Return the largest start tag leased in a busy period. This takes one index lookup."""
-    [(tag,)] = cursor.rows(
-        f"SELECT MAX(leased_tag) FROM {PARTITION} WHERE queue = %s AND period = %s", [queue, period]
+    rows = cursor.rows(
+        f"SELECT leased_tag FROM {PARTITION}{cursor.dialect.using('vtrr_partition_tag')} "
+        "WHERE queue = %s AND period = %s ORDER BY leased_tag DESC LIMIT 1",
+        [queue, period],
     )
-    return max(FIRST_TAG, tag or 0.0)
+    return max(FIRST_TAG, rows[0][0] if rows else 0.0)
 
 
 def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[PartitionRow]:
     """Lock and return the partitions that exist."""
-    rows = cursor.rows(
-        f"SELECT {PARTITION_COLUMNS} FROM {PARTITION}{cursor.dialect.using('vtrr_partition_key')} "
-        f"WHERE queue = %s AND partition_key IN {placeholders(keys)} "
-        f"ORDER BY id{cursor.dialect.lock_wait}",
-        [queue, *keys],
-    )
-    return [PartitionRow(*row) for row in rows]
+    lookup = _ROWS._replace(lock=cursor.dialect.lock_wait)
+    return [PartitionRow(*row) for row in lookup.rows(cursor, queue, keys)]
 
 
 def save_partitions(cursor: Cursor, rows: Sequence[Row]) -> None:
@@ -131,39 +142,9 @@ def save_partitions(cursor: Cursor, rows: Sequence[Row]) -> None:
         cursor.run_each(_SAVE_ONE, rows)
 
 
-def first_jobs(
-    cursor: Cursor, columns: str, params: Sequence[object], keys: list[str], count: int
-) -> list[Row]:
-    """Read each partition's first ``count`` ready jobs, and return them in no particular order.
-
-    ``params`` has the parameters of ``columns``, and then the queue's name.
-    """
-    select = (
-        f"SELECT {columns} FROM {JOB} WHERE queue = %s AND state = {READY} "
-        f"AND partition_key = {{}} ORDER BY {JOB_ORDER} LIMIT {count:d}"
-    )
-    if len(keys) > 1 and cursor.dialect.lateral:
-        # PostgreSQL would plan each part of a UNION separately, which takes longer than running it.
-        sql = f"SELECT head.* FROM unnest(%s::text[]) wanted, LATERAL ({select}) head"
-        return cursor.rows(sql.format("wanted"), [keys, *params])
-    part = cursor.dialect.union_part.format(select.format("%s"))
-    rows: list[Row] = []
-    for batch in batched(keys, MAX_UNION):
-        values = [value for key in batch for value in (*params, key)]
-        rows += cursor.rows(" UNION ALL ".join([part] * len(batch)), values)
-    return rows
-
-
-def leased_counts(read: Read, queue: str, keys: Sequence[str]) -> dict[str, int]:
+def leased_counts(cursor: Cursor, queue: str, keys: Iterable[str]) -> dict[str, int]:
     """Count each partition's leased jobs. Partitions without any are omitted."""
-    if not keys:
-        return {}
-    rows = read(
-        f"SELECT partition_key, COUNT(*) FROM {JOB} WHERE queue = %s AND state = %s "
-        f"AND partition_key IN {placeholders(keys)} GROUP BY partition_key",
-        [queue, LEASED, *keys],
-    )
-    return dict(rows)
+    return dict(_LEASED_COUNTS.rows(cursor, queue, keys))
 
 
 @dataclass
@@ -178,10 +159,7 @@ class Partitions:
 
     def get(self, key: str) -> PartitionRow:
         """Read a partition without locking it. A missing row is returned with id 0."""
-        rows = self.store.read(
-            f"SELECT {PARTITION_COLUMNS} FROM {PARTITION} WHERE queue = %s AND partition_key = %s",
-            [self.name, key],
-        )
+        rows = self.store.call(lambda cursor: _ROWS.rows(cursor, self.name, [key]))
         return PartitionRow(*rows[0]) if rows else PartitionRow()
 
     def refresh(self, keys: Iterable[str], shares: Mapping[str, float] | None = None) -> None:
@@ -207,12 +185,12 @@ class Partitions:
         """Update a partition's settings and eligibility in one transaction."""
 
         def work(cursor: Cursor) -> _Changes:
-            self._lock_or_create(cursor, [key], shares)
+            [row], _ = self._lock_or_create(cursor, [key], shares)
             if values:
                 assignments = ", ".join(f"{column} = %s" for column in values)
                 cursor.run(
-                    f"UPDATE {PARTITION} SET {assignments} WHERE queue = %s AND partition_key = %s",
-                    [*values.values(), self.name, key],
+                    f"UPDATE {PARTITION} SET {assignments} WHERE id = %s",
+                    [*values.values(), row.id],
                 )
             return self._refresh_locked(cursor, [key], {})
 
@@ -222,24 +200,17 @@ class Partitions:
 
     def before_lease(self, cursor: Cursor, freed: set[str], returned: set[str]) -> None:
         """Activate partitions that this transaction brought below their limit or gave jobs."""
-        full = {key for key, at_limit in self._inactive(cursor.rows, freed) if at_limit}
+        full = {key for key, at_limit in _INACTIVE.rows(cursor, self.name, freed) if at_limit}
         if changed := sorted(full | returned):
             self._refresh_locked(cursor, changed, {})
 
     def after_finish(self, freed: set[str]) -> None:
         """After the commit, activate partitions now below their limit, or end the busy period."""
-        if inactive := self._inactive(self.store.read, freed):
+        if not freed:
+            return
+        if inactive := self.store.call(lambda cursor: _INACTIVE.rows(cursor, self.name, freed)):
             self.refresh(key for key, at_limit in inactive if at_limit)
             self.end_busy_period()
-
-    def _inactive(self, read: Read, keys: set[str]) -> list[Row]:
-        if not keys:
-            return []
-        return read(
-            f"SELECT partition_key, at_limit FROM {PARTITION} WHERE queue = %s "
-            f"AND partition_key IN {placeholders(keys)} AND eligible = %s",
-            [self.name, *sorted(keys), False],
-        )
 
     def _refresh_locked(
         self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
@@ -251,7 +222,7 @@ class Partitions:
             for row in rows
             if (limit := self.config.effective_limit(row.in_flight_limit)) is not None
         }
-        leased = leased_counts(cursor.rows, self.name, [key for key in limits if key in heads])
+        leased = leased_counts(cursor, self.name, [key for key in limits if key in heads])
         current: float | None = None
         updates = []
         for row in rows:
@@ -321,18 +292,27 @@ class Partitions:
         """After the commit, return the deactivated partitions that can run a job after all."""
         if not deactivated or self.store.dialect.serial:
             return []
-        heads = self.store.call(lambda cursor: self._heads(cursor, deactivated))
-        return [key for key in heads if self.needs_activation(key)]
+        return self.outdated(self.store.call(lambda cursor: self._heads(cursor, deactivated)))
 
-    def needs_activation(self, key: str) -> bool:
-        """Check, without locking, whether a partition with ready jobs is wrongly inactive."""
-        row = self.get(key)
-        if row.paused or row.eligible:
-            return False
-        limit = self.config.effective_limit(row.in_flight_limit)
-        if limit is None or not row.id:
-            return True
-        return leased_counts(self.store.read, self.name, [key]).get(key, 0) < limit
+    def outdated(self, keys: Collection[str]) -> list[str]:
+        """Return those that are wrongly inactive or have an old period's tag, without locking.
+
+        The partitions must have ready jobs.
+        """
+
+        def work(cursor: Cursor) -> list[str]:
+            outdated, limits = set(keys), {}
+            for key, eligible, paused, own, stale in _FLAGS.rows(
+                cursor, self.name, keys, [self.name]
+            ):
+                if paused or (eligible and not stale):
+                    outdated.remove(key)
+                elif not eligible and (limit := self.config.effective_limit(own)) is not None:
+                    limits[key] = limit
+            leased = leased_counts(cursor, self.name, limits)
+            return sorted(outdated - {key for key in leased if leased[key] >= limits[key]})
+
+        return self.store.call(work) if keys else []
 
     def end_busy_period(self) -> None:
         """Reset all virtual times if no job is ready or leased.
@@ -340,13 +320,14 @@ class Partitions:
         A partition activated concurrently would keep its old tag. Either this method finds it after
         the commit, or the activating process notices the new period in :meth:`stale`.
         """
-        if not self._idle_period(self.store.read):
+        if not self.store.call(self._idle_period):
             return
         # If this commit is lost, the queue is simply found idle again.
         if ended := self.store.transact(self._end_period, durable=False):
             rows = self.store.read(
-                f"SELECT partition_key FROM {PARTITION} "
-                "WHERE queue = %s AND eligible = %s AND period <= %s",
+                f"SELECT partition_key FROM {PARTITION}"
+                f"{self.store.dialect.using('vtrr_partition_next')} "
+                "WHERE queue = %s AND eligible = %s AND period <= %s ORDER BY virtual_time",
                 [self.name, True, ended],
             )
             self.refresh(key for (key,) in rows)
@@ -354,20 +335,22 @@ class Partitions:
     def _end_period(self, cursor: Cursor) -> int | None:
         # The idle check is a separate query. Inside the UPDATE, InnoDB would lock the rows it reads
         # at some isolation levels, and wait for transactions that are enqueuing.
-        period = self._idle_period(cursor.rows)
+        period = self._idle_period(cursor)
         sql = f"UPDATE {QUEUE} SET period = period + 1 WHERE queue = %s AND period = %s"
         return period if period and cursor.run(sql, [self.name, period]) else None
 
-    def _idle_period(self, read: Read) -> int | None:
+    def _idle_period(self, cursor: Cursor) -> int | None:
         """Return the number of the busy period, or None if jobs are ready or leased."""
-        # With outdated statistics, EXISTS can scan the table, including all deleted rows.
-        rows = read(
+        using = cursor.dialect.using
+        rows = cursor.rows(
             f"SELECT period FROM {QUEUE} WHERE queue = %s "
-            f"AND (SELECT MIN(virtual_time) FROM {PARTITION} "
-            "WHERE queue = %s AND eligible = %s) IS NULL "
-            f"AND (SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = %s) IS NULL "
-            f"AND (SELECT MIN(lease_expires_at) FROM {JOB} WHERE queue = %s) IS NULL",
-            [self.name, self.name, True, self.name, READY, self.name],
+            f"AND (SELECT 1 FROM {PARTITION}{using('vtrr_partition_next')} "
+            "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1) IS NULL "
+            f"AND (SELECT 1 FROM {JOB}{using('vtrr_job_due')} "
+            f"WHERE queue = %s AND state = {READY} ORDER BY scheduled_at LIMIT 1) IS NULL "
+            f"AND (SELECT 1 FROM {JOB}{using('vtrr_job_lease')} WHERE queue = %s "
+            f"AND lease_expires_at >= {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1) IS NULL",
+            [self.name, self.name, True, self.name, self.name],
         )
         return rows[0][0] if rows else None
 
@@ -378,19 +361,21 @@ class Partitions:
         """
         period = current_period(cursor, self.name)
         current = current_virtual_time(cursor, self.name, period)
+        no_jobs = " AND ".join(
+            f"(SELECT 1 FROM {JOB}{cursor.dialect.using('vtrr_job_line')} WHERE queue = p.queue "
+            f"AND state = {state} AND partition_key = p.partition_key "
+            f"ORDER BY {JOB_ORDER} LIMIT 1) IS NULL"
+            for state in (SCHEDULED, READY, LEASED)
+        )
         rows = cursor.rows(
-            f"SELECT id, partition_key FROM {PARTITION} p "
+            f"SELECT id, partition_key FROM {PARTITION} p"
+            f"{cursor.dialect.using('vtrr_partition_next')} "
             "WHERE queue = %s AND eligible = %s AND paused = %s "
             "AND share IS NULL AND in_flight_limit IS NULL "
             # Strictly behind, because the row with the largest tag holds the queue's virtual time.
-            "AND (period < %s OR (virtual_time < %s AND leased_tag < %s)) "
-            f"AND NOT EXISTS (SELECT 1 FROM {JOB} j WHERE j.queue = %s "
-            "AND j.state IN (%s, %s, %s) AND j.partition_key = p.partition_key) "
-            f"ORDER BY id LIMIT %s{cursor.dialect.lock_skip}",
-            [
-                *(self.name, False, False, period, current, current),
-                *(self.name, SCHEDULED, READY, LEASED, batch),
-            ],
+            f"AND (period < %s OR (virtual_time < %s AND leased_tag < %s)) AND {no_jobs} "
+            f"ORDER BY virtual_time LIMIT %s{cursor.dialect.lock_skip}",
+            [self.name, False, False, period, current, current, batch],
         )
         sql = f"SELECT id FROM {AVERAGE} WHERE queue = %s AND partition_key IN"
         averages = cursor.rows_in(sql, [self.name], [key for _, key in rows])

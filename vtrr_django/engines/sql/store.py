@@ -23,6 +23,7 @@ from django.utils.functional import cached_property
 
 from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.values import pluralize
+from vtrr_django.engines.sql import planner
 from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
 from vtrr_django.engines.sql.fields import from_microseconds
@@ -30,9 +31,6 @@ from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
 T = TypeVar("T")
 Row = tuple[Any, ...]
-
-Read = Callable[[str, Sequence[object]], list[Row]]
-"""``Cursor.rows`` inside a transaction, or ``Store.read`` outside one."""
 
 MAX_KEYS = 400
 """The maximum number of values in one ``IN`` list."""
@@ -64,16 +62,37 @@ class Conflict(Exception):
 
 
 class Cursor:
-    """A database cursor with its dialect."""
+    """A database cursor with its dialect.
 
-    def __init__(self, raw: Any, store: Store) -> None:
+    ``owns_transaction`` means that the store began the transaction, and ends it after this cursor.
+    """
+
+    def __init__(self, raw: Any, store: Store, *, owns_transaction: bool = False) -> None:
         self._raw = raw
         self.store = store
         self.dialect = store.dialect
+        self._owns_transaction = owns_transaction
+        self._needs_settings = self.dialect.order_selects_index
+        self._callers_settings: Sequence[str] = ()
+
+    def _execute(self, sql: str, params: Sequence[Any]) -> None:
+        if self._needs_settings and planner.HINT in sql:
+            if self._owns_transaction or not self.store.in_transaction:
+                self._needs_settings = not self._owns_transaction
+                planner.execute_with_settings(self.store.connection, self._raw, sql, params)
+                return
+            self._callers_settings = planner.swap_settings(self.store.connection)
+            self._needs_settings = False
+        self._raw.execute(sql, params)
+
+    def restore_settings(self) -> None:
+        """Restore PostgreSQL's planner settings, which would affect the caller's queries."""
+        if self._callers_settings:
+            planner.swap_settings(self.store.connection, self._callers_settings)
 
     def rows(self, sql: str, params: Sequence[Any] = ()) -> list[Row]:
         """Run a statement and return all its rows."""
-        self._raw.execute(sql, params)
+        self._execute(sql, params)
         found: list[Row] = self._raw.fetchall()
         return found
 
@@ -87,7 +106,7 @@ class Cursor:
 
     def run(self, sql: str, params: Sequence[Any] = ()) -> int:
         """Run a statement and return how many rows it touched."""
-        self._raw.execute(sql, params)
+        self._execute(sql, params)
         count: int = self._raw.rowcount
         return count
 
@@ -97,16 +116,17 @@ class Cursor:
             return 0
         if len(params) == 1:
             return self.run(sql, params[0])
+        if self._needs_settings and planner.HINT in sql:
+            return self.run(sql, params[0]) + self.run_each(sql, params[1:])
         self._raw.executemany(sql, params)
         count: int = self._raw.rowcount
         return count
 
-    def delete(self, table: str, column: str, values: Sequence[Any], condition: str = "") -> int:
-        """Delete rows by a unique column, if they meet a condition; return how many."""
+    def delete(self, table: str, column: str, values: Sequence[Any]) -> int:
+        """Delete rows by a unique column, and return how many."""
         if not values:
             return 0
-        sql = self.dialect.delete_rows(table, column, len(values))
-        return self.run(sql + condition, values)
+        return self.run(self.dialect.delete_rows(table, column, len(values)), values)
 
     def now(self) -> int:
         """Return the database's time in microseconds since the epoch."""
@@ -190,13 +210,14 @@ class Store:
         ``work`` must be safe to repeat. Pass ``durable=False`` if its writes can be recomputed, so
         that the commit doesn't have to wait for the disk.
         """
-        relaxed = not durable and not self.in_transaction and self.dialect.relax_commit
+        owns_transaction = not self.in_transaction
+        relaxed = not durable and owns_transaction and self.dialect.relax_commit
 
         def attempt() -> T:
             with self._begin():
                 if relaxed:
                     self.in_cursor(lambda cursor: cursor.run(self.dialect.relax_commit))
-                return self.in_cursor(work)
+                return self.in_cursor(work, owns_transaction=owns_transaction)
 
         result = self.with_retries(attempt)
         _locked.discard(self.alias)
@@ -215,10 +236,13 @@ class Store:
         adapt = self.connection.ops.adapt_datetimefield_value
         return cache(lambda microseconds: adapt(field_time(microseconds)))
 
-    def in_cursor(self, work: Callable[[Cursor], T]) -> T:
+    def in_cursor(self, work: Callable[[Cursor], T], *, owns_transaction: bool = False) -> T:
         """Run ``work`` with a cursor, in whatever transaction is open."""
         with self.connection.cursor() as raw:
-            return work(Cursor(raw, self))
+            cursor = Cursor(raw, self, owns_transaction=owns_transaction)
+            result = work(cursor)
+            cursor.restore_settings()  # After an error, the rollback does this.
+            return result
 
     @contextlib.contextmanager
     def _begin(self) -> Iterator[None]:

@@ -1,8 +1,8 @@
 -- Remove ready and scheduled jobs by their ids.
 --
 -- NEEDS    meta
--- USES     records
--- KEYS     queue task scheduled
+-- USES     records delays
+-- KEYS     queue task
 -- ARGV     2... ids
 -- RETURNS  the ids removed
 
@@ -16,14 +16,9 @@ local function remove(id)
     call('HDEL', key.task, id)
     return true
   end
-  local part = partition_of(job.name)
-  if call('ZREM', key.scheduled, id) == 1 then
-    part.scheduled = math.max(0, part.scheduled - 1)
-  elseif not records().leave(job) then
-    return false
-  end
+  if not (delays().remove(job) or records().leave(job)) then return false end
   records().erase(id)
-  parts[part] = true
+  parts[partition_of(job.name)] = true
   return true
 end
 

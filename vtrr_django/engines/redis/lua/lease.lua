@@ -7,7 +7,7 @@
 -- USES     expiry
 -- KEYS     scheduled inflight
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
---          6 worker id, 7 maximum to promote and to reclaim, 8... outcomes (see finish.lua)
+--          6 worker id, 7 batch size to promote and to reclaim, 8... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
 --          scheduler.lua), 4 the reclaimed jobs (see expiry.lua)
 

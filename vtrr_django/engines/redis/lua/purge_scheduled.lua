@@ -1,7 +1,7 @@
 -- Delete one batch of scheduled jobs, starting with those due last.
 --
 -- NEEDS    meta
--- USES     records
+-- USES     records delays
 -- KEYS     scheduled
 -- ARGV     2 "1" for the partition in 3, "0" for all, 4 offset from the end, 5 batch size
 -- RETURNS  the number scanned and the number deleted
@@ -12,9 +12,7 @@ local removed = 0
 for _, id in ipairs(ids) do
   local job = read_meta(id)
   if job and (ARGV[2] == '0' or job.name == ARGV[3]) then
-    call('ZREM', key.scheduled, id)
-    local part = partition_of(job.name)
-    part.scheduled = math.max(0, part.scheduled - 1)
+    delays().remove(job)
     records().erase(id)
     removed = removed + 1
   end

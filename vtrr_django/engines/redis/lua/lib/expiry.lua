@@ -1,25 +1,16 @@
 -- Module: make jobs ready when their delay or lease expires.
 --
 -- NEEDS    finish
--- USES     records
--- KEYS     scheduled inflight timeouts meta
+-- USES     records delays
+-- KEYS     inflight timeouts meta
 
--- Make up to `limit` due jobs ready, in the order they fell due; return how many there were.
+-- Make due jobs ready, at most twice `limit`. Return a number below `limit` if no more are due.
 local function promote(limit)
-  local due = call('ZRANGEBYSCORE', key.scheduled, '-inf', text(now / 1e6), 'LIMIT', 0, limit)
-  if #due == 0 then return 0 end
+  local jobs, handled = delays().remove_due(limit)
   local parts = {}
-  call('ZREM', key.scheduled, unpack(due))
-  for _, id in ipairs(due) do
-    local job = read_meta(id)
-    if job then
-      local part = records().join(job)
-      part.scheduled = math.max(0, part.scheduled - 1)
-      parts[part] = true
-    end
-  end
+  for _, job in ipairs(jobs) do parts[records().join(job)] = true end
   for part in pairs(parts) do refresh(part) end
-  return #due
+  return handled
 end
 
 -- Compare bytes, because Lua's string order depends on the server's locale.

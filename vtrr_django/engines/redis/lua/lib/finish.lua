@@ -1,8 +1,8 @@
 -- Shared: finish leases by completing, failing, retrying, snoozing or releasing their jobs.
 --
 -- NEEDS    meta
--- USES     records cost
--- KEYS     lease lease_info inflight inflight_task meta details timeouts task scheduled
+-- USES     records cost delays
+-- KEYS     lease lease_info inflight inflight_task meta details timeouts task
 --          attempts finished outbox_completed outbox_failed outbox_results
 --
 -- attempts       hash: id -> the log of earlier attempts (see domain/attempts.py)
@@ -87,9 +87,8 @@ local function schedule(job, due)
   job.position = job.position or '64000000000000' -- leased by vtrr-queue 0.2
   records().write_meta(job, created)
   call('HSET', key.task, job.id, job.task)
-  call('ZADD', key.scheduled, text(due / 1e6), job.id)
-  local part = partition_of(job.name)
-  part.scheduled = part.scheduled + 1
+  job.due = due
+  delays().add({ job })
 end
 
 -- Add the lease that has just ended to a job's log. `problem` is JSON, or "" if the lease expired.

@@ -1,8 +1,8 @@
 -- Shared: check new jobs for conflicts and store them.
 --
 -- NEEDS    meta positions
--- USES     records backlog
--- KEYS     task meta scheduled inflight_task finished msg_id line
+-- USES     records backlog delays
+-- KEYS     task meta inflight_task finished msg_id line
 --
 -- jobs     Each job ends with \30. Its fields are separated by \31: id, partition key, weight,
 --          priority, due time (microseconds, "+" and a delay, or ""), task JSON, given (0|1),
@@ -71,7 +71,7 @@ local function flush(min_size)
   if batch then
     call('HSET', key.task, unpack(batch.task))
     call('HSET', key.meta, unpack(batch.meta))
-    if #batch.scheduled > 0 then call('ZADD', key.scheduled, unpack(batch.scheduled)) end
+    if #batch.scheduled > 0 then delays().add(batch.scheduled) end
   end
   batch = nil
 end
@@ -126,8 +126,7 @@ local function store(jobs, shares, skip)
         add(by_partition[part], position, id)
         if priority ~= '0' or not pack_uuid(id) then by_partition[part].plain = false end
       else
-        add(batch.scheduled, text((now + wait) / 1e6), id)
-        part.scheduled = part.scheduled + 1
+        table.insert(batch.scheduled, { id = id, name = name, position = position, due = now + wait })
       end
       if given ~= '' then store_details(id, given, parent, msg_id, deliveries) end
       flush(2000)

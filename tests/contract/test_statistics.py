@@ -1,0 +1,144 @@
+"""Frequent statements read few rows, whatever the database's statistics say about the tables."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+import pytest
+from django.db import connections, transaction
+
+from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, outcome, put, take
+from tests.contract.rows_read import rows_read
+from tests.contract.stores import SQL_STORES
+from vtrr_django.domain.job import OutcomeKind, Renewal
+from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.models import CompletedJob, Partition
+
+pytestmark = pytest.mark.stores(*SQL_STORES)
+
+TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT)
+FLOOD = 1500
+
+
+def analyze(store):
+    connection = connections[store.alias]
+    with connection.cursor() as cursor:
+        if connection.vendor == "postgresql":
+            # While a queue is in use, VACUUM rarely gets the lock that it needs to truncate.
+            cursor.execute(f"VACUUM (ANALYZE, TRUNCATE false) {', '.join(TABLES)}")
+        elif connection.vendor == "mysql":
+            cursor.execute(f"ANALYZE TABLE {', '.join(TABLES)}")
+            cursor.fetchall()
+        else:
+            cursor.execute("ANALYZE")
+
+
+def forget_statistics(store):
+    connection = connections[store.alias]
+    with connection.cursor() as cursor:
+        if connection.vendor == "sqlite":
+            cursor.execute("ANALYZE")
+            cursor.execute("DELETE FROM sqlite_stat1")
+            cursor.execute("ANALYZE sqlite_master")
+            return
+        for table in TABLES:
+            if connection.vendor == "postgresql":
+                cursor.execute("DELETE FROM pg_statistic WHERE starelid = %s::regclass", [table])
+            cursor.execute(f"TRUNCATE TABLE {table}")
+
+
+@pytest.fixture
+def flooded(store, statistics):
+    """A queue with many ready jobs, scheduled jobs, idle tenants and completed jobs."""
+    engine = store.engine(partition_limit=100)
+    forget_statistics(store)
+    if statistics in ("empty table", "two rows"):
+        other = store.engine()
+        put(other, *"abcd" * 25)
+        ack_all(other, take(other, 100))
+        for model in (CompletedJob, Partition):
+            model.objects.using(store.alias).all().delete()
+        if statistics == "two rows":
+            put(other, "a", "a", "a", "a")
+            ack_all(other, take(other, 2))
+        analyze(store)
+    put(engine, *["large"] * FLOOD, "a", "b", "c")
+    put(engine, *["large"] * FLOOD, delay=3600.0)
+    idle = (Partition(queue=engine.name, partition_key=f"idle {n}") for n in range(FLOOD))
+    Partition.objects.using(store.alias).bulk_create(idle)
+    times = dict.fromkeys(["created_at", "ready_at", "completed_at"], datetime.now(UTC))
+    done = (CompletedJob(queue=engine.name, id=str(n), **times) for n in range(FLOOD))
+    CompletedJob.objects.using(store.alias).bulk_create(done)
+    if statistics == "full table":
+        analyze(store)
+    yield engine
+    forget_statistics(store)
+
+
+def use(store, engine):
+    """Call everything that a busy producer or worker calls."""
+    for batch in (1, 5):
+        first, *others = take(engine, batch)
+        engine.renew([Renewal(job_id=first.id, token=first.token)], lease_seconds=LEASE_SECONDS)
+        acks = [outcome(OutcomeKind.ACK, one, result="1") for one in (first, *others)]
+        leased = engine.finish_and_lease(acks, 4, worker_id="w", lease_seconds=LEASE_SECONDS)[1]
+        kinds = (OutcomeKind.RETRY, OutcomeKind.RELEASE, OutcomeKind.FAIL)
+        assert all(end(engine, one, kind) for one, kind in zip(leased, kinds, strict=False))
+        assert engine.find(first.id).status == "completed"
+        assert store.lapse(engine.name, "w") == 1
+        put(engine, "new")
+        put(engine, "large", priority=1)
+        put(engine, "a", msg_id=f"key {batch}")
+        put(engine, "a", id=f"id-{batch}", given_id=True)
+        put(engine, "b", delay=1e-6)
+        assert engine.job(f"id-{batch}")
+        assert engine.cancel(put(engine, "c", "d"))
+    with transaction.atomic(using=store.alias):
+        put(engine, "a", msg_id="in a transaction")
+        assert engine.finish_in_transaction(outcome(OutcomeKind.ACK, take(engine)[0]))
+    engine.reclaim()
+
+
+@pytest.mark.parametrize("statistics", ["none", "empty table", "two rows", "full table"])
+def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
+    with rows_read(store.alias) as statements:
+        use(store, flooded)
+    if statistics != "full table":
+        # No hint makes MariaDB skip equal keys. The sweep then scans an index, but no rows.
+        statements = [(rows, sql) for rows, sql in statements if "INDEX FOR GROUP BY" not in sql]
+    # Only this test uses Django's ORM, which quotes names.
+    ours = [(rows, sql) for rows, sql in statements if not sql.startswith(('UPDATE "', "UPDATE `"))]
+    assert len(ours) > 80
+    slow = [f"{rows} rows: {sql}" for rows, sql in ours if rows > FLOOD / 3]
+    assert not slow, "\n".join(slow)
+
+
+def test_promoting_a_batch_does_not_read_all_due_jobs(store):
+    engine = store.engine()
+    engine.enqueue(
+        [job("large", due_at=datetime(2100, 1, 1, tzinfo=UTC)) for _ in range(FLOOD)], {}
+    )
+    engine.skip_delay()
+    analyze(store)
+    with rows_read(store.alias) as statements:
+        engine.reclaim(10)
+    assert engine.depth().ready == 10
+    forget_statistics(store)
+    assert max(statements)[0] < FLOOD / 3, max(statements)
+
+
+@pytest.mark.stores("postgres")
+def test_the_callers_planner_settings_are_kept(store):
+    engine = store.engine()
+    show = "SELECT " + ", ".join(
+        f"current_setting('{name}')" for name in ("enable_seqscan", "enable_sort", "jit")
+    )
+    with connections[store.alias].cursor() as cursor:
+        put(engine, "a", "a")
+        drain(engine)
+        assert cursor.execute(show).fetchone()[:2] == ("on", "on")
+        with transaction.atomic(using=store.alias):
+            cursor.execute("SET LOCAL enable_sort TO off; SET LOCAL jit TO on")
+            [job_id] = put(engine, "a", msg_id="m")
+            assert engine.find(job_id)
+            assert cursor.execute(show).fetchone() == ("on", "off", "on")

@@ -1,0 +1,97 @@
+"""Read the first jobs of partitions, with one index lookup for each partition."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from vtrr_django.domain.batches import batched
+from vtrr_django.engines.sql.models import JOB, JOB_ORDER, READY
+from vtrr_django.engines.sql.store import MAX_UNION, Cursor, Row
+
+SCAN_SIZE = 500
+"""The number of heads that a scan reads at a time. One partition can have 201."""
+
+
+def first_jobs(
+    cursor: Cursor,
+    columns: str,
+    params: Sequence[object],
+    keys: list[str],
+    count: int,
+    *,
+    where: str = f"state = {READY}",
+    lock: str = "",
+) -> list[Row]:
+    """Read each partition's first ``count`` jobs, and return them in no particular order.
+
+    ``params`` has the parameters of ``columns``, and then the queue's name.
+    """
+    dialect = cursor.dialect
+    select = (
+        f"SELECT {columns} FROM {JOB}{dialect.using('vtrr_job_line')} WHERE queue = %s "
+        f"AND {where} AND partition_key = {{}} ORDER BY {JOB_ORDER} LIMIT {count:d}{lock}"
+    )
+    if len(keys) > 1 and dialect.lateral:
+        # PostgreSQL would plan each part of a UNION separately, which takes longer than running it.
+        sql = f"SELECT head.* FROM unnest(%s::text[]) wanted, LATERAL ({select}) head"
+        return cursor.rows(sql.format("wanted"), [keys, *params])
+    part = dialect.union_part.format(select.format("%s"))
+    rows: list[Row] = []
+    for batch in batched(keys, MAX_UNION):
+        values = [value for key in batch for value in (*params, key)]
+        rows += cursor.rows(" UNION ALL ".join([part] * len(batch)), values)
+    return rows
+
+
+class Head(NamedTuple):
+    """The earliest ``scheduled_at`` of a partition's jobs with one priority."""
+
+    partition_key: str
+    precedence: int
+    scheduled_at: int
+
+
+class HeadScan:
+    """Cycles through the partitions that have jobs in one state."""
+
+    def __init__(self, queue: str, state: int) -> None:
+        self._queue, self._state = queue, state
+        self._start = ""
+
+    def next(self, cursor: Cursor) -> list[Head]:
+        """Return the next heads in key order. The next call starts with the last partition."""
+        heads = sorted(map(Head._make, cursor.rows(*self._statement(cursor))))
+        self._start = heads[-1].partition_key if len(heads) >= SCAN_SIZE else ""
+        return heads
+
+    def _statement(self, cursor: Cursor) -> tuple[str, list[str]]:
+        where = f"WHERE queue = %s AND state = {self._state:d}"
+        if cursor.dialect.skips_equal_keys:
+            # MariaDB would scan every row at each step of the recursive query below.
+            order = "queue, state, partition_key, precedence"
+            sql = (
+                f"SELECT partition_key, precedence, MIN(scheduled_at) FROM {JOB} "
+                f"FORCE INDEX FOR GROUP BY (vtrr_job_line) {where} AND partition_key >= %s "
+                f"GROUP BY {order} ORDER BY {order} LIMIT {SCAN_SIZE:d}"
+            )
+            return sql, [self._queue, self._start]
+        columns = "j.partition_key, j.precedence, j.scheduled_at"
+        source = f"FROM {JOB} j{cursor.dialect.using('vtrr_job_line')} {where}"
+        first = f"ORDER BY {columns} LIMIT 1"
+        # With ">", SQLite would step through all jobs that are equal.
+        after = "AND (j.partition_key, j.precedence) >= (heads.partition_key, heads.precedence + 1)"
+        step = (
+            f"LATERAL (SELECT {columns} {source} {after} {first}) j WHERE"
+            if cursor.dialect.lateral
+            else f"{JOB} j WHERE j.seq = (SELECT seq {source} {after} {first}) AND"
+        )
+        sql = f"""
+            WITH RECURSIVE heads (partition_key, precedence, scheduled_at, n) AS (
+                SELECT * FROM (SELECT {columns}, 1 {source} AND j.partition_key >= %s {first}) start
+                UNION ALL
+                SELECT {columns}, n + 1 FROM heads CROSS JOIN {step} n < {SCAN_SIZE:d}
+            )
+            SELECT partition_key, precedence, scheduled_at FROM heads
+        """
+        return sql, [self._queue, self._start, self._queue]

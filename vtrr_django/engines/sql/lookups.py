@@ -1,0 +1,144 @@
+"""Read and change rows through one index each, so that the size of a backlog doesn't matter."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, NamedTuple
+
+from vtrr_django.domain.batches import batched
+from vtrr_django.engines.sql.dialect import Dialect
+from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.engines.sql.store import Cursor, Row, placeholders
+
+_MAX_VALUES = 500
+
+_INDEXES = {
+    (JOB, "id"): "vtrr_job_id",
+    (JOB, "msg_id"): "vtrr_job_msg_id",
+    (JOB, "partition_key"): "vtrr_job_line",
+    (COMPLETED, "id"): "vtrr_completed_id",
+    (COMPLETED, "msg_id"): "vtrr_completed_msg_id",
+    (FAILED, "id"): "vtrr_failed_id",
+    (FAILED, "msg_id"): "vtrr_failed_msg_id",
+    (RESULT, "id"): "vtrr_result_id",
+    (PARTITION, "partition_key"): "vtrr_partition_key",
+}
+
+
+class Lookup(NamedTuple):
+    """A query for one queue's rows that have given values in an indexed column.
+
+    Attributes:
+        where: More conditions, starting with AND. They have no parameters.
+        group: Whether ``columns`` aggregates the rows of each value.
+        lock: A locking clause. Rows are locked in the order of their values.
+    """
+
+    table: str
+    column: str
+    columns: str
+    where: str = ""
+    group: bool = False
+    lock: str = ""
+
+    def rows(
+        self, cursor: Cursor, queue: str, values: Iterable[str], params: Sequence[Any] = ()
+    ) -> list[Row]:
+        """Run the query for any number of values. ``params`` belongs to ``columns``."""
+        return [
+            row
+            for batch in batched(sorted(set(values)), _MAX_VALUES)
+            for row in cursor.rows(*self.statement(cursor.dialect, queue, batch, params))
+        ]
+
+    def statement(
+        self, dialect: Dialect, queue: str, values: Sequence[str], params: Sequence[Any] = ()
+    ) -> tuple[str, list[Any]]:
+        """Return the query and its parameters."""
+        if dialect.lateral:  # Before version 17, PostgreSQL can't use an ordered index for IN.
+            select = self.one(dialect, "wanted")
+            sql = f"SELECT found.* FROM unnest(%s::text[]) wanted, LATERAL ({select}) found"
+            return sql, [list(values), *params, queue]
+        condition = f"{self.column} IN {placeholders(values)}"
+        return self._select(dialect, condition), [*params, queue, *values]
+
+    def one(self, dialect: Dialect, value: str) -> str:
+        """Return a subquery for one value, such as an outer column. Its parameter is the queue."""
+        order = f" ORDER BY {self.column}" if dialect.order_selects_index else ""
+        return self._select(dialect, dialect.equals(self.column, value), order)
+
+    def _select(self, dialect: Dialect, condition: str, order: str = "") -> str:
+        group = f" GROUP BY {self.column}" if self.group else ""
+        return (
+            f"SELECT {self.columns} FROM {self.table}"
+            f"{dialect.using(_INDEXES[self.table, self.column])} WHERE queue = %s{self.where} "
+            f"AND {condition}{group}{order}{self.lock}"
+        )
+
+
+def select_jobs(dialect: Dialect, columns: str, listed: str, where: str = "") -> str:
+    """Return a query for the jobs whose ``seq`` is in a comma-separated list.
+
+    The conditions in ``where`` must not suggest another index, so write ``state + 0``.
+    """
+    seqs = f"= ANY(ARRAY[{listed}]::bigint[])" if dialect.order_selects_index else f"IN ({listed})"
+    table = JOB + dialect.using("PRIMARY")
+    return f"SELECT {columns} FROM {table} WHERE seq {seqs}{where} ORDER BY seq"
+
+
+def list_seqs(seqs: Iterable[int]) -> str:
+    """Return numbers as SQL, because drivers bind hundreds of values slowly."""
+    return ", ".join(f"{seq:d}" for seq in seqs)
+
+
+def update_each(cursor: Cursor, assignments: str, rows: Sequence[Sequence[Any]]) -> None:
+    """Update locked jobs. Each row has the parameters of ``assignments``, and then a ``seq``."""
+    cursor.run_each(_update(cursor.dialect, assignments, "%s"), rows)
+
+
+def update_all(
+    cursor: Cursor, assignments: str, params: Sequence[Any], seqs: Collection[int], where: str = ""
+) -> int:
+    """Update jobs, and return how many. Unless they are locked, the caller must check that."""
+    dialect = cursor.dialect
+    if dialect.serial:  # SQLite may scan the table for a list, but never for one key.
+        rows = [(*params, seq) for seq in seqs]
+        return cursor.run_each(_update(dialect, assignments, "%s") + where, rows)
+    return cursor.run(_update(dialect, assignments, list_seqs(seqs)) + where, params) if seqs else 0
+
+
+def _update(dialect: Dialect, assignments: str, listed: str) -> str:
+    where = f"seq IN ({listed})"
+    if dialect.order_selects_index:
+        where = _by_address(select_jobs(dialect, "ctid", listed))
+    return f"UPDATE {JOB}{dialect.using('PRIMARY')} SET {assignments} WHERE {where}"
+
+
+def delete_jobs(cursor: Cursor, seqs: Sequence[int]) -> None:
+    """Delete locked jobs."""
+    dialect = cursor.dialect
+    if dialect.serial:
+        cursor.run_each(f"DELETE FROM {JOB} WHERE seq = %s", [(seq,) for seq in seqs])
+    elif seqs and dialect.order_selects_index:
+        select = select_jobs(dialect, "ctid", list_seqs(seqs))
+        cursor.run(f"DELETE FROM {JOB} WHERE {_by_address(select)}")
+    else:
+        cursor.delete(JOB, "seq", seqs)
+
+
+def delete_by_id(dialect: Dialect, queue: str, ids: Sequence[str]) -> tuple[str, list[Any]]:
+    """Return a DELETE and its parameters. It may miss a job that is being updated."""
+    if dialect.order_selects_index:
+        select, params = Lookup(JOB, "id", "ctid").statement(dialect, queue, ids)
+        return f"DELETE FROM {JOB} WHERE {_by_address(select)}", params
+    table = JOB + dialect.using("vtrr_job_id")
+    return f"DELETE FROM {table} WHERE queue = %s AND id IN {placeholders(ids)}", [queue, *ids]
+
+
+def _by_address(select: str) -> str:
+    """Return a PostgreSQL condition for the rows that an ordered query finds.
+
+    UPDATE and DELETE have no ORDER BY, so they could use any index that contains one of their
+    columns. A row that another transaction updates meanwhile gets a new address, and is skipped.
+    """
+    return f"ctid = ANY(ARRAY({select}))"

@@ -1,0 +1,52 @@
+"""Make PostgreSQL use a statement's intended index, whatever its statistics say.
+
+A queue's tables can grow from empty to millions of rows between two runs of ``ANALYZE``. The
+planner then expects one row from every index, and may read a whole backlog to find one job.
+PostgreSQL has no index hints. Instead, a statement is ordered by its index, and runs with sorting
+and sequential scans disabled. The settings end with the transaction, so they work behind PgBouncer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+HINT = " /* index "
+"""Marks a statement that needs the settings. See ``Dialect.using``."""
+
+# Outdated statistics can also inflate a plan's cost, and compiling it takes longer than running it.
+_SETTINGS = ("enable_seqscan", "enable_sort", "jit")
+_OFF = ["off"] * len(_SETTINGS)
+
+_DISABLE = "".join(f"SET LOCAL {name} TO off; " for name in _SETTINGS)
+_SWAP = "SELECT " + ", ".join(
+    f"current_setting('{name}'), set_config('{name}', %s, true)" for name in _SETTINGS
+)
+
+
+def execute_with_settings(connection: Any, cursor: Any, sql: str, params: Sequence[Any]) -> None:
+    """Send the settings and a statement in one round trip.
+
+    In autocommit mode, PostgreSQL runs them in one transaction.
+    """
+    driver = connection.connection
+    if hasattr(cursor, "mogrify"):
+        cursor.execute(_DISABLE + sql, params)
+    else:
+        # With server-side binding, several statements can't have parameters or be prepared.
+        threshold, driver.prepare_threshold = driver.prepare_threshold, None
+        try:
+            cursor.execute(_DISABLE + connection.ops.compose_sql(sql, params))
+        finally:
+            driver.prepare_threshold = threshold
+    if hasattr(driver, "pgconn"):  # psycopg2 already points at the last result.
+        for _ in _SETTINGS:
+            cursor.nextset()
+
+
+def swap_settings(connection: Any, values: Sequence[str] = _OFF) -> Sequence[str]:
+    """Change the settings in an open transaction, and return their previous values."""
+    # The driver's cursor keeps this out of assertNumQueries().
+    with connection.wrap_database_errors, connection.connection.cursor() as cursor:
+        cursor.execute(_SWAP, values)
+        return list(cursor.fetchone()[::2])
