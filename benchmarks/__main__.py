@@ -6,6 +6,9 @@ These run real workers beside those of Huey, Procrastinate, django-ox and Celery
   pickup          how soon an idle worker starts a job, and its CPU use
   waits           a small tenant's wait behind 1,000, 10,000 and 100,000 jobs
 
+"neighbors" measures a small tenant's wait alone, and beside tenants that flood the queue in
+different ways.
+
 --database selects where jobs are stored. "redis" starts a temporary Redis server, keeps the
 history in SQLite, and has its own benchmarks:
 
@@ -45,6 +48,7 @@ from benchmarks import (
     databases,
     enqueue,
     lease,
+    neighbors,
     pages,
     peers,
     redis_engine,
@@ -60,6 +64,7 @@ MEASUREMENTS: dict[str, Measurement] = {
     "throughput": comparison.measure_throughput,
     "pickup": comparison.measure_pickup,
     "waits": comparison.measure_waits,
+    "neighbors": neighbors.measure,
     "processes": comparison.measure_processes,
     "memory": comparison.measure_memory,
     "enqueue": enqueue.measure,
@@ -149,7 +154,7 @@ def _bench(
             peer=peer,
             redis=url,
             scale=options.scale,
-            page=options.page,
+            only=options.only,
         )
 
 
@@ -177,7 +182,9 @@ def _parse() -> argparse.Namespace:
         type=float,
         help="fraction of the data for the pages benchmark (default: 1, or 0.01 with --quick)",
     )
-    parser.add_argument("--page", default="", help="open only pages with this in their names")
+    parser.add_argument(
+        "--only", "--page", default="", help="use only pages or neighbors with this in their names"
+    )
     parser.add_argument("--chart", type=Path, help="write the waits benchmark to this SVG file")
     options = parser.parse_args()
     if options.scale is None:

@@ -62,7 +62,7 @@ def _compare(
     )
 
 
-def _per_second(times: list[float], jobs_per_report: int = 1) -> float:
+def per_second(times: list[float], jobs_per_report: int = 1) -> float:
     """Return the rate between the first and the last report, which excludes the worker's start."""
     return (len(times) - 1) * jobs_per_report / (max(times) - min(times))
 
@@ -87,7 +87,7 @@ def measure_throughput(bench: Bench) -> Iterator[Result]:
             times = deployment.all_reports(jobs // REPORT_EVERY)
             return {
                 "enqueue one job": jobs / seconds,
-                "run no-op jobs": _per_second(times, REPORT_EVERY),
+                "run no-op jobs": per_second(times, REPORT_EVERY),
                 "worker memory": worker.megabytes(),
             }
 
@@ -110,9 +110,9 @@ def measure_pickup(bench: Bench) -> Iterator[Result]:
     def run(deployment: Deployment) -> dict[str, float]:
         with deployment.worker() as worker:
             deployment.producer.call("trickle", n=3, pause=0.3, seconds=0)  # Warm up.
-            deployment.all_reports(3)
+            deployment.all_reports(3, name="waits")
             deployment.producer.call("trickle", n=jobs, pause=0.3, seconds=0)
-            waits = deployment.all_reports(3 + jobs)[3:]
+            waits = deployment.all_reports(3 + jobs, name="waits")[3:]
             before = worker.cpu_seconds()
             time.sleep(idle_seconds)
             used = worker.cpu_seconds() - before
@@ -159,9 +159,9 @@ def _wait(deployment: Deployment, backlog: int, cap: float) -> tuple[float, bool
     producer.call("trickle", n=1, pause=0, seconds=0)  # This job shows that the worker has started.
     producer.call("flood", n=backlog, seconds=JOB_SECONDS)
     with deployment.worker():
-        deployment.all_reports(1)
+        deployment.all_reports(1, name="waits")
         producer.call("trickle", n=SMALL_JOBS, pause=0.01, seconds=JOB_SECONDS)
-        waits = deployment.reports(1 + SMALL_JOBS, cap)[1:]
+        waits = deployment.reports(1 + SMALL_JOBS, cap, "waits")[1:]
     if len(waits) < SMALL_JOBS:
         return cap, True
     return quantiles(waits, n=100, method="inclusive")[98], False
@@ -177,7 +177,7 @@ def measure_processes(bench: Bench) -> Iterator[Result]:
             for processes in (2, 1) if number % 2 else (1, 2):
                 deployment.producer.call("send_computations", n=jobs, steps=600_000)
                 with deployment.worker(processes=processes):
-                    rates[processes].append(_per_second(deployment.all_reports(jobs)))
+                    rates[processes].append(per_second(deployment.all_reports(jobs)))
     yield Result(
         database=bench.kind,
         what="CPU-bound jobs with --processes 2",

@@ -31,6 +31,9 @@ PROCRASTINATE = Library("Procrastinate", "procrastinate")
 OX = Library("django-ox", "ox")
 CELERY = Library("Celery", "celery")
 
+_INSTALLED = ("vtrr", "neighbors", "celery")
+"""The modules that don't need the peers' environment."""
+
 
 def peers_of(bench: Bench) -> list[Library]:
     """Return the installed libraries that use the benchmark's store."""
@@ -43,15 +46,16 @@ def peers_of(bench: Bench) -> list[Library]:
 class Deployment:
     """One library on its own database. ``number`` selects its Redis database."""
 
-    def __init__(self, bench: Bench, library: Library, number: int, log: Path) -> None:
-        self._log = log
+    def __init__(self, bench: Bench, library: Library, number: int, logs: Path) -> None:
+        self._logs = logs
+        logs.mkdir()
         self._databases = {"default": bench.databases.new(bench.kind)}
         url = bench.redis and f"{bench.redis.rpartition('/')[0]}/{number}"
         store = {"ENGINE": "redis", "URL": url} if url else {}
         self._options: dict[str, Any] = {
-            "interpreter": None if library.module in ("vtrr", "celery") else bench.peer,
+            "interpreter": None if library.module in _INSTALLED else bench.peer,
             "vtrr": {"QUEUES": {"default": store | library.queue}},
-            "more": {"library": library.module, "log": str(log), "redis": url},
+            "more": {"library": library.module, "logs": str(logs), "redis": url},
         }
         self.producer = self._process()
 
@@ -61,23 +65,25 @@ class Deployment:
     @contextlib.contextmanager
     def worker(self, **options: Any) -> Iterator[Agent]:
         """Run a new worker process. Delete all jobs after it has stopped."""
-        self._log.write_text("")
+        for log in self._logs.iterdir():
+            log.unlink()
         with self._process() as worker:
             worker.call("gather_statistics")
             worker.start("work", **options)
             yield worker
         self.producer.call("clear")
 
-    def reports(self, count: int, seconds: float) -> list[float]:
+    def reports(self, count: int, seconds: float, name: str = "times") -> list[float]:
         """Wait up to ``seconds`` for ``count`` reports from jobs. Return those that arrived."""
-        deadline = time.monotonic() + seconds
-        while len(lines := self._log.read_text().split()) < count and time.monotonic() < deadline:
+        deadline, log = time.monotonic() + seconds, self._logs / name
+        log.touch()
+        while len(lines := log.read_text().split()) < count and time.monotonic() < deadline:
             time.sleep(0.1)
         return [float(line) for line in lines]
 
-    def all_reports(self, count: int, seconds: float = 300) -> list[float]:
+    def all_reports(self, count: int, seconds: float = 300, name: str = "times") -> list[float]:
         """Like :meth:`reports`, but raise AgentFailed if any are missing."""
-        found = self.reports(count, seconds)
+        found = self.reports(count, seconds, name)
         if len(found) < count:
             raise AgentFailed(f"Jobs made {len(found)} of {count} reports in {seconds:.0f} s.")
         return found
@@ -90,7 +96,7 @@ def deployed(bench: Bench, libraries: list[Library]) -> Iterator[dict[Library, D
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="vtrr-bench-")))
         deployments = {}
         for number, library in enumerate(libraries):
-            deployment = Deployment(bench, library, number, folder / f"{number}.log")
+            deployment = Deployment(bench, library, number, folder / str(number))
             stack.enter_context(deployment.producer).call("prepare")
             deployments[library] = deployment
         yield deployments

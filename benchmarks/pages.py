@@ -29,7 +29,7 @@ def measure(bench: Bench) -> Iterator[Result]:
     with Agent("pages", {"default": bench.databases.new(bench.kind)}, vtrr=vtrr) as agent:
         agent.call("prepare")
         agent.call("fill", scale=bench.scale)
-        rows = agent.call("walk", scale=bench.scale, rounds=rounds, only=bench.page)
+        rows = agent.call("walk", scale=bench.scale, rounds=rounds, only=bench.only)
         print(_table(rows), flush=True)
         scraped = {tenants: agent.call("scrape", tenants=tenants) for tenants in (0, 100)}
         run = agent.call("requeue_all")

@@ -82,7 +82,7 @@ class Bench:
         peer: The Python interpreter that has the peer installed, if any.
         redis: The Redis URL, if ``kind`` is ``redis``.
         scale: The fraction of the full data set for the admin pages.
-        page: Only pages with this text in their names are measured.
+        only: Only pages or neighbors with this text in their names are measured.
         points: Collects the measurements for the chart.
     """
 
@@ -92,7 +92,7 @@ class Bench:
     peer: Path | None
     redis: str | None = None
     scale: float = 1.0
-    page: str = ""
+    only: str = ""
     points: list[Point] = field(default_factory=list)
 
     def vtrr(self) -> Agent:

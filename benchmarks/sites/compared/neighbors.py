@@ -1,0 +1,100 @@
+"""vtrr-django with tenants that misbehave. See ``benchmarks.neighbors``."""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import Any
+
+from django.db import connection, transaction
+
+from benchmarks.sites.compared import jobs, vtrr
+from benchmarks.sites.compared.vtrr import clear, no_op, queue, send_timed
+from vtrr_django.models import Job, Partition
+
+__all__ = ["clear", "send_timed"]
+
+
+@queue.task(autoretry_for=[ValueError], default_retry_delay=0.1, max_retries=None)
+def broken(self: Any) -> None:
+    raise ValueError("This job always fails.")
+
+
+@queue.task
+def upload(self: Any, content: str) -> None:
+    """Receive a large argument."""
+
+
+@queue.task
+def punctual(self: Any, due_at: float) -> None:
+    jobs.report(time.time() - due_at, "delays")
+
+
+def work() -> None:
+    # Format the warnings about retries, but don't print them.
+    logger = logging.getLogger("vtrr_django")
+    logger.propagate = False
+    logger.addHandler(logging.FileHandler("/dev/null"))
+    vtrr.work()
+
+
+def analyze() -> None:
+    """Update the statistics, and keep PostgreSQL from doing so again during a measurement."""
+    tables = [model._meta.db_table for model in (Job, Partition)]
+    with connection.cursor() as cursor:
+        if connection.vendor == "mysql":
+            cursor.execute(f"ANALYZE TABLE {', '.join(tables)}")
+            cursor.fetchall()
+        elif connection.vendor == "sqlite":
+            cursor.execute("ANALYZE")
+        else:
+            for table in tables:
+                cursor.execute(f"ALTER TABLE {table} SET (autovacuum_enabled = false)")
+            cursor.execute("VACUUM ANALYZE")
+
+
+def pause() -> None:
+    queue.pause()
+
+
+def resume() -> None:
+    queue.resume()
+
+
+def flood(n: int, tenants: int) -> None:
+    for tenant in range(tenants):
+        no_op.queue(f"tenant {tenant}", [{}] * (n // tenants))
+
+
+def flood_one_by_one(n: int, tenants: int) -> None:
+    with transaction.atomic():
+        for number in range(n):
+            no_op.enqueue(partition_key=f"tenant {number % tenants}")
+
+
+def flood_due(n: int, due_at: float) -> None:
+    """Schedule ``n`` jobs for one time, and another tenant's job for 10 ms later."""
+    no_op.queue("large", [{"scheduled_at": due_at}] * n)
+    punctual.enqueue(due_at + 0.01, partition_key="punctual", scheduled_at=due_at + 0.01)
+
+
+def flood_broken(n: int) -> None:
+    broken.queue("large", [{}] * n)
+
+
+def flood_uploads(n: int) -> None:
+    for _ in range(n):
+        upload.enqueue("x" * 1_000_000, partition_key="large")
+
+
+def failed_jobs() -> int:
+    return len(queue.engine.failed_job_ids("small"))
+
+
+def longest_redis_command() -> float:
+    """Return the milliseconds of the longest command since the last call, but at least 1."""
+    client: Any = queue.engine.commands.client  # type: ignore[attr-defined]
+    client.config_set("slowlog-log-slower-than", 1000, "slowlog-max-len", 100_000)
+    entries = client.slowlog_get(100_000)
+    client.slowlog_reset()
+    return float(max((entry["duration"] / 1000 for entry in entries), default=1))
