@@ -10,6 +10,7 @@ from pathlib import Path
 from django.db.models import F
 from django.test import override_settings
 
+from tests.oversized import cycle
 from vtrr_django import Discard, Snooze, current_tenant
 from vtrr_django.backend.compat import _base
 from vtrr_django.models import QueueTotals
@@ -65,6 +66,8 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
                 raise Discard("not wanted")
             case "snooze":
                 raise Snooze(60)
+            case "cycle":
+                return cycle()
             case "loop":
                 while True:
                     time.sleep(0.001)

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from tests.errors import invalid
 from vtrr_django.domain import payload
-from vtrr_django.domain.payload import dump_payload, load_payload
+from vtrr_django.domain.payload import dump_payload, dump_result, load_payload
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ValidationError
 
@@ -383,6 +383,13 @@ def test_exactly_what_the_rule_says_is_accepted(args, kwargs):
     else:
         path, _ = refusal(args, kwargs)
         assert path.startswith(("args", "kwargs"))
+
+
+@given(values | st.lists(st.integers(0, 9) | st.sampled_from([Count(16), Rows([1])])))
+def test_a_result_of_exactly_the_limit_is_accepted(value):
+    # Unlike a payload, a result has no envelope that would hide an overestimate.
+    text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+    assert dump_result(value, max_bytes=len(text.encode())) == text
 
 
 # -- reading ---------------------------------------------------------------------------

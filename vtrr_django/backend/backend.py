@@ -20,16 +20,15 @@ from vtrr_django.backend.compat import (
     BaseTaskBackend,
     InvalidTask,
     TaskResultDoesNotExist,
-    normalize_json,
     signals,
 )
 from vtrr_django.backend.lookup import find_job, new_result_id
-from vtrr_django.backend.results import new_result, stored_result
+from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
 from vtrr_django.backend.task import FairTask, dump_metadata, import_task, load_task, with_options
 from vtrr_django.conf.task_backends import declared_queues
 from vtrr_django.domain.current_tenant import current_tenant
 from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.domain.payload import add_metadata
+from vtrr_django.domain.payload import add_metadata, check_arguments
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
 from vtrr_django.queues.atomic import require_database
 from vtrr_django.queues.enqueue import store
@@ -80,22 +79,24 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
         if getattr(task, "atomic", False):
             require_database(queue)
         key = (current_tenant() if key is None else key) or ""
+        fresh_id, max_bytes = new_result_id(queue.name), queue.config.max_payload_bytes
+        check_arguments(args, kwargs, normalized_contents, max_bytes=max_bytes)
+        now = timezone.now()
+        task = with_options(task, backend=self.alias, partition_key=key or None)
+        result = new_result(task, fresh_id, args, kwargs, now)
         item = {
-            "args": normalize_json(args),
-            "kwargs": normalize_json(kwargs),
+            "args": result.args,
+            "kwargs": result.kwargs,
             "priority": int(task.priority),
             "scheduled_at": task.run_after,
             "weight": getattr(task, "weight", 1),
             "msg_id": getattr(task, "msg_id", None),
         }
-        fresh_id, max_bytes = new_result_id(queue.name), queue.config.max_payload_bytes
         job = new_job(task.module_path, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
-        now = timezone.now()
         payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
         [job_id] = store(queue, [job._replace(payload=payload)], None)
-        task = with_options(task, backend=self.alias, partition_key=key or None)
-        result = new_result(task, job_id, item["args"], item["kwargs"], now)
         if job_id != fresh_id:
+            update(result, id=job_id)
             first = queue.find(job_id)  # It may be waiting for a commit, or have expired.
             if first and (first.task_name, first.partition_key) != (job.task_name, key):
                 raise DuplicateJobError(

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
+from itertools import chain
 from typing import Any, Final
 
 from django.conf import settings
@@ -22,8 +23,15 @@ _STATUSES: Final = {
 }
 
 
+def normalized_contents(value: object) -> int | Iterable[Any] | None:
+    """Return the parts of a value that Django's ``normalize_json()`` would copy."""
+    if isinstance(value, Mapping):
+        return chain.from_iterable(value.items())
+    return value if isinstance(value, (int, Sequence)) else None
+
+
 def new_result(
-    task: Any, job_id: str, args: Sequence[Any], kwargs: dict[str, Any], enqueued_at: datetime
+    task: Any, job_id: str, args: Sequence[Any], kwargs: Mapping[str, Any], enqueued_at: datetime
 ) -> Any:
     """Return the result of a task that has not run yet. This normalizes the arguments."""
     return TaskResult(

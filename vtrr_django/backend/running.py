@@ -19,6 +19,7 @@ from vtrr_django.backend.compat import (
 )
 from vtrr_django.backend.task import load_task
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.payload import check_result
 from vtrr_django.execution import context as execution
 from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.options import TaskOptions
@@ -67,7 +68,12 @@ class TaskRun(Runnable):
             context.given_up = error
             raise
         try:
-            self._value = normalize_json(reject_awaitable(value, self.name))
+            value, max_bytes = (
+                reject_awaitable(value, self.name),
+                self.owner.config.max_result_bytes,
+            )
+            check_result(value, results.normalized_contents, max_bytes=max_bytes)
+            self._value = normalize_json(value)
         except (TypeError, ValueError, RecursionError) as error:
             context.given_up = error  # A retry would repeat the task's side effects in vain.
             raise

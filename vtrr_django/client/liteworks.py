@@ -100,7 +100,8 @@ class Liteworks:
 
         This is atomic for a local queue. Otherwise, see :meth:`RemoteQueue.publish_many`.
         """
-        return self.queue.put_all(message_items(messages, options), path="messages")
+        items = message_items(messages, options, self.queue.config.max_payload_bytes)
+        return self.queue.put_all(items, path="messages")
 
     def stats(self) -> dict[str, Any]:
         """Return the queue's counts and recent jobs. See :meth:`Queue.stats`."""

@@ -15,16 +15,18 @@ from vtrr_django.exceptions import ValidationError
 OPTIONS = ("partition_key", *JOB_OPTIONS)
 
 
-def message_item(message: object, options: Mapping[str, Any]) -> dict[str, Any]:
+def message_item(message: object, options: Mapping[str, Any], max_bytes: int) -> dict[str, Any]:
     """Convert the arguments of ``publish()``."""
     for name in options:
         if name not in OPTIONS:
             raise TypeError(f"publish() got an unexpected keyword argument {name!r}")
-    item = {"task": message_name(type(message)), "kwargs": encode(message, None), **options}
-    return _with_tenant(item)
+    item = {"task": message_name(type(message)), "kwargs": encode(message, max_bytes=max_bytes)}
+    return _with_tenant({**item, **options})
 
 
-def message_items(messages: Iterable[object], options: Mapping[str, Any]) -> list[dict[str, Any]]:
+def message_items(
+    messages: Iterable[object], options: Mapping[str, Any], max_bytes: int
+) -> list[dict[str, Any]]:
     """Convert the arguments of ``publish_many()``."""
     _check_option_names(options, "")
     items = []
@@ -41,7 +43,8 @@ def message_items(messages: Iterable[object], options: Mapping[str, Any]) -> lis
             raise ValidationError(
                 path, f"A message must be a dataclass instance, not {describe(message)}."
             )
-        item = {"task": message_name(type(message)), "kwargs": encode(message, path)}
+        kwargs = encode(message, path, max_bytes=max_bytes)
+        item = {"task": message_name(type(message)), "kwargs": kwargs}
         items.append(_with_tenant({**item, **options, **own}))
     return items
 

@@ -137,11 +137,13 @@ class RemoteQueue(RemoteLeases):
         See :meth:`Queue.publish` for the options and exceptions. This also raises
         ``ConfigurationError`` if the server rejects the secret.
         """
-        return self.put_all([message_item(message, {"partition_key": partition_key, **options})])[0]
+        item = message_item(message, {"partition_key": partition_key, **options}, MAX_PAYLOAD_BYTES)
+        return self.put_all([item])[0]
 
     async def apublish(self, message: object, **options: Any) -> str:
         """Asynchronous version of :meth:`publish`."""
-        return (await self._transport.arun(self._enqueue([message_item(message, options)], "")))[0]
+        item = message_item(message, options, MAX_PAYLOAD_BYTES)
+        return (await self._transport.arun(self._enqueue([item], "")))[0]
 
     def publish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
         """Enqueue messages and return their ids in order.
@@ -153,11 +155,11 @@ class RemoteQueue(RemoteLeases):
             messages: Messages, or pairs such as ``(message, {"msg_id": "welcome-17"})``.
             options: The options for all messages, as for :meth:`publish`.
         """
-        return self.put_all(message_items(messages, options), path="messages")
+        return self.put_all(message_items(messages, options, MAX_PAYLOAD_BYTES), path="messages")
 
     async def apublish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
         """Asynchronous version of :meth:`publish_many`."""
-        items = message_items(messages, options)
+        items = message_items(messages, options, MAX_PAYLOAD_BYTES)
         return await self._transport.arun(self._enqueue(items, "messages"))
 
     def put(

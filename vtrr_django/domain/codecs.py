@@ -161,8 +161,12 @@ def array_of(cls: Any, item: Codec) -> Codec:
 
     def encode(values: Iterable[Any], path: Path) -> list[Any]:
         encoded = [encode_value(item, value, (path, i)) for i, value in enumerate(values)]
-        # The order of a set differs from process to process; the text should not.
-        return encoded if issubclass(cls, (list, tuple)) else sorted(encoded, key=repr)
+        if issubclass(cls, (list, tuple)):
+            return encoded
+        try:  # The order of a set differs from process to process; the text should not.
+            return sorted(encoded, key=repr)
+        except ValueError as error:  # An integer has too many digits.
+            raise ValidationError(path_text(path), f"Cannot store this set. {error}.") from error
 
     return Codec(
         with_article(cls.__name__),

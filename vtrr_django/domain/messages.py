@@ -36,8 +36,9 @@ import enum
 import inspect
 import types
 import typing
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, fields
+from decimal import Decimal
 from typing import Any, Final, Literal, NoReturn, TypeVar, Union
 
 from vtrr_django.domain.codecs import (
@@ -55,6 +56,9 @@ from vtrr_django.domain.codecs import (
     plain,
     tuple_of,
 )
+from vtrr_django.domain.config import DEFAULT_MAX_PAYLOAD_BYTES
+from vtrr_django.domain.payload import check_arguments
+from vtrr_django.domain.sizes import json_contents
 from vtrr_django.domain.values import check_task_name, child_path, with_article
 from vtrr_django.exceptions import ValidationError
 
@@ -76,6 +80,7 @@ class _Schema:
     name: str
     fields: list[tuple[dataclasses.Field[Any], Codec]]
     nested: list[type]
+    has_containers: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,19 +117,35 @@ def check_message(cls: type) -> str:
     return message_name(cls)
 
 
-def encode(message: object, path: str | None = None) -> dict[str, Any]:
+def encode(
+    message: object, path: str | None = None, *, max_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
+) -> dict[str, Any]:
     """Convert a message to JSON types, or raise ValidationError.
 
     ``path`` names the message in errors, such as ``messages[3]``. It defaults to the class's name.
+    ``max_bytes`` stops the conversion of a huge message. ``dump_payload()`` checks the exact size.
     """
     schema = _schema(type(message))
-    path = schema.name if path is None else path
-    try:
-        return _encode_fields(schema, message, path)
-    except RecursionError:
-        raise ValidationError(
-            path, "The message contains itself or is nested too deeply."
-        ) from None
+    name = schema.name if path is None else path
+    if schema.has_containers:
+        values = _stored_values(schema, message)
+        check_arguments(values, None, _contents, max_bytes=max_bytes, path=path or "", name=name)
+    return _encode_fields(schema, message, name)
+
+
+def _contents(value: object) -> str | int | Iterable[Any] | None:
+    if isinstance(value, Decimal):
+        return str(value)
+    if isinstance(value, (set, frozenset)):
+        return value
+    contents = json_contents(value)
+    if contents is None and dataclasses.is_dataclass(type(value)):
+        return _stored_values(_schema(type(value)), value)
+    return contents
+
+
+def _stored_values(schema: _Schema, message: object) -> list[Any]:
+    return [getattr(message, f.name) for f, _ in schema.fields if hasattr(message, f.name)]
 
 
 def refuse_unknown(path: str) -> NoReturn:
@@ -146,12 +167,12 @@ def decode(cls: type[T], data: Any, *, on_unknown: OnUnknown = lambda path: None
 
 
 def _encode_fields(schema: _Schema, message: object, path: Path) -> dict[str, Any]:
-    # A field with init=False need not have been set at all.
-    present = (pair for pair in schema.fields if pair[0].init or hasattr(message, pair[0].name))
-    return {
-        field.name: encode_value(codec, getattr(message, field.name), (path, field.name))
-        for field, codec in present
-    }
+    encoded = {}
+    for field, codec in schema.fields:
+        name = field.name
+        if field.init or hasattr(message, name):  # A field with init=False may never have been set.
+            encoded[name] = encode_value(codec, getattr(message, name), (path, name))
+    return encoded
 
 
 def _decode_fields(cls: type, data: dict[str, Any], path: Path, unknown: OnUnknown) -> Any:
@@ -205,7 +226,8 @@ def _read_schema(cls: type) -> _Schema:
     except RecursionError:
         problem = "Recursive type aliases are not supported. Use Any instead."
         raise ValidationError(cls.__name__, problem) from None
-    return _Schema(message_name(cls), codecs, nested)
+    has_containers = any(codec.kinds & {"array", "object"} for _, codec in codecs)
+    return _Schema(message_name(cls), codecs, nested, has_containers)
 
 
 def _check_signature(cls: Any) -> None:

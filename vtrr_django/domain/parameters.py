@@ -12,6 +12,7 @@ from vtrr_django.domain.values import simplify
 from vtrr_django.exceptions import ValidationError
 
 _MAX_CACHED_SHAPES = 100
+_MAX_PROBLEM = 300
 _CELERY_OPTIONS = {"countdown": "delay", "eta": "scheduled_at"}
 
 
@@ -59,9 +60,10 @@ class Parameters:
                 if param.default is param.empty
             )
             hint = hint or " The function's first parameter is self, which is passed automatically."
+            problem = str(error)[:_MAX_PROBLEM]  # It can quote the name of an argument.
             raise ValidationError(
                 path or "args",
-                f"The arguments do not match {self._name}{self._signature}: {error}.{hint}",
+                f"The arguments do not match {self._name}{self._signature}: {problem}.{hint}",
             ) from None
         if len(self._valid_shapes) < _MAX_CACHED_SHAPES:
             self._valid_shapes.add(shape)

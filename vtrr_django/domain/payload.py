@@ -14,20 +14,15 @@ from collections.abc import Callable
 from datetime import date, time, timedelta
 from typing import Any, NoReturn
 
+from vtrr_django.domain.sizes import MAX_DEPTH, SAFE_INT_BITS, Contents, Meter
 from vtrr_django.domain.values import child_path, describe, simplify
 from vtrr_django.exceptions import ValidationError
-
-MAX_DEPTH = 30
-"""The maximum nesting of lists and dicts. ``args`` and ``kwargs`` are at depth 0."""
 
 MAX_INT_DIGITS = 4300
 """Python's default limit for reading a number back from text (sys.set_int_max_str_digits)."""
 
 _RESULT = "result"
-_SCALARS = frozenset({str, int, float, bool, type(None)})
-_STR_ONLY = frozenset({str})
-_MIN_ITEM_BYTES = 2  # A digit and a comma or bracket.
-_SAFE_INT_BITS = 2_100  # Under 640 digits, the lowest value that Python's limit can have.
+_TOO_DEEP = f"Must not contain itself or be nested more than {MAX_DEPTH} levels deep."
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
@@ -78,10 +73,11 @@ def dump_payload(
             with ``path``, such as ``tasks[3]``.
     """
     text = None
-    if (type(args) is list or type(args) is tuple) and type(kwargs) is dict:
-        text = _encode_plain(args, kwargs, max_bytes, path)
+    is_plain = _measure(args, kwargs, max_bytes, path)[1]
+    if is_plain and (type(args) is list or type(args) is tuple) and type(kwargs) is dict:
+        text = _encode_plain({"args": args, "kwargs": kwargs})
     if text is None:
-        text = _encode(_inspect(args, kwargs, max_bytes, path))
+        text = _encode(_inspect(args, kwargs, path))
     size = len(text) if text.isascii() else len(text.encode())
     if size > max_bytes:
         _raise_too_large(path, max_bytes, size)
@@ -97,10 +93,49 @@ def dump_result(value: object, *, max_bytes: int) -> str:
     """Return a task's return value as JSON text, by the rules of :func:`dump_payload`."""
     if value is None:
         return "null"
-    text = _encode(_Inspector(max_bytes, _RESULT).visit(value, _RESULT, 1))
+    meter = Meter()
+    if _subtract_result(meter, value, max_bytes) < 0 and not meter.too_deep:
+        _raise_too_large(_RESULT, max_bytes)
+    text = _encode_plain(value) if meter.plain and not meter.too_deep else None
+    if text is None:
+        text = _encode(_visit(value, _RESULT, 1))
     if (size := len(text.encode())) > max_bytes:
         _raise_too_large(_RESULT, max_bytes, size)
     return text
+
+
+def payload_size(args: object, kwargs: object, *, max_bytes: int, path: str) -> int:
+    """Return a lower bound for a payload's size. Raise ValidationError if it exceeds a limit."""
+    return _measure(args, kwargs, max_bytes, path)[0]
+
+
+def check_arguments(
+    args: object,
+    kwargs: object,
+    contents: Contents,
+    *,
+    max_bytes: int,
+    path: str = "",
+    name: str = "payload",
+) -> None:
+    """Reject arguments that are too large or too deep, before they are converted to JSON types.
+
+    ``name`` is the path of an error about the depth.
+    """
+    meter = Meter(contents)
+    if meter.subtract((args, kwargs), max_bytes, -1) < 0:
+        if meter.too_deep:
+            raise ValidationError(name, _TOO_DEEP)
+        _raise_too_large(path, max_bytes)
+
+
+def check_result(value: object, contents: Contents, *, max_bytes: int) -> None:
+    """Like :func:`check_arguments`, for a return value."""
+    meter = Meter(contents)
+    if _subtract_result(meter, value, max_bytes) < 0:
+        if meter.too_deep:
+            raise ValidationError(_RESULT, _TOO_DEEP)
+        _raise_too_large(_RESULT, max_bytes)
 
 
 def load_payload(text: str | bytes) -> tuple[list[Any], dict[str, Any]]:
@@ -117,111 +152,81 @@ def load_payload(text: str | bytes) -> tuple[list[Any], dict[str, Any]]:
     return args, kwargs
 
 
-def _encode_plain(args: Any, kwargs: dict[str, Any], max_bytes: int, path: str) -> str | None:
-    """Encode a payload of plain types quickly, or return None if it needs the slow path.
-
-    The size budget stops early on huge structures, including those that repeat a shared object.
-    """
-    budget = max_bytes
-    level: list[Any] = [args, kwargs]
-    for _ in range(MAX_DEPTH + 1):
-        below: list[Any] = []
-        budget -= _MIN_ITEM_BYTES * sum(map(len, level))
-        if budget < 0:
-            _raise_too_large(path, max_bytes)
-        for container in level:
-            values = container
-            if type(container) is dict:
-                if not _STR_ONLY.issuperset(map(type, container)):
-                    return None
-                values = container.values()
-            for value in values:
-                kind = type(value)
-                if kind in _SCALARS:
-                    continue
-                if kind is not list and kind is not dict and kind is not tuple:
-                    return None
-                below.append(value)
-        if not below:
-            return _encode_checked({"args": args, "kwargs": kwargs})
-        level = below
-    return None
+def _measure(args: object, kwargs: object, max_bytes: int, path: str) -> tuple[int, bool]:
+    """Return the :func:`payload_size`, and whether the payload has only plain types."""
+    meter = Meter()
+    left = meter.subtract((args, kwargs), max_bytes, -1)
+    if left < 0:
+        if meter.too_deep:
+            _inspect(args, kwargs, path)  # This raises an error with the exact location.
+        _raise_too_large(path, max_bytes)
+    return max_bytes - left, meter.plain
 
 
-def _encode_checked(body: dict[str, Any]) -> str | None:
+def _subtract_result(meter: Meter, value: object, max_bytes: int) -> int:
+    return meter.subtract((value,), max_bytes + 1, 0)  # The meter counts a comma after the value.
+
+
+def _encode_plain(body: object) -> str | None:
     """Encode plain types, or return None if a number or string may be invalid."""
     try:
-        text = _encode(body)  # ValueError: not finite, or too many digits
+        text = _encode(body)  # ValueError: not finite
         if not text.isascii():
             text.encode()  # UnicodeEncodeError, a ValueError: lone surrogates
     except ValueError:
         return None
     if "\\u0000" in text:  # NUL, or a literal backslash followed by u0000.
         return None
-    if len(text) > MAX_INT_DIGITS and sys.get_int_max_str_digits() != MAX_INT_DIGITS:
-        return None  # Other processes may have a lower limit on digits.
     return text
 
 
-def _inspect(args: object, kwargs: object, max_bytes: int, path: str) -> dict[str, Any]:
+def _inspect(args: object, kwargs: object, path: str) -> dict[str, Any]:
     """Return the payload as JSON types, or raise ValidationError for its first invalid value."""
     args_path, kwargs_path = child_path(path, "args"), child_path(path, "kwargs")
     if not isinstance(args, (list, tuple)):
         raise ValidationError(args_path, f"Must be a list or a tuple, not {describe(args)}.")
     if not isinstance(kwargs, dict):
         raise ValidationError(kwargs_path, f"Must be a dict, not {describe(kwargs)}.")
-    inspector = _Inspector(max_bytes, path)
-    return {
-        "args": inspector.visit(list(args), args_path, 0),
-        "kwargs": inspector.visit(kwargs, kwargs_path, 0),
-    }
+    return {"args": _visit(list(args), args_path, 0), "kwargs": _visit(kwargs, kwargs_path, 0)}
 
 
-class _Inspector:
+def _visit(value: Any, path: str, depth: int) -> Any:
     """The slow path, which converts unusual values and reports the location of invalid ones."""
+    value = simplify(value)
+    if not isinstance(value, (list, dict)):
+        _check_scalar(value, path)
+        return value
+    if depth > MAX_DEPTH:
+        raise ValidationError(path, _TOO_DEEP)
+    if isinstance(value, dict):
+        return _visit_dict(value, path, depth)
+    items = list.copy(value)
+    _check_equal(value, items, path)
+    return [
+        item if _is_valid_scalar(item) else _visit(item, f"{path}[{index}]", depth + 1)
+        for index, item in enumerate(items)
+    ]
 
-    def __init__(self, max_bytes: int, path: str) -> None:
-        self.max_bytes = self.budget = max_bytes
-        self.path = path
 
-    def visit(self, value: Any, path: str, depth: int) -> Any:
-        value = simplify(value)
-        if not isinstance(value, (list, dict)):
-            _check_scalar(value, path)
-            return value
-        if depth > MAX_DEPTH:
-            raise ValidationError(path, f"Must not be nested more than {MAX_DEPTH} levels deep.")
-        self.budget -= _MIN_ITEM_BYTES * len(value)
-        if self.budget < 0:
-            _raise_too_large(self.path, self.max_bytes)
-        if isinstance(value, dict):
-            return self._visit_dict(value, path, depth)
-        items = list.copy(value)
-        _check_equal(value, items, path)
-        return [
-            item if _is_valid_scalar(item) else self.visit(item, f"{path}[{index}]", depth + 1)
-            for index, item in enumerate(items)
-        ]
-
-    def _visit_dict(self, value: dict[Any, Any], path: str, depth: int) -> dict[str, Any]:
-        if type(value) is not dict:
-            _check_equal(value, dict(value.items()), path)
-        result = {}
-        for given, item in value.items():
-            key = simplify(given)
-            if not isinstance(key, str):
-                raise ValidationError(path, f"Dict keys must be strings, not {describe(given)}.")
-            key_path = child_path(path, key)
-            _check_text(key, key_path)
-            if key in result:
-                raise ValidationError(key_path, "Two dict keys have this text.")
-            result[key] = self.visit(item, key_path, depth + 1)
-        return result
+def _visit_dict(value: dict[Any, Any], path: str, depth: int) -> dict[str, Any]:
+    if type(value) is not dict:
+        _check_equal(value, dict(value.items()), path)
+    result = {}
+    for given, item in value.items():
+        key = simplify(given)
+        if not isinstance(key, str):
+            raise ValidationError(path, f"Dict keys must be strings, not {describe(given)}.")
+        key_path = child_path(path, key)
+        _check_text(key, key_path)
+        if key in result:
+            raise ValidationError(key_path, "Two dict keys have this text.")
+        result[key] = item if _is_valid_scalar(item) else _visit(item, key_path, depth + 1)
+    return result
 
 
 def _is_valid_scalar(value: object) -> bool:
     if type(value) is int:
-        return value.bit_length() <= _SAFE_INT_BITS
+        return value.bit_length() <= SAFE_INT_BITS
     if type(value) is str:
         return value.isascii() and "\0" not in value
     if type(value) is float:
@@ -260,7 +265,7 @@ def _check_text(text: str, path: str) -> None:
 
 
 def _check_digits(value: int, path: str) -> None:
-    if value.bit_length() <= _SAFE_INT_BITS:
+    if value.bit_length() <= SAFE_INT_BITS:
         return
     digits = min(MAX_INT_DIGITS, sys.get_int_max_str_digits() or MAX_INT_DIGITS)
     if abs(value) >= 10**digits:

@@ -75,8 +75,9 @@ class Queue(InspectableQueue, FinishMixin):
         Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
         See :meth:`Task.enqueue` for the other arguments and the exceptions.
         """
+        max_bytes = self.config.max_payload_bytes
         item = {
-            "kwargs": encode(message),
+            "kwargs": encode(message, max_bytes=max_bytes),
             "weight": weight,
             "priority": priority,
             "delay": delay,
@@ -88,13 +89,7 @@ class Queue(InspectableQueue, FinishMixin):
         partition_key = message_tenant(partition_key)
         partition_key = checks.check_partition_key(partition_key, "partition_key", required=False)
         name = message_name(type(message))
-        job = new_job(
-            name,
-            item,
-            partition_key,
-            fresh_id=new_job_id(),
-            max_bytes=self.config.max_payload_bytes,
-        )
+        job = new_job(name, item, partition_key, fresh_id=new_job_id(), max_bytes=max_bytes)
         return store(self, [job], on_commit)[0]
 
     async def apublish(self, message: object, **options: Any) -> str:

@@ -11,7 +11,8 @@ from typing import Any
 from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.job_options import JOB_OPTIONS
 from vtrr_django.domain.messages import encode
-from vtrr_django.domain.payload import dump_payload, load_payload
+from vtrr_django.domain.payload import check_arguments, dump_payload, load_payload
+from vtrr_django.domain.sizes import json_contents
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.inspect import MAX_PER_PAGE
@@ -72,11 +73,13 @@ def assert_enqueued(
         key = check_partition_key(partition_key, "partition_key", required=False)
         options["partition_key"] = key
     kwargs = {**(kwargs or {}), **more}
+    max_bytes = queue.config.max_payload_bytes
     if isinstance(task, Handler) and (args or kwargs):
         if kwargs or len(args) > 1 or not isinstance(args[0], task.message_type):
             raise TypeError(f"The only argument must be a {task.message_type.__name__} message.")
-        kwargs = encode(args[0])
+        kwargs = encode(args[0], max_bytes=max_bytes)
         args = ()
+    check_arguments(args, kwargs, json_contents, max_bytes=max_bytes)
     arguments = _as_stored(_by_name(task, args, kwargs))
 
     warn_unless_isolated(queue)

@@ -36,7 +36,8 @@ def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
     for key in options:
         if key not in KEYS:
             raise ValidationError(
-                key, f"Unknown key. Valid keys are {', '.join(KEYS)}.{did_you_mean(key, KEYS)}"
+                key[:100],
+                f"Unknown key. Valid keys are {', '.join(KEYS)}.{did_you_mean(key[:100], KEYS)}",
             )
     name = _required_string(options, "queue")
     get_config(name)
@@ -86,7 +87,7 @@ def _checked_call(runnable: Runnable, args: Any, kwargs: Any) -> dict[str, Any]:
                 "args", "Must be empty for a handler. Put the message's fields in kwargs."
             )
         message: Any = decode(runnable.message_type, dict(kwargs), on_unknown=refuse_unknown)
-        return {"kwargs": encode(message)}
+        return {"kwargs": encode(message, max_bytes=runnable.owner.config.max_payload_bytes)}
     if isinstance(runnable, Task):
         runnable.check_call(args, kwargs, "")
     return {}

@@ -1,0 +1,40 @@
+"""The limits apply before Django normalizes arguments and return values."""
+
+from collections import deque
+from types import MappingProxyType
+
+import pytest
+
+from tests.backend import tasks
+from tests.backend.helpers import on, work
+from tests.errors import invalid
+from tests.oversized import LIMIT, LONG, cycle, doubled, little_memory, repeated
+from vtrr_django import ValidationError
+
+pytestmark = pytest.mark.stores("sqlite")
+
+
+@pytest.fixture
+def queue(make_queue):
+    return make_queue(MAX_PAYLOAD_BYTES=LIMIT, MAX_RESULT_BYTES=LIMIT)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        pytest.param(cycle(), id="cycle"),
+        pytest.param(doubled(15, lambda value: deque([value, value])), id="sequences"),
+        pytest.param(repeated(MappingProxyType({LONG.encode(): 1})), id="bytes"),
+        pytest.param(range(200_000), id="range"),
+    ],
+)
+def test_oversized_arguments(queue, value):
+    task = on(queue, tasks.echo)
+    with little_memory(), invalid("payload"):
+        task.enqueue(value=value)
+
+
+def test_a_return_value_that_contains_itself(queue):
+    result = on(queue, tasks.misbehave).enqueue("cycle")
+    work(queue, result)
+    assert [error.exception_class for error in result.errors] == [ValidationError]
