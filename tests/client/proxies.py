@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import ssl
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlsplit
 
 import httpx
 
@@ -26,7 +28,7 @@ def page(title: str) -> bytes:
 
 
 @contextmanager
-def proxy_before(api: FakeApi) -> Iterator[str]:
+def proxy_before(api: FakeApi, tls: ssl.SSLContext | None = None) -> Iterator[str]:
     """Yield the address of a proxy, on a socket of its own, that hands requests to ``api``."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -40,7 +42,7 @@ def proxy_before(api: FakeApi) -> Iterator[str]:
                 return
             asked = httpx.Request(
                 "POST",
-                f"http://jobs.test{self.path}",
+                f"http://jobs.test{urlsplit(self.path).path}",
                 headers=self.headers.items(),
                 content=self.rfile.read(length),
                 extensions={"timeout": {"read": None}},
@@ -66,10 +68,12 @@ def proxy_before(api: FakeApi) -> Iterator[str]:
         def log_message(self, *arguments: object) -> None: ...
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    if tls:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
     thread = threading.Thread(target=server.serve_forever, args=(0.05,))
     thread.start()
     try:
-        yield f"http://127.0.0.1:{server.server_port}"
+        yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
     finally:
         server.shutdown()
         thread.join()

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import threading
 import traceback
+from dataclasses import dataclass
 
 import httpx
 import pytest
 
 from tests.client.fakes import SECRET
+from tests.client.proxies import proxy_before
 from vtrr_django import ConfigurationError
 from vtrr_django.client import RemoteQueue
+
+
+@dataclass
+class Note:
+    text: str = ""
 
 
 @pytest.mark.parametrize(
@@ -24,6 +33,8 @@ from vtrr_django.client import RemoteQueue
         ({7: 1}, "7"),
         ([("verify", False)], "mapping|dict"),
         ("verify", "mapping|dict"),
+        ({"event_hooks": [print]}, "event_hooks"),
+        ({"mounts": ["all://"]}, "mounts"),
         ({"headers": 7}, "headers"),
         ({"headers": {"x-key": 7}}, "headers"),
     ],
@@ -55,9 +66,75 @@ def test_headers_are_added_to_those_that_are_sent_anyway(api):
 
 
 @pytest.mark.filterwarnings("ignore:.*verify=.*deprecated:DeprecationWarning")
-@pytest.mark.parametrize("options", [{"proxy": "nonsense"}, {"verify": "/no/such/authorities.pem"}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"proxy": "nonsense"},
+        {"verify": "/no/such/authorities.pem"},
+        {"mounts": {"all://[::": None}},
+    ],
+)
 def test_what_httpx_can_make_no_client_of_is_told_as_such(options, closed_url):
     queue = RemoteQueue(base_url=closed_url, http_options=options)
     for call in (queue.stats, lambda: asyncio.run(queue.astats()), queue.worker().run):
         with pytest.raises(ConfigurationError, match="http_options"):
             call()
+
+
+TRANSPORT_OPTIONS = [
+    pytest.param(lambda transport: {"transport": transport}, id="transport"),
+    pytest.param(lambda transport: {"mounts": {"all://": transport}}, id="mounts"),
+]
+
+
+@pytest.mark.parametrize("options", TRANSPORT_OPTIONS)
+def test_async_calls_use_a_sync_transport_in_a_thread(api, closed_url, options):
+    threads = []
+
+    class SyncTransport(httpx.BaseTransport):
+        def handle_request(self, request):
+            threads.append(threading.current_thread())
+            return api.handle(request)
+
+    async def publish():
+        given = options(SyncTransport())
+        async with RemoteQueue(base_url=closed_url, secret=SECRET, http_options=given) as queue:
+            return await queue.apublish(Note())
+
+    assert [asyncio.run(publish())] == list(api.jobs)
+    assert threading.current_thread() not in threads
+
+
+@pytest.mark.parametrize("options", TRANSPORT_OPTIONS)
+def test_sync_calls_reject_an_async_transport(api, closed_url, options):
+    class AsyncTransport(httpx.AsyncBaseTransport):
+        async def handle_async_request(self, request):
+            return api.handle(request)
+
+    given = options(AsyncTransport())
+    with RemoteQueue(base_url=closed_url, secret=SECRET, http_options=given) as queue:
+        for call in (queue.stats, queue.worker().run):
+            with pytest.raises(ConfigurationError, match=r"http_options.*AsyncTransport"):
+                call()
+        assert [asyncio.run(queue.apublish(Note()))] == list(api.jobs)
+
+
+@pytest.mark.parametrize("how", ["sync", "async"])
+def test_sync_and_async_event_hooks_run_in_every_call(api, how):
+    bodies = []
+
+    async def record(response):
+        bodies.append(await response.aread())
+
+    hooks = {
+        "request": [lambda request: request.headers.update({"x-key": "k"})],
+        "response": [lambda response: bodies.append(response.read()), record],
+    }
+    options = {"event_hooks": hooks, "trust_env": False}
+    with (
+        proxy_before(api) as url,
+        RemoteQueue(base_url=url, secret=SECRET, http_options=options) as queue,
+    ):
+        assert (queue.lease() if how == "sync" else asyncio.run(queue.alease())) == []
+    assert api.seen[0].headers["x-key"] == "k"
+    assert [json.loads(body) for body in bodies] == [{"jobs": []}] * 2

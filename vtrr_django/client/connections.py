@@ -10,6 +10,8 @@ from typing import Any, TypeVar
 
 import httpx
 
+from vtrr_django.client.environment import Environment, resolve
+from vtrr_django.client.hooks import adapt_hooks
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.exceptions import ConfigurationError
 
@@ -28,10 +30,18 @@ _instances: weakref.WeakSet[Connections] = weakref.WeakSet()
 
 
 class Connections:
-    """Creates clients on first use. It is thread-safe and fork-safe."""
+    """Creates clients on first use. It is thread-safe and fork-safe.
 
-    def __init__(self, options: dict[str, Any]) -> None:
+    Attributes:
+        environment: The settings in use. It is empty until the first client is created.
+        supports_async: Whether all transports in the options can be used by an async client.
+    """
+
+    def __init__(self, base_url: str, options: dict[str, Any]) -> None:
+        self._base_url = base_url
         self._options = options
+        self.environment = Environment({})
+        self.supports_async = _transport_without("handle_async_request", options) is None
         self._sync: _Client | None = None
         self._async: dict[asyncio.AbstractEventLoop, _LoopClient] = {}
         self._inherited: list[object] = []
@@ -43,6 +53,7 @@ class Connections:
             return entry[0]
         with _lock:
             if self._sync is None:
+                _check_sync_support(self._options)
                 client = self._create(httpx.Client)
                 # Close the client on garbage collection or at exit if the queue is never closed.
                 self._sync = client, weakref.finalize(self, client.close)
@@ -96,14 +107,17 @@ class Connections:
             del self._async[loop]
 
     def _create(self, client_class: type[T]) -> T:
-        """Create a client. The SSL context is reused because it takes 0.1 seconds to load."""
         try:
-            if self._options.get("verify", True) is True and "transport" not in self._options:
-                self._options["verify"] = httpx.create_ssl_context()
-            return client_class(**self._options)
-        except (ImportError, OSError, TypeError, ValueError) as error:
+            if not self.environment.options:
+                self.environment = resolve(self._base_url, self._options)
+            options = self.environment.options
+            is_async = issubclass(client_class, httpx.AsyncClient)
+            hooks = adapt_hooks(options.get("event_hooks"), is_async=is_async)
+            return client_class(**options | {"event_hooks": hooks})
+        except (httpx.InvalidURL, ImportError, OSError, TypeError, ValueError) as error:
+            target = f" for {self.environment.proxy}" if self.environment.proxy else ""
             raise ConfigurationError(
-                f"http_options: Could not create an httpx client: {error}"
+                f"http_options: Could not create an httpx client{target}: {error}"
             ) from error
 
     def _reset_after_fork(self) -> None:
@@ -113,6 +127,19 @@ class Connections:
             entry[1].detach()
         self._inherited += [entry, self._async]
         self._async = {}
+
+
+def _transport_without(method: str, options: dict[str, Any]) -> object:
+    transports = [options.get("transport"), *(options.get("mounts") or {}).values()]
+    return next((one for one in transports if one is not None and not hasattr(one, method)), None)
+
+
+def _check_sync_support(options: dict[str, Any]) -> None:
+    if (transport := _transport_without("handle_request", options)) is not None:
+        raise ConfigurationError(
+            f"http_options: {type(transport).__name__} is not a synchronous transport. Use an "
+            "httpx.BaseTransport, or call only the queue's async methods, such as apublish()."
+        )
 
 
 def _before_fork() -> None:

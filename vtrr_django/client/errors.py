@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import httpx
 
+from vtrr_django.client.environment import Environment
 from vtrr_django.domain.signature import WINDOW
 from vtrr_django.exceptions import (
     ConfigurationError,
@@ -35,13 +36,15 @@ _PROXY_HINTS: Final = {
 
 
 def parse_response(
-    response: httpx.Response | httpx.RequestError, server: str, *, signed: bool
+    response: httpx.Response | httpx.RequestError,
+    server: str,
+    environment: Environment,
+    *,
+    signed: bool,
 ) -> dict[str, Any]:
     """Return a response's JSON object, or raise. Temporary failures raise StoreUnavailable."""
     if isinstance(response, httpx.RequestError):
-        reason = str(response) or type(response).__name__
-        message = f"{server} is unavailable ({reason}).{_tls_hint(response)}"
-        raise StoreUnavailable(message) from response
+        raise StoreUnavailable(_describe_failure(response, server, environment)) from response
     status = response.status_code
     try:
         body = json.loads(response.content)
@@ -51,22 +54,36 @@ def parse_response(
         return body
     error = body.get("error") if isinstance(body, dict) else None
     message = error[:_MAX_MESSAGE_LENGTH] if isinstance(error, str) else ""
+    route = f" The request was sent through {environment.proxy}." if environment.proxy else ""
     if status >= 500 or status in {408, 425, 429}:
         hint = _PROXY_HINTS.get(status, "")
-        message = message or f"A proxy or another program returned HTTP {status}.{hint}"
+        message = message or f"A proxy or another program returned HTTP {status}.{hint}{route}"
         raise StoreUnavailable(f"{server} is unavailable. {message}")
     if not message:
-        raise ConfigurationError(_describe_proxy_response(response, server))
+        raise ConfigurationError(_describe_proxy_response(response, server) + route)
     if status == 401:
         raise ConfigurationError(_describe_401(server, signed=signed))
     raise _api_error(status, message, body.get("path"), server)
 
 
-def _tls_hint(error: BaseException | None) -> str:
+def _describe_failure(error: httpx.RequestError, server: str, environment: Environment) -> str:
+    reason = str(error) or type(error).__name__
+    hint = _tls_hint(error, environment.certificates)
+    if not environment.proxy:
+        return f"{server} is unavailable ({reason}).{hint}"
+    hint = hint or (
+        " Check that the proxy is running and allows this server. To bypass a proxy from the "
+        "environment, add the server's host to NO_PROXY."
+    )
+    return f"Could not reach {server} through {environment.proxy}: {reason}.{hint}"
+
+
+def _tls_hint(error: BaseException | None, certificates: str) -> str:
     while error is not None:
         if isinstance(error, ssl.SSLCertVerificationError):
+            source = f" The trusted certificates come from {certificates}." if certificates else ""
             return (
-                " To trust its certificate, pass "
+                f"{source} To trust the server's certificate, pass "
                 "http_options={'verify': ssl.create_default_context(cafile=...)}."
             )
         if isinstance(error, ssl.SSLError):

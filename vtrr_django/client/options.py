@@ -76,6 +76,9 @@ def check_http_options(value: object) -> dict[str, Any]:
                 f"http_options: {str(name)[:100]!r} is not an argument of httpx.Client. "
                 + (f"Did you mean {near[0]!r}?" if near else f"Valid options: {', '.join(valid)}.")
             )
+    for name in ("mounts", "event_hooks"):
+        if not isinstance(options.get(name) or {}, Mapping):
+            raise ConfigurationError(f"http_options: {name} must be a mapping.")
     headers = _check_headers(options.get("headers"))
     headers.setdefault("accept", "application/json")
     headers.setdefault("user-agent", f"vtrr-django/{vtrr_django.__version__}")

@@ -78,11 +78,11 @@ class RemoteQueue(RemoteLeases):
         try:
             transport = Transport(
                 queue_name=check_queue_name(name, "name"),
-                base_url=check_base_url(base_url),
+                base_url=(base_url := check_base_url(base_url)),
                 secret=check_secret(secret),
                 timeout=check_seconds(timeout, "timeout", 0.001, 3600),
                 retry_seconds=check_seconds(patience, "patience", 0, 86_400),
-                connections=Connections(check_http_options(http_options)),
+                connections=Connections(base_url, check_http_options(http_options)),
             )
             seconds = check_seconds(
                 visibility_timeout, "visibility_timeout", MIN_LEASE_SECONDS, MAX_LEASE_SECONDS

@@ -25,7 +25,7 @@ from vtrr_django.exceptions import StoreUnavailable
 MIN_BACKOFF, MAX_BACKOFF = 0.25, 5.0
 CONNECT_TIMEOUT: Final = 5.0
 
-_NOT_SENT: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+_NOT_SENT: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 
 
 class Request(NamedTuple):
@@ -70,7 +70,12 @@ class Transport:
         while True:
             result = yield Request(route, content, wait)
             try:
-                data = parse_response(result, self.base_url, signed=self.secret is not None)
+                data = parse_response(
+                    result,
+                    self.base_url,
+                    self.connections.environment,
+                    signed=self.secret is not None,
+                )
                 return ResponseBody(data, self.base_url)
             except StoreUnavailable:
                 remaining = deadline - time.monotonic()
@@ -116,6 +121,8 @@ class Transport:
         if not isinstance(step, Request):
             await asyncio.sleep(step)
             return None
+        if not self.connections.supports_async:
+            return await asyncio.to_thread(self._perform, step)
         while True:
             client = await self.connections.async_client()
             try:
