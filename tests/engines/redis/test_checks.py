@@ -203,7 +203,5 @@ def test_e013_too_old(version, wrong):
     assert [message.id for message in messages] == (["vtrr.E013"] if wrong else [])
 
 
-def test_a_user_who_may_not_ask_about_the_server(own_redis):
-    acl = "user default off\nuser vtrr on >secret ~vtrr:* +@all -info\n"
-    url = own_redis(acl=acl).url(user="vtrr", password="secret")
-    assert ids(deploy=True, URL=url) == []
+def test_e013_is_skipped_if_a_proxy_omits_the_version():
+    assert list(checks._check_info({"role": "master"}, "somewhere")) == []

@@ -15,8 +15,9 @@ from django.core.checks import CheckMessage, Error
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client, connect
-from vtrr_django.engines.redis.commands import explain, missing_replicas
-from vtrr_django.engines.redis.routing import Router, missing_hash_tag
+from vtrr_django.engines.redis.commands import explain, missing_replicas, server_info
+from vtrr_django.engines.redis.keys import key_names
+from vtrr_django.engines.redis.routing import Router
 from vtrr_django.exceptions import ConfigurationError
 
 _MIN_VERSION: Final = (6, 2)
@@ -121,9 +122,21 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     where = _where(name, config)
     try:
         router = Router(name, config.options)
-        node, info = router.run(lambda node: (node, node.info()))
-    except (ConfigurationError, redis.exceptions.NoPermissionError):
-        return  # E012 reports invalid settings. An ACL may allow the queue but not INFO.
+    except ConfigurationError:
+        return  # E012 reports this.
+    try:
+        node, info = router.run(lambda node: (node, server_info(node)))
+        if "sentinel_masters" in info:
+            message = "This address is a Sentinel, which can't store jobs."
+            hint = "Connect through a CACHE that uses django_redis.client.SentinelClient."
+            yield Error(message, hint, where, "vtrr.E012")
+            return
+        if info:
+            yield from _check_info(info, where)
+            yield from _check_replication(info, config, node, where)
+        _try_commands(router, name, config)
+    except ConfigurationError as error:
+        yield Error(str(error), "All keys of a queue must be in one slot.", where, "vtrr.E017")
     except REDIS_ERRORS as error:
         yield checks.Warning(
             f"Redis is unavailable: {explain(error)}",
@@ -132,19 +145,18 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
             id="vtrr.W014",
         )
         return
-    if "sentinel_masters" in info:
-        hint = "Connect through a CACHE that uses django_redis.client.SentinelClient."
-        yield Error("This address is a Sentinel, which can't store jobs.", hint, where, "vtrr.E012")
-        return
-    yield from _check_info(info, where)
-    yield from _check_replication(info, config, node, where)
-    if info.get("cluster_enabled") and not router.hash_tag:
-        hint = "All keys of a queue must be in one slot."
-        yield Error(str(missing_hash_tag(name)), hint=hint, obj=where, id="vtrr.E017")
     # Host names, Unix sockets and Sentinel can hide that two addresses are the same server.
     already_reported = _shared_cache(config, connect(config.options, name), _address)
     if not already_reported and (alias := _shared_cache(config, node, _run_id)):
         yield _shared_cache_warning(alias, where)
+
+
+def _try_commands(router: Router, name: str, config: QueueConfig) -> None:
+    """Run an empty script on the queue's keys. A cluster rejects it if they have no hash tag."""
+    keys = key_names(name, hash_tag=router.hash_tag).values()
+    router.run(lambda node: node.eval("return 1", len(keys), *keys))
+    if config.options.get("MIN_REPLICAS"):
+        router.run(lambda node: node.wait(0, 1))
 
 
 def _check_replication(
@@ -173,8 +185,9 @@ def _check_replication(
 
 
 def _check_info(info: dict[str, Any], where: str) -> Iterator[CheckMessage]:
-    version = str(info["redis_version"])  # Valkey reports the compatible Redis version.
-    if tuple(int(part) for part in version.split(".")[:2]) < _MIN_VERSION:
+    # Valkey reports the compatible Redis version. A proxy may report none.
+    version = str(info.get("redis_version", ""))
+    if version and tuple(int(part) for part in version.split(".")[:2]) < _MIN_VERSION:
         yield Error(
             f"Redis 6.2 or newer is required, but the server runs {version}.",
             hint="Upgrade Redis, or use another server for this queue.",

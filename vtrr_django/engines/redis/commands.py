@@ -97,7 +97,8 @@ class Commands:
 
     def replication_problem(self) -> str:
         """Explain why missing replicas make enqueues fail. Return "" if they don't."""
-        return missing_replicas(self._execute(_replication_info), self._min_replicas)
+        info = self._execute(lambda node: server_info(node, "replication"))
+        return missing_replicas(info, self._min_replicas)
 
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _ENQUEUE_SCRIPTS
@@ -165,8 +166,18 @@ class Commands:
 
 def explain(error: Exception) -> str:
     """Return an error's message, reworded if Redis's own doesn't name the cause."""
-    if isinstance(error, errors.AskError | errors.TryAgainError):
-        return f"Its cluster slot is moving, or is on a node that can't be reached ({error})."
+    # redis-py 5 has no class for MOVED outside its cluster client.
+    if isinstance(error, errors.AskError | errors.TryAgainError) or str(error).startswith("MOVED "):
+        return (
+            f"Its cluster slot is moving, or is on a node that can't be reached ({error}). To find "
+            "other nodes, the client must be allowed to run CLUSTER SLOTS and COMMAND."
+        )
+    if isinstance(error, errors.NoPermissionError) or "unknown command" in str(error):
+        reason = str(error).partition(", with args")[0]  # They can include a job's arguments.
+        return (
+            f"The server rejected a command that the queue needs ({reason}). Check the user's ACL, "
+            "and that the command is not renamed or disabled."
+        )
     if "NOREPLICAS" in str(error):
         return f"{_TOO_FEW_REPLICAS} This is normal during a failover."
     if "SELECT is not allowed" in str(error):
@@ -182,10 +193,11 @@ def missing_replicas(info: dict[str, Any], required: int) -> str:
     return _TOO_FEW_REPLICAS if info.get("min_slaves_good_slaves") == 0 else ""
 
 
-def _replication_info(node: Any) -> Any:
+def server_info(node: Any, *sections: str) -> dict[str, Any]:
+    """Return the output of INFO, which is empty if the command is renamed or denied."""
     try:
-        return node.info("replication")
-    except errors.ResponseError:  # An ACL or a proxy may allow the queue but not INFO.
+        return dict(node.info(*sections))
+    except errors.ResponseError:
         return {}
 
 

@@ -1,0 +1,88 @@
+"""Servers that rename commands, or deny them with an ACL, as hosted Redis does."""
+
+import pytest
+
+from tests import services
+from tests.contract.jobs import drain, job
+from tests.engines.redis.test_checks import found, ids
+from tests.engines.redis.test_cluster import engine_with, from_url
+from tests.own_redis import PROGRAM
+from tests.redis_setups import ClusterSetup, send
+from vtrr_django import StoreUnavailable
+from vtrr_django.engines.redis import routing
+from vtrr_django.engines.redis.engine import RedisEngine
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+OPTIONAL = "INFO CONFIG CLIENT CLUSTER COMMAND SCRIPT KEYS SCAN PUBLISH SUBSCRIBE WAIT"
+
+
+@pytest.fixture(params=["renamed", "denied"])
+def without(request, own_redis):
+    """A function that starts a server without some commands and returns its URL."""
+
+    def start(*commands):
+        if request.param == "renamed":
+            return own_redis({f"rename-command {name}": '""' for name in commands}).url(1)
+        rules = " ".join(f"-{name}" for name in commands)
+        return own_redis(acl=f"user default on nopass ~vtrr:* &vtrr:* +@all {rules}").url(1)
+
+    return start
+
+
+def test_a_queue_works_without_the_optional_commands(without):
+    url = without(*OPTIONAL.split())
+    engine = engine_with(URL=url, HASH_TAG=True)
+    stored = engine.enqueue([job("t")], {})
+    assert RedisEngine.open_listener([engine]) is None
+    assert [one.id for one in drain(engine, 1)] == stored
+    assert engine.replication_problem() == ""
+    assert ids(deploy=True, URL=url, HASH_TAG=True) == []
+
+
+@pytest.mark.parametrize(
+    ("command", "options"), [("EVAL", {}), ("SELECT", {}), ("WAIT", {"MIN_REPLICAS": 1})]
+)
+def test_a_missing_required_command_is_named(without, command, options):
+    url = without("INFO", command)
+    [message] = found(deploy=True, URL=url, **options)
+    assert message.id == "vtrr.W014"
+    with pytest.raises(StoreUnavailable) as caught:
+        engine_with(URL=url, **options).enqueue([job("t")], {})
+    for text in (message.msg, str(caught.value)):
+        assert "ACL" in text
+        assert f"'{command}'" in text.upper()
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    services.need_program(PROGRAM)
+    with ClusterSetup() as cluster:
+        yield cluster
+
+
+def deny(cluster, *commands):
+    """Return the URL of the first node for a user who may not run these commands."""
+    rules = ["reset", "on", ">secret", "~*", "&*", "+@all", *(f"-{name}" for name in commands)]
+    for node in cluster.nodes:
+        send(node, "ACL", "SETUSER", "vtrr", *rules)
+    return cluster.nodes[0].url(user="vtrr", password="secret")
+
+
+def test_e017_needs_neither_info_nor_cluster(cluster):
+    assert ids(deploy=True, URL=deny(cluster, "INFO", "CLUSTER")) == ["vtrr.E017"]
+
+
+def test_a_cluster_works_without_info(cluster):
+    url = deny(cluster, "INFO", "CONFIG", "CLIENT")
+    for name in "abc":
+        assert from_url(name, url).waiting() == 0
+    assert ids(deploy=True, URL=url, HASH_TAG=True) == []
+
+
+@pytest.mark.parametrize("command", ["CLUSTER", "COMMAND"])
+def test_a_command_needed_to_find_a_node_is_named(cluster, command, monkeypatch):
+    monkeypatch.setattr(routing, "RETRY_SECONDS", 0)
+    name = next(name for name in "abc" if cluster.owner(name) is not cluster.nodes[0])
+    with pytest.raises(StoreUnavailable, match=command):
+        from_url(name, deny(cluster, command)).waiting()
