@@ -6,9 +6,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import is_dataclass
 from typing import Any
 
+from vtrr_django.domain.batches import check_total_size, enumerate_limited
 from vtrr_django.domain.current_tenant import CURRENT, message_tenant
 from vtrr_django.domain.job_options import JOB_OPTIONS
 from vtrr_django.domain.messages import encode, message_name
+from vtrr_django.domain.payload import payload_size
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
 
@@ -29,8 +31,8 @@ def message_items(
 ) -> list[dict[str, Any]]:
     """Convert the arguments of ``publish_many()``."""
     _check_option_names(options, "")
-    items = []
-    for index, entry in enumerate(messages):
+    items, size = [], 0
+    for index, entry in enumerate_limited(messages, "messages"):
         path = f"messages[{index}]"
         message, own = entry if isinstance(entry, tuple) and len(entry) == 2 else (entry, {})
         if not isinstance(own, Mapping):
@@ -38,12 +40,15 @@ def message_items(
                 path,
                 f"The options in a (message, options) pair must be a mapping, not {describe(own)}.",
             )
-        _check_option_names(own, path)
+        if own:
+            _check_option_names(own, path)
         if not is_dataclass(type(message)):
             raise ValidationError(
                 path, f"A message must be a dataclass instance, not {describe(message)}."
             )
         kwargs = encode(message, path, max_bytes=max_bytes)
+        size += payload_size((), kwargs, max_bytes=max_bytes, path=path)
+        check_total_size(size, index + 1, "messages")
         item = {"task": message_name(type(message)), "kwargs": kwargs}
         items.append(_with_tenant({**item, **options, **own}))
     return items

@@ -1,11 +1,37 @@
-"""Split items into batches that fit in one statement, script or request."""
+"""Limit the items of one call, and split them into batches that fit in a statement or request."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TypeVar
 
+from vtrr_django.exceptions import ValidationError
+
 T = TypeVar("T")
+
+MAX_ITEMS = 1_000_000
+"""The maximum number of jobs, ids or tenants in one call."""
+
+MAX_TOTAL_BYTES = 512 * 1024 * 1024
+"""The maximum size of the arguments of all jobs in one call."""
+
+
+def enumerate_limited(items: Iterable[T], path: str) -> Iterator[tuple[int, T]]:
+    """Like ``enumerate()``, but raise ValidationError after ``MAX_ITEMS`` items."""
+    for index, item in enumerate(items):
+        if index == MAX_ITEMS:
+            raise ValidationError(path, f"Must not have more than {MAX_ITEMS:,} items in one call.")
+        yield index, item
+
+
+def check_total_size(size: int, count: int, path: str) -> None:
+    """Raise ValidationError if ``count`` jobs, with ``size`` bytes in total, are too large."""
+    if size > MAX_TOTAL_BYTES and count > 1:
+        raise ValidationError(
+            path,
+            f"The arguments of the first {count:,} jobs exceed the limit for one call "
+            f"({MAX_TOTAL_BYTES:,} bytes). Enqueue the jobs in several calls.",
+        )
 
 
 def batched(values: Sequence[T], max_items: int) -> Iterator[Sequence[T]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from itertools import islice
 from typing import Any, Protocol
 
 from vtrr_django.domain.job import LeasedJob, Outcome
@@ -195,7 +196,7 @@ def check_same_arguments(
 ) -> None:
     """Raise a ValidationError if a retry would change the job's arguments."""
     problem = "A retry cannot change the job's arguments. Enqueue a new job instead."
-    if args is not None and list(args) != job.args:
+    if args is not None and list(islice(args, len(job.args) + 1)) != job.args:
         raise ValidationError("retry.args", problem)
     if kwargs is not None and dict(kwargs) != job.kwargs:
         raise ValidationError("retry.kwargs", problem)

@@ -11,7 +11,7 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.batches import batched, enumerate_limited
 from vtrr_django.domain.current_tenant import CURRENT, message_tenant
 from vtrr_django.domain.ids import new_job_id, new_job_ids
 from vtrr_django.domain.job import (
@@ -132,10 +132,11 @@ class Queue(InspectableQueue, FinishMixin):
             StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
         max_bytes = self.config.max_payload_bytes
-        jobs = [
-            new_job(name, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
-            for (key, item), fresh_id in zip(items, new_job_ids(len(items)), strict=True)
-        ]
+        jobs = []
+        payloads: dict[str, str] = {}  # Tenants with the same arguments share one copy.
+        for (key, item), fresh_id in zip(items, new_job_ids(len(items)), strict=True):
+            job = new_job(name, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
+            jobs.append(job._replace(payload=payloads.setdefault(job.payload, job.payload)))
         return [job_id for batch in batched(jobs, BATCH) for job_id in store(self, batch, None)]
 
     def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
@@ -507,5 +508,8 @@ def _checked_ids(ids: object) -> list[str]:
     # Iterating over bytes would yield integers, and those are valid ids.
     text = isinstance(ids, (str, bytes, bytearray, memoryview))
     given = ids if isinstance(ids, Iterable) and not text else [ids]
-    checked = [checks.check_lookup_id(value, f"ids[{index}]") for index, value in enumerate(given)]
+    checked = [
+        checks.check_lookup_id(value, f"ids[{index}]")
+        for index, value in enumerate_limited(given, "ids")
+    ]
     return list(dict.fromkeys(checked))

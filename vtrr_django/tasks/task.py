@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, get_type_hints
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.domain.batches import check_total_size, enumerate_limited
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.ids import new_job_id
@@ -18,6 +19,7 @@ from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job_options import ITEM_KEYS, JOB_OPTIONS
 from vtrr_django.domain.messages import check_message, decode
 from vtrr_django.domain.parameters import Parameters, celery_hint
+from vtrr_django.domain.payload import payload_size
 from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import Duration, Key, Timestamp, child_path, describe
 from vtrr_django.exceptions import ConfigurationError, ValidationError
@@ -25,6 +27,8 @@ from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.options import TaskOptions
+
+_ITEM_KEYS = frozenset(ITEM_KEYS)
 
 
 class Owner(Protocol):
@@ -248,11 +252,12 @@ class Task(Runnable):
             on_commit: See :meth:`enqueue`.
 
         Raises:
-            ValidationError: An item is invalid. Nothing was stored.
+            ValidationError: An item is invalid, or there are more than 1,000,000 items or 512 MiB
+                of arguments. Nothing was stored.
             DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable.
         """
-        tasks = _checked_items(tasks)
+        tasks = _checked_items(tasks, self.owner)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
         key = task_tenant(partition_key)
         return self.owner.put(self, tasks, key, path="tasks", on_commit=on_commit)
@@ -275,9 +280,9 @@ class Task(Runnable):
     ) -> list[str]:
         """Asynchronous version of :meth:`queue`."""
         if isinstance(tasks, Sequence):
-            tasks = _checked_items(tasks)
+            tasks = _checked_items(tasks, self.owner)
         else:  # a generator or a QuerySet may query the database
-            tasks = await sync_to_async(_checked_items)(tasks)
+            tasks = await sync_to_async(_checked_items)(tasks, self.owner)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
         key = await _atenant(partition_key)
         return await self.owner.aput(self, tasks, key, path="tasks", on_commit=on_commit)
@@ -336,19 +341,26 @@ def _merge(kwargs: Mapping[str, Any] | None, keywords: dict[str, Any]) -> dict[s
     return {**kwargs, **keywords}
 
 
-def _checked_items(tasks: object) -> list[Mapping[str, Any]]:
+def _checked_items(tasks: object, queue: Owner) -> list[Mapping[str, Any]]:
+    """Read the items, stopping at the first limit so that a generator cannot fill the memory."""
     if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Iterable):
         raise ValidationError("tasks", f"Must be a list of dicts, not {describe(tasks)}.")
-    items = list(tasks)
-    for index, item in enumerate(items):
-        if not isinstance(item, Mapping):
-            raise ValidationError(f"tasks[{index}]", f"Must be a dict, not {describe(item)}.")
-        unknown = item.keys() - set(ITEM_KEYS)
-        if unknown:
+    items: list[Mapping[str, Any]] = []
+    size, max_bytes = 0, queue.config.max_payload_bytes
+    for index, item in enumerate_limited(tasks, "tasks"):
+        path = f"tasks[{index}]"
+        if type(item) is not dict and not isinstance(item, Mapping):
+            raise ValidationError(path, f"Must be a dict, not {describe(item)}.")
+        if not _ITEM_KEYS.issuperset(item):
+            unknown = item.keys() - _ITEM_KEYS
             raise ValidationError(
-                child_path(f"tasks[{index}]", min(map(str, unknown))),
+                child_path(path, min(map(str, unknown))),
                 f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}.{celery_hint(unknown)}",
             )
+        args, kwargs = item.get("args", ()), item.get("kwargs", {})
+        size += payload_size(args, kwargs, max_bytes=max_bytes, path=path)
+        check_total_size(size, index + 1, "tasks")
+        items.append(item)
     return items
 
 

@@ -9,7 +9,9 @@ import pytest
 
 from tests.contrib.beat.tenants import PATH, set_tenants
 from tests.errors import invalid
+from tests.oversized import endless, little_memory
 from vtrr_django.contrib.beat.enqueue import enqueue
+from vtrr_django.domain import batches
 from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError, ValidationError
 from vtrr_django.queues.queue import BATCH, Queue
 from vtrr_django.testing import run_jobs
@@ -257,3 +259,24 @@ def test_the_closest_name_is_suggested(queue):
         return str(caught.value)
 
     assert message(TASK[:-1]).count(TASK) > message("unrelated").count(TASK)
+
+
+def test_the_number_of_tenants_is_limited(queue, monkeypatch):
+    monkeypatch.setattr(batches, "MAX_ITEMS", 20)
+    set_tenants(monkeypatch, lambda: endless("acme"))
+    with invalid("partitions"):
+        enqueue(said(queue, partitions=PATH), "m1")
+
+
+def test_the_arguments_are_not_copied_for_each_tenant(queue, monkeypatch):
+    monkeypatch.setattr("vtrr_django.queues.queue.store", lambda queue, jobs, on_commit: [])
+    set_tenants(monkeypatch, lambda: range(100))
+    with little_memory():
+        enqueue(said(queue, partitions=PATH, args=["x" * 100_000]), "m1")
+
+
+@pytest.mark.parametrize("more", [{"x" * 100_000: 1}, {"kwargs": {"x" * 100_000: 1}}])
+def test_an_error_does_not_quote_a_long_key(queue, more):
+    with pytest.raises(ValidationError) as caught:
+        enqueue(said(queue, partition_key="acme", **more), "m1")
+    assert len(str(caught.value)) < 1000

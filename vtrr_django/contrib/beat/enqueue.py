@@ -13,6 +13,7 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from vtrr_django.conf import get_config
 from vtrr_django.conf.errors import did_you_mean
 from vtrr_django.domain import values as checks
+from vtrr_django.domain.batches import enumerate_limited
 from vtrr_django.domain.job import MAX_MSG_ID_LENGTH
 from vtrr_django.domain.job_options import ITEM_KEYS
 from vtrr_django.domain.messages import decode, encode, refuse_unknown
@@ -120,7 +121,7 @@ def _load_tenants(path: str) -> list[str]:
             f"{path}() must return an iterable of tenant keys, not {checks.describe(keys)}.",
         )
     checked: dict[str, None] = {}
-    for index, key in enumerate(keys):
+    for index, key in enumerate_limited(keys, "partitions"):
         where = f"{path}()[{index}], {checks.describe(key)}"
         checked[checks.check_partition_key(key, where, required=True)] = None
     return list(checked)
