@@ -66,6 +66,8 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
                 raise Discard("not wanted")
             case "snooze":
                 raise Snooze(60)
+            case "huge":
+                raise ValueError("x" * 1_000_000)
             case "cycle":
                 return cycle()
             case "loop":

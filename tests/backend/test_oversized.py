@@ -38,3 +38,16 @@ def test_a_return_value_that_contains_itself(queue):
     result = on(queue, tasks.misbehave).enqueue("cycle")
     work(queue, result)
     assert [error.exception_class for error in result.errors] == [ValidationError]
+
+
+def test_django_does_not_log_a_huge_exception_in_full(make_queue, connect, caplog):
+    def receiver(**_):
+        raise LookupError  # Django logs this, with the job's exception as its context.
+
+    connect("task_finished", receiver)
+    queue = make_queue(RETRY=None)
+    result = on(queue, tasks.misbehave).enqueue("huge")
+    work(queue, result)
+    assert result.errors[0].exception_class is ValueError
+    assert len([record for record in caplog.records if record.exc_info]) == 3
+    assert len(caplog.text) < 200_000

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from datetime import datetime, timedelta
 from typing import Any, cast
 
@@ -21,6 +22,7 @@ from vtrr_django.backend.task import load_task
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.payload import check_result
 from vtrr_django.execution import context as execution
+from vtrr_django.execution.error_text import shortened
 from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Owner, Runnable, reject_awaitable, synchronous
@@ -82,6 +84,20 @@ class TaskRun(Runnable):
     def ended(self, lease: Lease, outcome: Outcome) -> None:
         if self._refusal is not None or outcome.kind not in (OutcomeKind.ACK, OutcomeKind.FAIL):
             return
+        error = sys.exception()
+        if error is None or (short := shortened(error)) is error:
+            self._finish(lease, outcome)
+            return
+        # Django logs the exception that is being handled, so that must be the shortened one.
+        context = short.__context__
+        try:
+            raise short
+        except Exception:  # noqa: BLE001 - raised above
+            short.__context__ = context
+            short.__traceback__ = error.__traceback__
+            self._finish(lease, outcome)
+
+    def _finish(self, lease: Lease, outcome: Outcome) -> None:
         result = self._result
         # The project's receivers may read the stored result. Django's own receiver only logs, so
         # without others, the outcome can be saved with the rest of its batch.

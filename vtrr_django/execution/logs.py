@@ -10,8 +10,23 @@ import time
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.error_text import shortened
+
+
+def _shorten_exceptions(record: logging.LogRecord) -> bool:
+    """Replace huge exceptions. Any record can have a job's exception as the context of its own."""
+    if record.exc_info and (exc := record.exc_info[1]) is not None:
+        short = shortened(exc)
+        record.exc_info = (type(short), short, record.exc_info[2])
+    if isinstance(record.args, tuple):
+        record.args = tuple(
+            shortened(arg) if isinstance(arg, BaseException) else arg for arg in record.args
+        )
+    return True
+
 
 logger = logging.getLogger("vtrr_django.worker")
+logger.addFilter(_shorten_exceptions)
 
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 5.0
 

@@ -212,7 +212,7 @@ def _requested_outcome(lease: Lease, exc: Snooze | Discard | Retry) -> Outcome:
             delay = check_delay(exc.delay, "Snooze.delay")
             return make_outcome(OutcomeKind.SNOOZE, lease, delay=delay)
         case Discard():
-            return fail(lease, exc, error_text.storable(str(exc.reason), error_text.MAX_REASON))
+            return fail(lease, exc, error_text.given_reason(exc.reason))
         case Retry():
             return _retry(lease, exc.exc, check_delay(exc.delay, "Retry.delay"))
 

@@ -9,7 +9,7 @@ from typing import Protocol
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.values import Duration, as_text, check_delay, describe
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.execution.error_text import MAX_REASON, describe_exception, storable
+from vtrr_django.execution.error_text import describe_exception, given_reason
 
 
 class Leased(Protocol):
@@ -148,7 +148,7 @@ def _outcome(
     if isinstance(reason, BaseException):
         details = describe_exception(reason)
     else:
-        details = {"reason": storable(str(reason), MAX_REASON)}
+        details = {"reason": given_reason(reason)}
     return Outcome(
         kind=kind, job_id=job_id, token=job.token, delay=delay, runtime=runtime, **details
     )

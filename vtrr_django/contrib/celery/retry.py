@@ -21,6 +21,7 @@ from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.contrib.celery.broker import RETRIED, visibility_timeout
 from vtrr_django.contrib.celery.consumer import get_consumer
+from vtrr_django.contrib.celery.failures import short_exception
 from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.runner import RUNNING, Attempt
@@ -138,7 +139,7 @@ def _prepare(
     timeout = visibility_timeout(attempt.task.app) or math.inf
     if delay > max(timeout - VISIBILITY_MARGIN, timeout / 2):
         return Retry(delay, exc)
-    retry = CeleryRetry(exc=exc, when=when)
+    retry = CeleryRetry(exc=None if exc is None else short_exception(exc), when=when)
     attempt.retry_cause = exc or sys.exception()
     attempt.send_retry = partial(_send, attempt, retry, delay, celery_retry, options)
     return cast("BaseException", retry)

@@ -17,7 +17,7 @@ from vtrr_django.domain.beat_tasks import django_tasks_trigger
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.context import Runnable, TaskContext
-from vtrr_django.execution.error_text import describe_exception
+from vtrr_django.execution.error_text import describe_exception, given_reason
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.run import Runner, fail, is_fatal, make_outcome, postpone
@@ -189,9 +189,9 @@ class CeleryRunner(Runner):
             case Ignore():
                 return make_outcome(OutcomeKind.ACK, lease)
             case Reject() if exc.requeue:
-                return postpone(lease, f"Rejected: {exc.reason}")
+                return postpone(lease, given_reason(exc.reason, "Rejected: "))
             case Reject():
-                return fail(lease, exc, f"Rejected: {exc.reason}")
+                return fail(lease, exc, given_reason(exc.reason, "Rejected: "))
         outcome = super().handle_exception(exc, lease, runnable, context)
         if outcome and outcome.kind is OutcomeKind.RETRY and attempt.retry_cause is not None:
             # An exception that the task caught is recorded with the attempt, but not logged.

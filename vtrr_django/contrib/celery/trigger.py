@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 import time
 from collections.abc import Mapping
 from contextlib import nullcontext
@@ -15,16 +14,14 @@ from vtrr_django.connections import borrowed_connections
 from vtrr_django.contrib.celery import pool
 from vtrr_django.contrib.celery.consumer import Consumer, get_consumer
 from vtrr_django.contrib.celery.dispatch import TriggerSender
+from vtrr_django.contrib.celery.failures import JobFailed as JobFailed  # noqa: PLC0414 - released
+from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
 from vtrr_django.contrib.celery.retry import resume_lease
 from vtrr_django.contrib.celery.runner import RUNNING, TASK, Attempt
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
-
-
-class JobFailed(Exception):
-    """Replaces a job's exception if Celery cannot handle the original."""
 
 
 def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
@@ -159,34 +156,21 @@ def _report_to_celery(attempt: Attempt | None, outcome: Outcome | None) -> None:
     if outcome is None:
         if raised is None or attempt is None or attempt.reclaimed:
             raise Ignore  # The job finished after its hard time limit, or was reclaimed.
-        if isinstance(raised, CeleryRetry) or pool.is_prefork():
+        if isinstance(raised, CeleryRetry):
+            if error_text.is_huge(raised):
+                raise raised from None  # Celery would send the whole chain to its main process.
             raise raised
+        if pool.is_prefork():
+            raise short_exception(raised) if isinstance(raised, Exception) else raised
         # In other pools, SystemExit and the like would stop the whole worker.
-        raise JobFailed(error_text.reason(raised)).with_traceback(raised.__traceback__)
+        raise substitute(raised)
     match outcome.kind:
         case OutcomeKind.ACK:
             return
         case OutcomeKind.RETRY:
             raised = raised.exc if isinstance(raised, Retry) else raised
-            cause = None if raised is None else _safe_exception(raised)
+            cause = None if raised is None else safe_exception(raised)
             raise CeleryRetry(exc=cause, when=outcome.delay)
         case OutcomeKind.FAIL if raised is not None:
-            raise _safe_exception(raised)
+            raise safe_exception(raised)
     raise Ignore
-
-
-def _safe_exception(exc: BaseException) -> BaseException:
-    """Return the exception, or a substitute if it would break the Celery worker.
-
-    An exception that cannot be unpickled stops the pool's result handler. A MemoryError, or a
-    BaseException such as ``CancelledError``, stops the whole worker.
-    """
-    if isinstance(exc, MemoryError) or not isinstance(exc, Exception):
-        return JobFailed(error_text.reason(exc)).with_traceback(exc.__traceback__)
-    if not pool.is_prefork():
-        return exc
-    try:
-        pickle.loads(pickle.dumps(exc))  # noqa: S301 - our own data
-    except BaseException:  # noqa: BLE001 - pickling runs the exception's own code
-        return JobFailed(error_text.reason(exc)).with_traceback(exc.__traceback__)
-    return exc
