@@ -101,7 +101,8 @@ def message_name(cls: type) -> str:
     is not inherited, because two classes would then share a name.
     """
     own = cls.__dict__.get("message_name", cls.__name__)
-    if dataclasses.is_dataclass(cls) and any(f.name == "message_name" for f in fields(cls)):
+    is_custom = "message_name" in cls.__dict__ and dataclasses.is_dataclass(cls)
+    if is_custom and any(f.name == "message_name" for f in fields(cls)):
         own = cls.__name__
     return check_task_name(own, f"{cls.__name__}.message_name")
 

@@ -37,7 +37,7 @@ class Parameters:
     def __init__(self, name: str, signature: inspect.Signature, options: Collection[str]) -> None:
         self._name = name
         self._signature = signature
-        self._valid_shapes: set[tuple[str, ...]] = set()
+        self._valid_shapes: set[object] = set()
         self._shadowed = [
             (index, param)
             for index, param in enumerate(signature.parameters.values())
@@ -48,7 +48,7 @@ class Parameters:
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
         """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
         # Only the number and names of the arguments matter, and those rarely vary.
-        shape = (str(len(args)), *map(str, kwargs))
+        shape = (len(args), *map(str, kwargs)) if kwargs else len(args)
         if shape in self._valid_shapes:
             return
         try:

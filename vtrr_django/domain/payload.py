@@ -72,10 +72,8 @@ def dump_payload(
             keys, NUL, lone surrogates, or more than ``max_bytes`` of UTF-8. The error's path starts
             with ``path``, such as ``tasks[3]``.
     """
-    text = None
     is_plain = _measure(args, kwargs, max_bytes, path)[1]
-    if is_plain and (type(args) is list or type(args) is tuple) and type(kwargs) is dict:
-        text = _encode_plain({"args": args, "kwargs": kwargs})
+    text = _encode_plain({"args": args, "kwargs": kwargs}) if is_plain else None
     if text is None:
         text = _encode(_inspect(args, kwargs, path))
     size = len(text) if text.isascii() else len(text.encode())
@@ -155,7 +153,12 @@ def load_payload(text: str | bytes) -> tuple[list[Any], dict[str, Any]]:
 def _measure(args: object, kwargs: object, max_bytes: int, path: str) -> tuple[int, bool]:
     """Return the :func:`payload_size`, and whether the payload has only plain types."""
     meter = Meter()
-    left = meter.subtract((args, kwargs), max_bytes, -1)
+    if (type(args) is list or type(args) is tuple) and type(kwargs) is dict:
+        left = meter.subtract(args, max_bytes, 0)
+        if kwargs:
+            left = meter.subtract(kwargs, left, 0)
+    else:
+        left, meter.plain = meter.subtract((args, kwargs), max_bytes, -1), False
     if left < 0:
         if meter.too_deep:
             _inspect(args, kwargs, path)  # This raises an error with the exact location.

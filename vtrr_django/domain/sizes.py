@@ -17,6 +17,7 @@ MAX_DEPTH = 30
 SAFE_INT_BITS = 2_100  # Under 640 digits, the lowest value that Python's limit can have.
 
 _MIN_ITEM_BYTES = 2  # A digit and a comma or bracket.
+_SMALL_INT = 1_000_000_000  # Smaller integers count as one digit, which is faster.
 _BITS_PER_BYTE = 5  # A digit holds 3.3 bits, so this never overestimates.
 
 Contents = Callable[[Any], str | bytes | int | Iterable[Any] | None]
@@ -41,14 +42,15 @@ class Meter:
         too_deep: Whether it stopped because of ``MAX_DEPTH``.
     """
 
-    __slots__ = ("_contents", "plain", "too_deep")
+    __slots__ = ("_contents", "_sizes", "plain", "too_deep")
 
     def __init__(self, contents: Contents = json_contents) -> None:
         self._contents = contents
+        self._sizes: dict[tuple[int, int], tuple[int, object]] = {}
         self.plain = True
         self.too_deep = False
 
-    def subtract(self, container: Any, budget: int, depth: int) -> int:
+    def subtract(self, container: Any, budget: int, depth: int) -> int:  # noqa: C901 - hot path
         """Return ``budget`` minus the size of a list, tuple or dict. It is negative at a limit."""
         budget -= _MIN_ITEM_BYTES * len(container)
         if budget < 0:
@@ -61,10 +63,13 @@ class Meter:
             kind = type(value)
             if kind is str:
                 budget -= len(value)
+            elif kind is int and 0 <= value < _SMALL_INT:
+                continue
+            elif kind is list or kind is dict or kind is tuple:
+                if value or depth == MAX_DEPTH:
+                    budget = self.subtract(value, budget, depth + 1)
             elif kind is int and (bits := value.bit_length()) <= SAFE_INT_BITS:
                 budget -= bits // _BITS_PER_BYTE
-            elif kind is list or kind is dict or kind is tuple:
-                budget = self.subtract(value, budget, depth + 1)
             elif not (kind is float or kind is bool or value is None):
                 budget = self._subtract_unusual(value, budget, depth + 1)
         for key in container if is_dict else ():
@@ -76,10 +81,15 @@ class Meter:
 
     def _subtract_unusual(self, value: object, budget: int, depth: int) -> int:
         self.plain = False
+        if known := self._sizes.get((id(value), depth)):
+            return budget - known[0]
         if budget < 0 or (contents := self._contents(value)) is None:
             return budget
         if isinstance(contents, (str, bytes)):
             return budget - len(contents)
         if isinstance(contents, int):
             return budget - contents.bit_length() // _BITS_PER_BYTE
-        return self.subtract(list(islice(contents, budget // _MIN_ITEM_BYTES + 1)), budget, depth)
+        left = self.subtract(list(islice(contents, budget // _MIN_ITEM_BYTES + 1)), budget, depth)
+        # Reading these is slow, so each is read once. The reference prevents the reuse of its id.
+        self._sizes[id(value), depth] = budget - left, value
+        return left
