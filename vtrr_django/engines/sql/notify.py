@@ -78,33 +78,55 @@ def open_listener(alias: str, names: Sequence[str]) -> Listener | None:
     django: Any = connections[alias]
     if django.vendor == "sqlite" and not django.is_in_memory_db():
         # Checking an in-memory database would make concurrent writes fail instead of wait.
-        return _SQLiteListener(_connect(django, timeout=0), names)
-    if django.vendor != "postgresql":
-        return None
-    with ExitStack() as stack:
-        connection = stack.enter_context(closing(_connect(django, keepalives_idle=60)))
-        connection.autocommit = True
-        with django.wrap_database_errors, connection.cursor() as cursor:
+        return _open_sqlite_listener(_copy_without_pool(django), names)
+    if django.vendor == "postgresql":
+        return _open_postgresql_listener(_copy_without_pool(django), names)
+    return None
+
+
+def _copy_without_pool(django: Any) -> Any:
+    """Return a new instance of the project's database backend, which may be a custom one."""
+    options = {k: v for k, v in django.settings_dict["OPTIONS"].items() if k != "pool"}
+    return type(django)(django.settings_dict | {"OPTIONS": options}, django.alias)
+
+
+def _open_sqlite_listener(django: Any, names: Sequence[str]) -> Listener:
+    with closing(django):
+        with django.cursor() as cursor:
+            cursor.execute("PRAGMA busy_timeout = 0")
+        listener = _SQLiteListener(django.connection, names)
+        # Only the listener may close it, even if a connection_created receiver kept the wrapper.
+        django.connection = None
+    return listener
+
+
+def _open_postgresql_listener(django: Any, names: Sequence[str]) -> Listener | None:
+    params = django.get_connection_params()
+    if not (params.get("service") or os.environ.get("PGSERVICE")):  # Its file may set this.
+        params = {"keepalives_idle": 60} | params
+    with ExitStack() as stack, django.wrap_database_errors:
+        stack.callback(django.close)
+        # connect() would also send connection_created. The receiver in django.contrib.postgres
+        # queries the thread's own connection, which would then never be returned to the pool.
+        connection = django.connection = django.get_new_connection(params)
+        django.set_autocommit(True)
+        django.init_connection_state()
+        with connection.cursor() as cursor:
             cursor.execute("SELECT pg_backend_pid()")
             if cursor.fetchone()[0] != connection.info.backend_pid:
                 return None  # A pooler such as PgBouncer would notify its other clients instead.
             cursor.execute(f"LISTEN {CHANNEL}")
         stack.pop_all()
-    return _PostgreSQLListener(connection, names)
-
-
-def _connect(django: Any, **options: int) -> Any:
-    """Connect with Django's settings, but outside its connection pool."""
-    with django.wrap_database_errors:
-        return django.Database.connect(**django.get_connection_params() | options)
+    return _PostgreSQLListener(django, names)
 
 
 class _PostgreSQLListener:
     interval = 60.0
     throttled = True
 
-    def __init__(self, connection: Any, names: Sequence[str]) -> None:
-        self._connection = connection
+    def __init__(self, django: Any, names: Sequence[str]) -> None:
+        self._django = django
+        self._connection = django.connection
         self._names = set(names)
 
     def fileno(self) -> int:
@@ -123,7 +145,7 @@ class _PostgreSQLListener:
         return names & self._names
 
     def close(self) -> None:
-        self._connection.close()
+        self._django.close()
 
 
 class _SQLiteListener:
