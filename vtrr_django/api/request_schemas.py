@@ -85,7 +85,7 @@ _ITEM_FIELDS = {
     "msg_id": _key(
         schema.MSG_ID,
         "An idempotency key. If a job with this key is waiting, running or in the history, its "
-        "id is returned and no job is added.",
+        "id is returned and no job is added. All tenants and tasks of the queue share these keys.",
     ),
     "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
     "id": _key(schema.JOB_ID, f"{schema.JOB_ID['description']} Default: a new UUIDv7."),

@@ -53,6 +53,20 @@ class NewJob(NamedTuple):
     delivery_count: int = 0
 
 
+class MatchedId(str):
+    """The id of an existing job that was found by its ``msg_id``, with its tenant and task."""
+
+    __slots__ = ("owner",)
+
+    owner: tuple[str, str]
+
+    @classmethod
+    def of(cls, job_id: str, partition_key: str, task_name: str) -> MatchedId:
+        matched = cls(job_id)
+        matched.owner = (partition_key, task_name)
+        return matched
+
+
 def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str) -> None:
     """Raise DuplicateJobError if ``job`` differs from the existing job with its id."""
     if (partition_key, task_name, payload) != (job.partition_key, job.task_name, job.payload):

@@ -81,7 +81,8 @@ class Engine(ABC):
 
         A job is skipped, and the existing id returned, if a live or finished job has its
         ``msg_id``, or has its ``given_id`` and the same task, partition and payload. If a different
-        job has the id, this raises ``DuplicateJobError``.
+        job has the id, this raises ``DuplicateJobError``. Return a match by ``msg_id`` as a
+        ``MatchedId``, so that the queue can warn if it belongs to another tenant or task.
 
         With ``rerun_finished_ids``, the id of a finished job can be used again. The history keeps
         the earlier run until the new one finishes and replaces it.

@@ -6,12 +6,13 @@ from collections.abc import Mapping, Sequence
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
-from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store, in_transaction, is_manual
 from vtrr_django.engines.sql.transactions import allow_on_commit
+from vtrr_django.execution.logs import job_label
 from vtrr_django.queues import events
-from vtrr_django.queues.base import BaseQueue
+from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.dispatch import dispatch_on_commit
 from vtrr_django.queues.pending import PendingEnqueue
 from vtrr_django.tasks.validation import declared_shares
@@ -37,7 +38,8 @@ def store_once(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None)
     known = queue.engine.known(jobs)
     new = [job for job, job_id in zip(jobs, known, strict=True) if job_id is None]
     stored = iter(store(queue, new, on_commit) if new else ())
-    return [job_id or next(stored) for job_id in known]
+    _warn_of_conflicts(queue, jobs, known)
+    return [str(job_id or next(stored)) for job_id in known]
 
 
 def lock_for_writing(engine: Engine) -> None:
@@ -70,15 +72,50 @@ def _store_later(
     ids = pending.ids(engine.duplicates(jobs))
     # Don't pass robust=True, because the caller must learn that the jobs were not stored.
     transaction.on_commit(pending)
-    return ids
+    return list(map(str, ids))
 
 
 def _store_now(
     queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
 ) -> list[str]:
     ids = engine.enqueue(jobs, shares)
+    if any(job.msg_id is not None for job in jobs):
+        _warn_of_conflicts(queue, jobs, ids)
+        ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.
     events.enqueued(queue, jobs, ids, engine.transaction_alias)
     if (dispatcher := queue.dispatcher) is not None:
         with allow_on_commit(engine.transaction_alias):
             dispatch_on_commit(dispatcher, jobs, engine.transaction_alias)
     return ids
+
+
+def _warn_of_conflicts(queue: BaseQueue, jobs: Sequence[NewJob], ids: Sequence[str | None]) -> None:
+    """Log one warning for all jobs that were dropped because of another tenant's or task's msg_id.
+
+    A Python warning would be shown only once, and with ``-W error`` it would fail the enqueue.
+    """
+    owners: dict[str, tuple[str, str]] = {}
+    conflicts = []
+    for job, job_id in zip(jobs, ids, strict=True):
+        own = (job.partition_key, job.task_name)
+        if isinstance(job_id, MatchedId):
+            owners[job_id] = job_id.owner
+        elif job_id == job.id:
+            owners[job_id] = own
+        if job_id is not None and job.msg_id is not None and owners.get(job_id, own) != own:
+            conflicts.append((job, job_id, owners[job_id]))
+    if not conflicts:
+        return
+    job, job_id, (partition_key, task_name) = conflicts[0]
+    logger.warning(
+        "A job of task %s for tenant %r was not enqueued, because its msg_id %r belongs to job %s. "
+        "All tenants and tasks of queue %s share their msg_ids, so include the tenant and the task "
+        "in each.%s",
+        job.task_name,
+        job.partition_key,
+        job.msg_id,
+        job_label(job_id, task_name, partition_key),
+        queue.name,
+        f" This call dropped {len(conflicts):,} jobs for that reason." if conflicts[1:] else "",
+        extra={"queue": queue.name, "task_name": job.task_name, "partition_key": job.partition_key},
+    )

@@ -15,6 +15,7 @@ from vtrr_django.domain.job import (
     MAX_PARTITION_KEY_LENGTH,
     MAX_TASK_NAME_LENGTH,
     LeasedJob,
+    MatchedId,
     NewJob,
     Outcome,
     OutcomeKind,
@@ -353,11 +354,12 @@ class Match(NamedTuple):
 
     def checked_id(self, job: NewJob) -> str:
         """Return the live job's id. Raise DuplicateJobError if ``job`` has that id but differs."""
-        if job.given_id and self.job_id == job.id:
-            name, payload = split_task(self.value)
-            if payload != job.payload and load_payload(payload) == load_payload(job.payload):
-                payload = job.payload
-            check_same_job(job, self.partition_key, name, payload)
+        name, payload = split_task(self.value)
+        if not (job.given_id and self.job_id == job.id):
+            return MatchedId.of(self.job_id, self.partition_key, name)
+        if payload != job.payload and load_payload(payload) == load_payload(job.payload):
+            payload = job.payload
+        check_same_job(job, self.partition_key, name, payload)
         return self.job_id
 
 

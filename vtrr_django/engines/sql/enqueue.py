@@ -16,7 +16,7 @@ from typing import Any
 from django.db import IntegrityError
 
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.job import NewJob, check_same_job
+from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
@@ -246,7 +246,7 @@ class ExistingJobs:
             if not msg_ids_only:
                 self._by_id.setdefault(job_id, (partition_key, task_name, payload))
             if msg_id is not None:
-                self._by_msg_id.setdefault(msg_id, job_id)
+                self._by_msg_id.setdefault(msg_id, MatchedId.of(job_id, partition_key, task_name))
 
     def __bool__(self) -> bool:
         return bool(self._by_id or self._by_msg_id)
