@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
 
+from vtrr_django import signals
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
@@ -51,15 +53,22 @@ def run_jobs(
         )
     warn_unless_isolated(source)
     if engine is not None:
-        engine.reclaim()  # New tenants normally get their turn on commit, which a test never does.
+        with _autocommit_for_receivers(source):
+            engine.reclaim()  # New tenants get their turn on commit, which a test never does.
     tracker = LeaseTracker(source, new_worker_id(), NoHooks())
     runner = _runner(source)
+
+    def finish_and_lease(finished: list[Lease], count: int = 1) -> list[Lease]:
+        with _autocommit_for_receivers(source):
+            return tracker.finish_and_lease(finished, count)
+
     finished: list[Lease] = []
     for _ in range(max_jobs):
-        leases = tracker.finish_and_lease(finished, 1)
+        # Signals are sent after the lease, so a receiver may have enqueued a job since.
+        leases = finish_and_lease(finished) or finish_and_lease([])
         finished = []
         while not leases and skip_delays and engine is not None and engine.skip_delay():
-            leases = tracker.finish_and_lease([], 1)
+            leases = finish_and_lease([])
         if not leases:
             break
         [lease] = leases
@@ -67,8 +76,15 @@ def run_jobs(
             runner.run(lease)
         if lease.outcome is not None:
             finished = [lease]
-    tracker.finish_and_lease(finished, 0)
+    finish_and_lease(finished, 0)
     return summarize([tracker])
+
+
+def _autocommit_for_receivers(queue: Queue) -> AbstractContextManager[None]:
+    """Run the ``on_commit()`` callbacks of receivers. Without any, skip the slow simulation."""
+    sent = (signals.job_finished, signals.job_retried, signals.job_reclaimed)
+    has_receivers = any(signal.has_listeners(queue) for signal in sent)
+    return simulate_autocommit() if has_receivers else nullcontext()
 
 
 def _runner(queue: Queue) -> Runner:

@@ -7,6 +7,9 @@ others sleep, so adding executors doesn't add polls.
 
 If the store reports new jobs, the next poll is due immediately. Every idle worker gets that report,
 so a worker that keeps finding nothing responds to fewer of them.
+
+A burst ends after two rounds in which every queue was empty. A call sends its signals after it has
+leased, so the second round finds the jobs that receivers enqueued during the first.
 """
 
 from __future__ import annotations
@@ -14,7 +17,8 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from vtrr_django.execution.leases import LeaseTracker
@@ -80,7 +84,7 @@ class Turn:
         conclusive: An empty result means that the queue is idle.
         is_poll: This is the only poll of an idle queue.
         version: The queue's version at the start. A result for an older version is ignored.
-        epoch: The number of batches that the worker had finished at the start.
+        epoch: The fetcher's epoch at the start. It increases whenever jobs may have been enqueued.
     """
 
     queue: PollState
@@ -117,6 +121,8 @@ class Fetcher:
         self._busy = 0
         self._turns = 0
         self._epoch = 0
+        self._final_epoch = -1
+        self._background_calls = 0
         self.stopping = False
 
     def next_turn(self, executor: ExecutorState) -> Turn | None:
@@ -196,6 +202,19 @@ class Fetcher:
                 if queue.tracker.name in names and not queue.outage.failures:
                     queue.wake_at = min(queue.wake_at, queue.woken_at + queue.wake_gap)
             self._changed.notify(len(names))
+
+    @contextmanager
+    def background_call(self) -> Iterator[None]:
+        """Keep a burst from ending while another thread makes a call that sends signals."""
+        with self._changed:
+            self._background_calls += 1
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._background_calls -= 1
+                if self._burst:
+                    self._changed.notify()
 
     def stop(self) -> None:
         """Stop leasing. Executors still get turns to save their outcomes."""
@@ -280,7 +299,7 @@ class Fetcher:
             return False
         if queue.due_at <= now:
             return True
-        # A burst polls every queue once more after its last job has finished.
+        # A burst polls every queue again after its last job has finished.
         return (
             self._burst
             and self._busy == 0
@@ -300,9 +319,15 @@ class Fetcher:
             return False
         if self._budget <= 0:
             return True
-        return self._burst and all(
-            not queue.active and queue.empty_epoch == self._epoch for queue in self._queues
-        )
+        if not self._burst or self._background_calls or not all(map(self._is_empty, self._queues)):
+            return False
+        if self._epoch != self._final_epoch:  # Start the second round.
+            self._epoch = self._final_epoch = self._epoch + 1
+            return False
+        return True
+
+    def _is_empty(self, queue: PollState) -> bool:
+        return not (queue.active or queue.tracker.has_pending) and queue.empty_epoch == self._epoch
 
     def _wait(self, now: float) -> None:
         due = min((queue.due_at for queue in self._queues if not queue.polling), default=math.inf)

@@ -35,7 +35,8 @@ class LeaseRenewer(BackgroundThread):
     def tick(self) -> float:
         for executor in self._executors_with_batches():
             if executor.deadline <= time.monotonic() or self._fetcher.stopping:
-                self._break_up_batch(executor)
+                with self._fetcher.background_call():
+                    self._break_up_batch(executor)
         next_renewal = min(schedule.renew_if_due() for schedule in self._schedules.values())
         # An executor sets its deadline before it reads _watching, so no batch is missed.
         self._watching = False

@@ -138,9 +138,10 @@ class Supervisor:
     # Other threads call the next four methods.
 
     def _reclaim(self, tracker: LeaseTracker) -> None:
-        if count := tracker.source.reclaim():
-            log_reclaimed(logger, count, tracker.log_extra)
-            self.fetcher.wake(tracker)
+        with self.fetcher.background_call():
+            if count := tracker.source.reclaim():
+                log_reclaimed(logger, count, tracker.log_extra)
+                self.fetcher.wake(tracker)
 
     def _on_batch(self, tracker: LeaseTracker) -> None:
         for renewer in self._renewers:
