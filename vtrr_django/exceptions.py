@@ -55,8 +55,18 @@ class ValidationError(VTRRError, ValueError):
         self.problem = problem
         super().__init__(f"{path}: {problem}")
 
-    def __reduce__(self) -> tuple[type[ValidationError], tuple[str, str]]:
+    def __reduce__(self) -> tuple[type[ValidationError], tuple[str, ...]]:
         return type(self), (self.path, self.problem)
+
+
+class DataRejected(ValidationError):
+    """The store is available, but will never accept a job's data. Nothing was stored."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__("job", problem)
+
+    def __reduce__(self) -> tuple[type[ValidationError], tuple[str, ...]]:
+        return type(self), (self.problem,)
 
 
 class DuplicateJobError(VTRRError):

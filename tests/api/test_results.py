@@ -63,6 +63,23 @@ def test_a_result_that_is_too_large_fails_its_job(api, settings):
     assert "MAX_RESULT_BYTES" in body["reason"]
 
 
+@pytest.mark.stores("mariadb")
+@pytest.mark.parametrize("claim", [{}, {"claim": {"worker_id": "w"}}])
+def test_a_result_that_the_store_rejects_fails_only_its_job(api, settings, claim):
+    settings.VTRR = settings.VTRR | {"MAX_PAYLOAD_BYTES": 2**23, "MAX_RESULT_BYTES": 2**24}
+    ids = api.publish({}, {}, {})
+    values = ["small", "'" * 2**23]  # Escaping doubles it, to MariaDB's default limit.
+    outcomes = [
+        {"kind": "ack", "id": job["id"], "token": job["token"], "result": {"value": value}}
+        for job, value in zip(api.claim(2), values, strict=True)
+    ]
+    response = api.post("finish", {"outcomes": outcomes, **claim})
+    assert response.status == 200
+    assert (response.body["done"], len(response.body["jobs"])) == ([True, True], len(claim))
+    assert api.get(f"jobs/{ids[0]}").body["result"] == "small"
+    assert "max_allowed_packet" in api.get(f"jobs/{ids[1]}").body["reason"]
+
+
 @pytest.mark.parametrize(
     ("fields", "key"),
     [({"result": {"value": "t0p"}}, "result"), ({"kind": "fail", "reason": "t0p"}, "reason")],

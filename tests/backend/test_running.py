@@ -224,3 +224,13 @@ def test_django_logs_each_step(queue, caplog):
     records = [record for record in caplog.records if record.name == PACKAGE]
     assert [record.levelname for record in records] == ["DEBUG", "INFO", "ERROR"]
     assert records[-1].exc_info[0] is ValueError
+
+
+@pytest.mark.stores("mariadb")
+def test_task_finished_reports_a_result_that_the_store_rejected(queue, connect, monkeypatch):
+    monkeypatch.setattr("vtrr_django.engines.sql.limits.packet_limit", lambda connection: 2**20)
+    statuses = []
+    connect("task_finished", lambda task_result, **_: statuses.append(task_result.status))
+    result = on(queue, tasks.echo).enqueue("x" * 2**19)
+    work(queue, result)
+    assert statuses == [result.status] == ["FAILED"]

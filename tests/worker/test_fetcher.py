@@ -43,6 +43,7 @@ def test_one_call_ends_a_batch_and_leases_the_next():
         (1, 1),
         (1, 1),
         (1, 0),
+        (0, 0),  # A burst polls again, in case a receiver enqueued a job.
     ]
 
 
@@ -506,6 +507,46 @@ def test_one_bad_outcome_holds_up_nothing_and_is_given_up(caplog):
         summary = run.end()
     assert source.kinds_of(bad) == []
     assert (summary.succeeded, summary.lost) == (50, 1)
+
+
+@pytest.mark.usefixtures("short_pauses")
+@pytest.mark.parametrize(("error", "size"), [(ValueError, 1), (StoreUnavailable, 500_000)])
+def test_a_result_that_can_never_be_saved_fails_its_job(error, size):
+    source = MemorySource()
+    source.task(lambda context, size=0: "x" * size).store_result = True
+    bad, finish = source.put(size), source._finish
+
+    def reject(outcome):
+        if outcome.job_id == bad and outcome.result:
+            raise error("A proxy closed the connection.")
+        return finish(outcome)
+
+    source._finish = reject
+    with running([source]) as run:
+        wait_until(lambda: source.started)
+        source.put()
+        wait_until(lambda: source.completed and source.kinds_of(bad))
+        run.worker.stop()
+        summary = run.end()
+    assert (summary.succeeded, summary.failed, summary.lost) == (1, 1, 0)
+    assert "A proxy closed" in source.outcomes[-1].reason
+
+
+@pytest.mark.usefixtures("short_pauses")
+def test_a_large_result_survives_an_outage():
+    source = MemorySource()
+
+    def job(context):
+        source.down = StoreUnavailable("down")
+        return "x" * 500_000
+
+    source.task(job).store_result = True
+    job_id = source.put()
+    with running([source]):
+        wait_until(lambda: source.failed_calls > 30)
+        source.down = None
+        wait_until(lambda: source.outcomes)
+    assert source.kinds_of(job_id) == [OutcomeKind.ACK]
 
 
 @pytest.mark.usefixtures("short_pauses")

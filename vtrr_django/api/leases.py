@@ -20,7 +20,7 @@ from vtrr_django.domain.http_protocol import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.payload import dump_result
 from vtrr_django.domain.values import MAX_DELAY
-from vtrr_django.exceptions import StoreUnavailable, ValidationError
+from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import (
     MAX_ERROR_CLASS,
     MAX_REASON,
@@ -28,6 +28,7 @@ from vtrr_django.execution.error_text import (
     describe_exception,
     storable,
 )
+from vtrr_django.execution.rejection import fallback_outcome
 from vtrr_django.queues.queue import Queue
 
 Data = dict[str, Any]
@@ -47,15 +48,8 @@ def finish(call: ApiCall) -> Any:
     requested = _outcomes(queue, call.data["outcomes"], claim.get("worker_id", ""))
     outcomes = [outcome for outcome in requested if outcome is not None]
     if not claim:
-        return {"done": _align(requested, queue.finish(outcomes) if outcomes else []), "jobs": []}
+        return {"done": _align(requested, _finish(queue, outcomes)), "jobs": []}
     queue.recorder.seen(claim["worker_id"])
-    done, jobs = queue.finish_and_lease(
-        outcomes,
-        _limit(queue, claim),
-        worker_id=claim["worker_id"],
-        lease_seconds=claim.get("visibility_timeout"),
-    )
-    queue.dispatch_after(outcomes, done)
 
     def lease() -> list[LeasedJob]:
         try:
@@ -63,6 +57,17 @@ def finish(call: ApiCall) -> Any:
         except StoreUnavailable:
             return []  # The outcomes are recorded, so the client must still get their results.
 
+    try:
+        done, jobs = queue.finish_and_lease(
+            outcomes,
+            _limit(queue, claim),
+            worker_id=claim["worker_id"],
+            lease_seconds=claim.get("visibility_timeout"),
+        )
+    except DataRejected:
+        done, jobs = _finish(queue, outcomes), lease()
+    else:
+        queue.dispatch_after(outcomes, done)
     retry_after = None
     if not jobs and claim.get("wait"):
         jobs, retry_after = polls.poll(queue, lease, claim["wait"], call.request)
@@ -120,9 +125,19 @@ def _renew(call: ApiCall, leases: Sequence[Data]) -> list[bool]:
     return _align(tokens, done)
 
 
+def _finish(queue: Queue, outcomes: Sequence[Outcome]) -> list[bool]:
+    """Save outcomes, replacing those that the store rejects as a local worker does."""
+    try:
+        return queue.finish(outcomes) if outcomes else []
+    except DataRejected as error:
+        if len(outcomes) == 1:
+            return queue.finish([fallback_outcome(outcomes[0], error)])
+    return [_finish(queue, [outcome])[0] for outcome in outcomes]
+
+
 def _finish_one(call: ApiCall, kind: str) -> Data:
     [outcome] = _outcomes(call.queue, [{**call.data, "kind": kind}], worker_id="")
-    return _done_or_409(call, outcome is not None and call.queue.finish([outcome])[0])
+    return _done_or_409(call, outcome is not None and _finish(call.queue, [outcome])[0])
 
 
 def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outcome | None]:

@@ -103,6 +103,7 @@ class TaskRun(Runnable):
         # without others, the outcome can be saved with the rest of its batch.
         if len(signals.task_finished.receivers) > 1:
             lease.tracker.save_now(lease, outcome)
+            outcome = lease.outcome or outcome  # It failed if the store rejected its result.
         if lease.lost:
             return
         if outcome.kind is OutcomeKind.ACK:

@@ -47,7 +47,8 @@ class Engine(ABC):
     """One queue in one store.
 
     Every method raises :class:`~vtrr_django.exceptions.StoreUnavailable` if the store is
-    unreachable or still busy after the engine's own retries.
+    unreachable or still busy after the engine's own retries. If repeating a write cannot help
+    because of a job's data, it stores nothing and raises ``DataRejected`` instead.
 
     A ``shares`` argument has the values of the ``SHARES`` setting for the partitions involved. A
     share set by an operator takes precedence. Class methods take engines that use the same store.

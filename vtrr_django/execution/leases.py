@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import threading
 import time
 from collections import Counter, deque
@@ -10,10 +9,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
+from vtrr_django.execution.rejection import fallback_outcome
 from vtrr_django.execution.source import JobSource
 
 MAX_PENDING_PER_CALL = 100
@@ -21,6 +21,9 @@ MAX_PENDING_PER_CALL = 100
 SUSPECT_PAUSE = 1.0
 MAX_SAVE_ATTEMPTS = 5
 """How often saving one outcome may fail while the store accepts other calls."""
+
+LARGE_RESULT = 256 * 1024
+"""A longer result may be the cause of what looks like an outage, such as a closed connection."""
 
 _COUNTED_AS = {
     OutcomeKind.ACK: "succeeded",
@@ -72,9 +75,11 @@ class LeaseTracker:
     """One worker's leases on one queue.
 
     If a call to the store fails, its outcomes stay pending and are sent with a later call. After
-    an error other than ``StoreUnavailable``, one of them may be the cause. These suspects are sent
-    separately, so that they don't block the rest. If one keeps failing, its lease is left to
-    expire.
+    an error other than ``StoreUnavailable``, or if it has a large result, one of them may be the
+    cause. These suspects are sent separately, so that they don't block the rest.
+
+    If the store rejects an outcome, or it keeps failing while its lease can be renewed, its
+    :func:`fallback_outcome` is saved instead. If that fails too, the lease is left to expire.
     """
 
     def __init__(self, source: JobSource, worker_id: str, hooks: WorkerHooks) -> None:
@@ -101,27 +106,56 @@ class LeaseTracker:
         """
         if self._pending:
             finished = [*finished, *islice(drain(self._pending), MAX_PENDING_PER_CALL)]
-        finished = [lease for lease in finished if not lease.saved]
-        failed_suspects: list[Lease] = []
         try:
             if stale:
                 self.hooks.before_store()
             if self._suspects:
-                failed_suspects = self._save_suspects()
-            if not finished and not count:
-                return []
-            leases = self._save(finished, count)
+                self._save_suspects()
+            return self._save(finished, count)
         except StoreUnavailable:
-            self._pending.extend(finished)
+            for lease in finished:
+                is_large = lease.outcome and len(lease.outcome.result or "") > LARGE_RESULT
+                (self._suspects if is_large else self._pending).append(lease)
             raise
         except BaseException:
             self._suspects.extend(finished)
             raise
-        for lease in failed_suspects:  # The store works, so these outcomes are the problem.
-            self._count_failed_save(lease)
-        return leases
 
     def _save(self, finished: Sequence[Lease], count: int = 0) -> list[Lease]:
+        """Send outcomes together, or one at a time if the store rejects any of them."""
+        finished = [lease for lease in finished if not lease.saved]
+        try:
+            return self._send(finished, count)
+        except DataRejected:
+            if not finished:
+                raise
+        for lease in finished:
+            try:
+                self._send([lease])
+            except DataRejected as error:
+                self._send_fallback(lease, error)
+            lease.saved = True
+        return self._send([], count)
+
+    def _send_fallback(self, lease: Lease, error: BaseException) -> None:
+        original = lease.outcome
+        lease.outcome = fallback = fallback_outcome(original or lease.release_outcome(), error)
+        try:
+            self._send([lease])
+        except BaseException:
+            lease.outcome = original
+            raise
+        logger.error(
+            'The outcome of job %s could not be stored in full, and was saved as "%s": %s',
+            label(lease.job),
+            fallback.kind.value,
+            error,
+            extra=lease.log_extra,
+        )
+
+    def _send(self, finished: Sequence[Lease], count: int = 0) -> list[Lease]:
+        if not finished and not count:
+            return []
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
         results, jobs = self.source.finish_and_lease(outcomes, count, worker_id=self.worker_id)
         now = time.monotonic()
@@ -169,36 +203,44 @@ class LeaseTracker:
                 )
             lease.lost = True
 
-    def _save_suspects(self) -> list[Lease]:
-        """Save each suspect in a separate call, and return those that failed again."""
+    def _save_suspects(self) -> None:
+        """Save each suspect in a separate call. Raise an exception only in an outage."""
         if time.monotonic() < self._suspects_due:
-            return []
-        self._suspects_due = time.monotonic() + SUSPECT_PAUSE
-        failed: list[Lease] = []
-        try:
-            for lease in islice(drain(self._suspects), MAX_PENDING_PER_CALL):
-                try:
-                    self._save([lease])
-                except StoreUnavailable:
-                    failed.append(lease)
-                    raise
-                except BaseException:  # noqa: BLE001 - the next call shows whether the store works
-                    failed.append(lease)
-        finally:
-            self._suspects.extend(failed)
-        return failed
-
-    def _count_failed_save(self, lease: Lease) -> None:
-        lease.save_attempts += 1
-        if lease.save_attempts < MAX_SAVE_ATTEMPTS:
             return
-        with contextlib.suppress(ValueError):  # Another thread is trying to save it.
-            self._suspects.remove(lease)
+        self._suspects_due = time.monotonic() + SUSPECT_PAUSE
+        for lease in islice(drain(self._suspects), min(len(self._suspects), MAX_PENDING_PER_CALL)):
+            ended = False
+            try:
+                ended = self._save_suspect(lease)
+            finally:
+                if not ended:
+                    self._suspects.append(lease)
+
+    def _save_suspect(self, lease: Lease) -> bool:
+        """Try to save an outcome. Return False if it should be tried again."""
+        try:
+            self._save([lease])
+        except BaseException as error:  # noqa: BLE001 - the renewal shows whether the store works
+            renewal = Renewal(job_id=lease.job.id, token=lease.job.token, runtime=lease.runtime)
+            self.source.renew_many([renewal])
+            lease.save_attempts += 1
+            if lease.save_attempts < MAX_SAVE_ATTEMPTS:
+                return False
+            self._give_up(lease, error)
+        return True
+
+    def _give_up(self, lease: Lease, error: BaseException) -> None:
+        attempts, lease.save_attempts = lease.save_attempts, 0
+        try:
+            self._send_fallback(lease, error)
+        except StoreUnavailable:
+            raise  # The outcome may not be the problem after all.
+        except BaseException:  # noqa: BLE001 - there is nothing left to try
             self.drop(lease, "lost")
-            logger.error(
+            logger.exception(
                 "Gave up after %d attempts to save the result (%s) of job %s. The job will "
                 "be reclaimed when its lease expires.",
-                lease.save_attempts,
+                attempts,
                 lease.outcome and lease.outcome.kind.value,
                 label(lease.job),
                 extra=lease.log_extra,

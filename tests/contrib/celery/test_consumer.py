@@ -37,6 +37,20 @@ def queue(django_db_setup, django_db_blocker):
         app.close()
 
 
+@pytest.mark.service("mariadb")
+@pytest.mark.django_db(transaction=True, databases=["default", "mariadb"])
+def test_a_result_that_the_store_rejects_fails_only_its_job(queue):
+    config = {"CELERY_QUEUE": "large", "DATABASE": "mariadb", "MAX_RESULT_BYTES": 2**25}
+    with override_settings(VTRR={"QUEUES": {queue.name: config}}):
+
+        @queue.task(store_result=True)
+        def task(self, size):
+            return "x" * size
+
+        ids = task.queue(partition_key="a", tasks=[{"args": [2**24]}, {"args": [1]}])
+        assert [queue.find(job_id).status for job_id in ids] == ["failed", "completed"]
+
+
 def test_concurrent_threads_share_a_consumer(queue, monkeypatch):
     together = threading.Barrier(8)
     made: list[consumer.Consumer] = []

@@ -70,6 +70,7 @@ class _Trigger:
                 wants_more = self._can_continue(outcome)
                 finished, lease = lease, None
                 lease = self._finish(finished, attempt, 1 if wants_more else 0)
+                outcome = finished.outcome  # It failed if the store rejected its result.
                 if lease is None and wants_more and self._eager:
                     lease = self._lease()  # An immediate retry has only just become ready.
             queue_is_empty = wants_more

@@ -15,7 +15,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.exceptions import DataRejected, StoreUnavailable
 
 MAX_ATTEMPTS: Final = 8
 """How often an enqueue is attempted while jobs with the same ids or msg_ids keep changing."""
@@ -42,7 +42,7 @@ class BulkEnqueuer:
         encoded = codec.encode_packed(jobs, tick, shares.get(jobs[0].partition_key))
         try:
             self._commands.run("bulk_append", name, encoded.packed, *encoded.tasks, *encoded.metas)
-        except StoreUnavailable:
+        except (StoreUnavailable, DataRejected):
             # A delayed command must not store the jobs after the caller has seen an error.
             with contextlib.suppress(StoreUnavailable):
                 self._commands.run("bulk_abort", name)
@@ -62,7 +62,7 @@ class BulkEnqueuer:
         try:
             staged = all(stage(name, batches, shares))
             committed = staged and self._commands.run("bulk_commit", name, len(batches))
-        except StoreUnavailable:
+        except (StoreUnavailable, DataRejected):
             # The commit may have succeeded even though its reply was lost.
             if not self._abort(name):
                 raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from redis import exceptions as errors
@@ -16,7 +17,7 @@ from vtrr_django.engines.redis.listener import RedisListener, subscribe
 from vtrr_django.engines.redis.packed import PackedCommand
 from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
+from vtrr_django.exceptions import ConfigurationError, DataRejected, StoreUnavailable, VTRRError
 
 MIN_OUTBOX_SIZE: Final = 10_000
 """The outbox holds at least this many completed jobs even if the retention is lower, because the
@@ -35,6 +36,9 @@ _ENQUEUE_SCRIPTS: Final = {
 }
 """Scripts whose replies decide that a job is stored. ``MIN_REPLICAS`` applies to them."""
 
+_MIN_BULK_LIMIT: Final = 1024 * 1024
+"""The lowest value that Redis allows for ``proto-max-bulk-len``."""
+
 _TOO_FEW_REPLICAS: Final = "The Redis master has fewer replicas than min-replicas-to-write."
 
 Command = tuple[Any, ...]
@@ -44,8 +48,8 @@ class Commands:
     """Runs one queue's scripts and commands.
 
     Replies are bytes even if the client decodes responses, because not all values are text.
-    The methods raise StoreUnavailable if Redis fails, and ConfigurationError if one of the
-    queue's keys has the wrong type.
+    The methods raise StoreUnavailable if Redis fails, DataRejected if a value is too large for it,
+    and ConfigurationError if one of the queue's keys has the wrong type.
     """
 
     def __init__(self, queue: str, config: QueueConfig, client: Client | None = None) -> None:
@@ -74,13 +78,14 @@ class Commands:
             except errors.NoScriptError:
                 return (self._send_and_wait if replicated else _send)(node, *by_source, *args)
 
-        return self._execute(operation)
+        return self._execute(operation, [args])
 
     def run_together(self, commands: Sequence[Command], name: str, *args: Any) -> Any:
         """Run commands and then a script in one transaction. Return the script's reply."""
         # NOSCRIPT would not undo the earlier commands, so always send the source.
         commands = [*commands, (*self._script(name)[1], *args)]
-        return self._execute(lambda node: _send_many(node, commands, transaction=True))[-1]
+        send = partial(_send_many, commands=commands, transaction=True)
+        return self._execute(send, commands)[-1]
 
     def read(self, *commands: Command) -> list[Any]:
         """Run read-only commands in one round trip."""
@@ -128,13 +133,37 @@ class Commands:
             )
         return reply
 
-    def _execute(self, operation: Callable[[Any], Any], *, verify: bool = True) -> Any:
+    def _execute(
+        self, operation: Callable[[Any], Any], sent: Sequence[Command] = (), *, verify: bool = True
+    ) -> Any:
         if verify and not self._verified:
             self._verify()
         try:
             return self._router.run(operation)
         except REDIS_ERRORS as error:
+            size = max((_size(value) for command in sent for value in command), default=0)
+            if self._is_too_large(size, error):
+                raise DataRejected(
+                    f"Storing it takes {size:,} bytes, which exceeds Redis's proto-max-bulk-len. "
+                    "Store large data elsewhere, or raise that limit."
+                ) from error
             raise self._translate_error(error) from error
+
+    def _is_too_large(self, size: int, error: Exception) -> bool:
+        """Return whether a command failed because it had a value of ``size`` bytes.
+
+        Redis closes the connection, so its error is often lost. Providers disable CONFIG, but
+        GETBIT applies the same limit to its offset.
+        """
+        if size <= _MIN_BULK_LIMIT:
+            return False
+        if not isinstance(error, errors.ConnectionError):
+            return "invalid bulk length" in str(error)
+        try:
+            self._router.run(lambda node: node.getbit(self._router.absent_key, 8 * size - 1))
+        except REDIS_ERRORS as reply:
+            return "out of range" in str(reply)
+        return False
 
     def _verify(self) -> None:
         """Check the types of all keys. A type error inside a script would leave it half done."""
@@ -199,6 +228,10 @@ def server_info(node: Any, *sections: str) -> dict[str, Any]:
         return dict(node.info(*sections))
     except errors.ResponseError:
         return {}
+
+
+def _size(value: object) -> int:
+    return len(value if isinstance(value, bytes) else str(value).encode())
 
 
 def _send(node: Any, *command: Any) -> Any:

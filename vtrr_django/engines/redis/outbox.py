@@ -21,6 +21,7 @@ from vtrr_django.engines.sql.history import EndedJob, History
 from vtrr_django.engines.sql.models import COMPLETED, FAILED
 from vtrr_django.engines.sql.partitions import current_period
 from vtrr_django.engines.sql.store import Cursor, Store
+from vtrr_django.exceptions import DataRejected
 
 ARCHIVE_BATCH = 500
 
@@ -57,7 +58,10 @@ class Outbox:
         moved = 0
         more = any(self._commands.read(*(("XLEN", key) for key in self._streams.values())))
         while more and moved < limit:
-            copied = self._store.transact(self._copy)
+            try:
+                copied = self._store.transact(self._copy)
+            except DataRejected:
+                copied = self._store.transact(partial(self._copy, reduce=True))
             for kind, entry_ids in copied.items():
                 self._commands.run("trim_outbox", kind, ID_RETENTION_SECONDS, *entry_ids)
                 moved += len(entry_ids)
@@ -71,7 +75,7 @@ class Outbox:
         """Lock the queue's row, which serializes archiving, requeuing and discarding."""
         current_period(cursor, self._commands.queue, cursor.dialect.lock_wait)
 
-    def _copy(self, cursor: Cursor) -> dict[str, list[bytes]]:
+    def _copy(self, cursor: Cursor, *, reduce: bool = False) -> dict[str, list[bytes]]:
         """Copy one batch from each stream to the history, and return the entry ids."""
         self._lock(cursor)
         copied = {}
@@ -81,7 +85,7 @@ class Outbox:
                 jobs.sort(key=lambda job: job.ended_at)
                 latest = list({job.id: job for job in jobs}.values())
                 self._history.drop_earlier_failures(cursor, latest)
-                self._history.record(cursor, latest)
+                self._history.record(cursor, latest, reduce=reduce)
                 copied[kind] = [entry_id for entry_id, _ in entries]
         return copied
 
@@ -190,7 +194,7 @@ class Outbox:
 
         def work(cursor: Cursor) -> list[str]:
             self._lock(cursor)
-            failed = self._history.lock_failed(cursor, ids, len(ids))
+            failed = self._history.lock_failed(cursor, ids, len(ids), runnable=False)
             # Before the outbox is read, because a running job may fail again in between.
             live = self.live_ids([job.id for job in failed.values()])
             jobs = self._reconcile(cursor, failed)

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from vtrr_django.engines.sql.dialect import Dialect
-from vtrr_django.engines.sql.store import Cursor, insert_batches, placeholders, text_length
+from vtrr_django.engines.sql.limits import text_length
+from vtrr_django.engines.sql.store import Cursor, insert_batches, placeholders
 
 
 class Table(NamedTuple):
@@ -33,9 +34,13 @@ def _insert_as_values(cursor: Cursor, table: Table, rows: Sequence[Sequence[Any]
     if cursor.dialect.serial:
         # SQLite would cache a statement for each number of rows, which takes megabytes.
         cursor.run_each(_statement(cursor.dialect, table, f"VALUES {one}"), rows)
-    else:
+        return
+
+    def statement(rows: Sequence[Sequence[Any]]) -> tuple[str, list[Any]]:
         sql = _statement(cursor.dialect, table, f"VALUES {', '.join([one] * len(rows))}")
-        cursor.run(sql, [value for row in rows for value in row])
+        return sql, [value for row in rows for value in row]
+
+    cursor.insert(rows, statement)
 
 
 def _insert_as_json(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> None:

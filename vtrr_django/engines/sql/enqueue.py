@@ -41,6 +41,9 @@ _ROW = placeholders(_COLUMNS.split())
 _ALL_TABLES = (JOB, COMPLETED, FAILED)
 """Jobs move from the first table to the others, so searching in this order misses none."""
 
+_HISTORY_BYTES = 16 * 1024
+"""The room that a new job must leave for its worker's id and the reason of a failure."""
+
 _MAX_CLOCK_SKEW = 60_000_000  # microseconds
 _MAX_LOCKS, _LOCK_SECONDS = 20, 10
 _CONFLICT = "Another transaction added a job with the same id or msg_id to queue {}."
@@ -109,6 +112,7 @@ class Enqueuer:
         cursor.run(
             f"INSERT INTO {JOB} ({_COLUMNS}, lease_expires_at) VALUES {values[:-1]}, {expires})",
             params,
+            reserve=_HISTORY_BYTES,
         )
 
     def _insert_all(self, cursor: Cursor, jobs: Sequence[NewJob], *, new_only: bool = False) -> int:
@@ -120,11 +124,15 @@ class Enqueuer:
         if dialect.clock_is_parameter:
             # On SQLite, executemany() with one prepared statement is by far the fastest.
             return cursor.run_each(begin + _ROW + end, self._rows_at(jobs, cursor.now()))
-        stored = 0
-        for chunk in insert_batches(jobs, lambda job: len(job.payload)):
+
+        def statement(chunk: Sequence[NewJob]) -> tuple[str, list[Any]]:
             values, params = self._values_sql(cursor, chunk)
-            stored += cursor.run(begin + values + end, params)
-        return stored
+            return begin + values + end, params
+
+        return sum(
+            cursor.insert(chunk, statement, reserve=_HISTORY_BYTES)
+            for chunk in insert_batches(jobs, lambda job: len(job.payload))
+        )
 
     def _rows_at(self, jobs: Sequence[NewJob], now: int) -> list[tuple[Any, ...]]:
         rows = []

@@ -8,11 +8,14 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from django.db import transaction
+
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
+from vtrr_django.engines.sql.limits import may_be_too_large
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
     COMPLETED,
@@ -28,7 +31,7 @@ from vtrr_django.engines.sql.store import (
     field_time,
     placeholders,
 )
-from vtrr_django.exceptions import count_progress
+from vtrr_django.exceptions import DataRejected, count_progress
 
 ENDED_COLUMNS = (
     "id, partition_key, task_name, payload, weight, precedence, delivery_count, timeouts, "
@@ -50,6 +53,8 @@ _FAILED = Table(
 _NEW_JOB_COLUMNS = "id, task_name, payload, partition_key, weight, priority"
 
 _RECENT = 20
+
+_OMITTED_PAYLOAD = '{"omitted":"The database could not store the arguments."}'
 
 MIN_RETENTION_SECONDS: Final = 120
 """Jobs are kept for at least this many seconds, so that an enqueue repeated after a lost reply is
@@ -105,6 +110,22 @@ def timeout_failure(job: EndedJob) -> Failure:
     return Failure(reason, LEASE_TIMEOUT, "")
 
 
+def _reductions(job: EndedJob, error: DataRejected) -> list[EndedJob]:
+    """Return smaller versions of a rejected job, best first. Without its result, it has failed."""
+    failure = job.failure
+    if failure is not None:
+        failure = failure._replace(traceback=f"(The traceback was omitted. {error.problem})")
+    elif job.result:
+        reason = f"The job ran, but its result could not be saved. {error.problem}"
+        failure = Failure(reason, f"{DataRejected.__module__}.{DataRejected.__name__}", "")
+    bare = replace(job, failure=failure, result=None, attempts=None)
+    return [bare, replace(job, payload=_OMITTED_PAYLOAD), replace(bare, payload=_OMITTED_PAYLOAD)]
+
+
+def _is_large(job: EndedJob) -> bool:
+    return may_be_too_large((job.payload, job.attempts, *(job.failure or ())))
+
+
 def requeue_in_batches(
     requeue: Callable[[Sequence[str] | None, int], tuple[list[NewJob], int]],
     ids: Sequence[str] | None,
@@ -139,10 +160,40 @@ class History:
     config: QueueConfig
     store: Store
 
-    def record(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
-        """Insert failed jobs and results, and completed jobs unless their retention is 0."""
+    def record(self, cursor: Cursor, jobs: Sequence[EndedJob], *, reduce: bool = False) -> None:
+        """Insert failed jobs and results, and completed jobs unless their retention is 0.
+
+        A job that is too large loses some of its data, because it must be able to end. If it has a
+        result, this raises DataRejected instead, so that its worker can fail it. Pass ``reduce`` if
+        it is too late for that. Every job then takes a savepoint.
+        """
         if self.config.rerun_finished_ids:
             jobs = self._drop_earlier_runs(cursor, jobs)
+        together = []
+        for job in jobs:
+            if reduce or (not job.result and _is_large(job)):
+                self._insert_what_fits(cursor, job)
+            else:
+                together.append(job)
+        self._insert(cursor, together)
+
+    def _insert_what_fits(self, cursor: Cursor, job: EndedJob) -> None:
+        if (error := self._try_insert(cursor, job)) is None:
+            return
+        for smaller in _reductions(job, error):
+            if self._try_insert(cursor, smaller) is None:
+                return
+        raise error
+
+    def _try_insert(self, cursor: Cursor, job: EndedJob) -> DataRejected | None:
+        try:
+            with transaction.atomic(using=self.store.alias):
+                self._insert(cursor, [job])
+        except DataRejected as error:
+            return error
+        return None
+
+    def _insert(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
         values = partial(self._values, adapt=self.store.time_adapter())
         history = [] if self.config.completed_retention == 0 else [_COMPLETED]
         completed, results, failed = [], [], []
@@ -239,10 +290,15 @@ class History:
         return removed
 
     def lock_failed(
-        self, cursor: Cursor, ids: Sequence[str] | None, limit: int
+        self, cursor: Cursor, ids: Sequence[str] | None, limit: int, *, runnable: bool = True
     ) -> dict[int, NewJob]:
-        """Lock failed jobs and return them by seq, oldest first, ready to be enqueued again."""
+        """Lock failed jobs and return them by seq, oldest first, ready to be enqueued again.
+
+        With ``runnable``, this skips the jobs whose arguments were omitted.
+        """
         where = "" if ids is None else f" AND id IN {placeholders(ids)}"
+        if runnable:
+            where += f" AND payload <> '{_OMITTED_PAYLOAD}'"
         rows = cursor.rows(
             f"SELECT seq, {_NEW_JOB_COLUMNS}, msg_id, parent_id FROM {FAILED} "
             f"WHERE queue = %s{where} ORDER BY failed_at, seq LIMIT %s{cursor.dialect.lock_skip}",
@@ -258,7 +314,7 @@ class History:
 
     def discard(self, cursor: Cursor, ids: Sequence[str]) -> list[str]:
         """Delete failed jobs and return the ids that existed."""
-        locked = self.lock_failed(cursor, ids, len(ids))
+        locked = self.lock_failed(cursor, ids, len(ids), runnable=False)
         self.delete_failed(cursor, locked)
         return [job.id for job in locked.values()]
 

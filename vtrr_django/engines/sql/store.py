@@ -16,7 +16,13 @@ from typing import Any, TypeVar
 from django.conf import settings
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.utils import InterfaceError, InternalError, OperationalError, ProgrammingError
+from django.db.utils import (
+    DataError,
+    InterfaceError,
+    InternalError,
+    OperationalError,
+    ProgrammingError,
+)
 from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
@@ -24,10 +30,11 @@ from django.utils.functional import cached_property
 from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql import planner
-from vtrr_django.engines.sql.dialect import Dialect, dialect_of
+from vtrr_django.engines.sql.dialect import MYSQL, Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
+from vtrr_django.engines.sql.limits import check_packet, raise_if_rejected
+from vtrr_django.exceptions import ConfigurationError, DataRejected, StoreUnavailable
 
 T = TypeVar("T")
 Row = tuple[Any, ...]
@@ -104,9 +111,19 @@ class Cursor:
             for row in self.rows(f"{sql} {placeholders(batch)}", [*params, *batch])
         ]
 
-    def run(self, sql: str, params: Sequence[Any] = ()) -> int:
-        """Run a statement and return how many rows it touched."""
-        self._execute(sql, params)
+    def run(self, sql: str, params: Sequence[Any] = (), *, reserve: int = 0) -> int:
+        """Run a statement and return how many rows it touched.
+
+        Raise DataRejected if the database cannot store the values. On MySQL, the statement must be
+        ``reserve`` bytes below the limit.
+        """
+        if self.dialect is MYSQL:
+            check_packet(self.store.connection, sql, params, reserve)
+        try:
+            self._execute(sql, params)
+        except (DataError, OperationalError) as error:
+            raise_if_rejected(error, [params])
+            raise
         count: int = self._raw.rowcount
         return count
 
@@ -118,9 +135,33 @@ class Cursor:
             return self.run(sql, params[0])
         if self._needs_settings and planner.HINT in sql:
             return self.run(sql, params[0]) + self.run_each(sql, params[1:])
-        self._raw.executemany(sql, params)
+        if self.dialect is MYSQL:
+            connection = self.store.connection
+            for row in params:  # The drivers send a large row in its own statement.
+                check_packet(connection, sql, row, 0)
+        try:
+            self._raw.executemany(sql, params)
+        except (DataError, OperationalError) as error:
+            raise_if_rejected(error, params)
+            raise
         count: int = self._raw.rowcount
         return count
+
+    def insert(
+        self,
+        items: Sequence[T],
+        statement: Callable[[Sequence[T]], tuple[str, Sequence[Any]]],
+        *,
+        reserve: int = 0,
+    ) -> int:
+        """Run the INSERT that ``statement`` builds, or several if MySQL's limit requires it."""
+        try:
+            return self.run(*statement(items), reserve=reserve)
+        except DataRejected:
+            if len(items) == 1 or self.dialect is not MYSQL:
+                raise
+        halves = batched(items, (len(items) + 1) // 2)
+        return sum(self.insert(half, statement, reserve=reserve) for half in halves)
 
     def delete(self, table: str, column: str, values: Sequence[Any]) -> int:
         """Delete rows by a unique column, and return how many."""
@@ -432,8 +473,3 @@ def insert_batches(items: Iterable[T], length: Callable[[T], int]) -> Iterator[l
     ``length`` returns the number of characters in a row. Escaping can double it.
     """
     return batched_by_size(items, length, max_size=2 * 1024 * 1024, max_items=500)
-
-
-def text_length(row: Iterable[Any]) -> int:
-    """Return the total length of the strings in a row."""
-    return sum([len(value) for value in row if type(value) is str])

@@ -1,0 +1,30 @@
+"""Replace an outcome that cannot be saved, so that its job neither blocks others nor runs again."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.execution import error_text
+
+
+def fallback_outcome(outcome: Outcome, error: BaseException) -> Outcome:
+    """Return an outcome without the result or traceback. A completed job becomes a failed one."""
+    if outcome.kind is OutcomeKind.ACK:
+        reason = f"The job ran, but its result could not be saved. {error_text.reason(error)}"
+        outcome = replace(
+            outcome, kind=OutcomeKind.FAIL, reason=reason, error_class=error_text.error_class(error)
+        )
+    return replace(
+        outcome,
+        reason=_ascii(outcome.reason, error_text.MAX_REASON),
+        error_class=_ascii(outcome.error_class, error_text.MAX_ERROR_CLASS),
+        traceback="",
+        result=None,
+        log_attempt=False,
+    )
+
+
+def _ascii(text: str, limit: int) -> str:
+    """Escape other characters, in case the store rejected one of them."""
+    return error_text.storable(text.encode("ascii", "backslashreplace").decode(), limit)
