@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from django.db import connections
+from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import drain, end, job, put, take
 from tests.contract.stores import SQL_STORES
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines.sql import heads
+from vtrr_django.models import Partition
 
 FLOOD = 2500
 """Twice as many jobs as ten leases promote on Redis, and more than they do on SQL."""
@@ -78,3 +79,30 @@ def test_an_empty_poll_does_not_query_each_tenant_that_is_at_its_limit(store):
     with CaptureQueriesContext(connections[store.alias]) as queries:
         assert take(engine) == []
     assert len(queries) <= 10
+
+
+@pytest.mark.stores(*SQL_STORES)
+def test_many_new_tenants_are_activated_just_before_their_turn(store):
+    engine = store.engine()
+    busy = put(engine, "busy", "busy")
+    with transaction.atomic(using=store.alias):
+        ids = [put(engine, f"tenant {number}")[0] for number in range(1000)]
+    expected = [busy[0], *ids, busy[1]]
+    leased = [one.id for _ in range(10) for one in take(engine, 10)]
+    assert Partition.objects.using(store.alias).count() < 500
+    assert leased + [one.id for one in drain(engine, batch=50)] == expected
+
+
+@pytest.mark.stores(*SQL_STORES)
+def test_new_tenants_are_not_inserted_or_updated_one_at_a_time(store):
+    engine, rows = store.engine(), []
+
+    def count(execute, sql, params, many, context):
+        # SQLite has no round trips, so its executemany() counts as one statement.
+        rows.append(len(params) if many and store.name != "sqlite" else 1)
+        return execute(sql, params, many, context)
+
+    with connections[store.alias].execute_wrapper(count):
+        put(engine, *[f"tenant {number}" for number in range(100)])
+        assert len(take(engine, 100)) == 100
+    assert sum(rows) < 25

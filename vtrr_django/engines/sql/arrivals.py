@@ -2,12 +2,15 @@
 
 A single enqueue is one INSERT of a job that is marked as ``NOT_ACTIVATED``. The next lease makes
 the job's partition a candidate and clears the mark, in one transaction.
+
+If thousands of tenants have new jobs, activating them all would stop the queue for seconds. They
+are activated in batches instead, each just before its turn.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
@@ -32,6 +35,7 @@ class Arrivals:
         jobs: The partition key of each marked job, by its ``seq``.
         outdated: Their partitions that are inactive, or whose next job has changed.
         missing: Their partitions that have no row.
+        can_wait: Whether the marked jobs were left out, because none of them can be leased yet.
     """
 
     paused: bool = False
@@ -40,38 +44,64 @@ class Arrivals:
     jobs: dict[int, str] = field(default_factory=dict)
     outdated: set[str] = field(default_factory=set)
     missing: set[str] = field(default_factory=set)
+    can_wait: bool = False
 
 
-def read_arrivals(store: Store, queue: str) -> Arrivals:
-    """Read everything that must be done before a lease, in one query that locks nothing."""
+def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arrivals:
+    """Read everything that must be done before a lease, without locking.
+
+    With ``unless_behind``, marked jobs are left out if that many partitions come before them.
+    """
     dialect = store.dialect
-    rows = store.read(
+    state = (
         f"SELECT (SELECT paused FROM {QUEUE} WHERE queue = %s), "
         # PostgreSQL takes twice as long to plan these with MIN().
         f"(SELECT scheduled_at FROM {JOB}{dialect.using('vtrr_job_due')} "
         f"WHERE queue = %s AND state = {SCHEDULED} ORDER BY scheduled_at LIMIT 1), "
         f"(SELECT lease_expires_at FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
         f"AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1), "
-        f"{dialect.clock}, NULL "
-        f"UNION ALL SELECT ({_UP_TO_DATE.one(dialect, 'marked.partition_key')}), seq, NULL, NULL, "
-        "partition_key FROM (SELECT seq, partition_key, precedence "
-        f"FROM {JOB}{dialect.using('vtrr_job_lease')} "
-        f"WHERE queue = %s AND lease_expires_at <= {NOT_ACTIVATED} "
-        f"ORDER BY lease_expires_at LIMIT {MAX_ARRIVALS}) marked",
-        [queue, queue, queue, *dialect.clock_params(), queue, queue],
+        f"{dialect.clock}"
     )
-    [(paused, due, expires, now, _)] = [row for row in rows if row[-1] is None]
-    arrivals = Arrivals(
-        paused=bool(paused),
-        has_due=due is not None and due <= now,
-        has_expired=expires is not None and expires <= now,
+    params = [queue, queue, queue, *dialect.clock_params()]
+    marked = (
+        f"FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
+        f"AND lease_expires_at <= {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT"
     )
+    if unless_behind:
+        # A new job's tag is at least the queue's virtual time, and the older id wins a tie.
+        [(*values, can_wait)] = store.read(
+            f"{state}, (SELECT virtual_time <= (SELECT leased_tag FROM {PARTITION}"
+            f"{dialect.using('vtrr_partition_tag')} WHERE queue = %s AND period = p.period "
+            f"ORDER BY leased_tag DESC LIMIT 1) AND head_id < (SELECT id {marked} 1) "
+            f"FROM (SELECT virtual_time, head_id, period FROM {PARTITION}"
+            f"{dialect.using('vtrr_partition_next')} WHERE queue = %s AND eligible = %s "
+            f"ORDER BY virtual_time, head_id LIMIT 1 OFFSET {unless_behind - 1:d}) p)",
+            [*params, queue, queue, queue, True],
+        )
+        if can_wait:
+            return replace(_queue_state(*values), can_wait=True)
+    rows = store.read(
+        f"{state}, NULL UNION ALL "
+        f"SELECT ({_UP_TO_DATE.one(dialect, 'marked.partition_key')}), seq, NULL, NULL, "
+        "partition_key "
+        f"FROM (SELECT seq, partition_key, precedence {marked} {MAX_ARRIVALS}) marked",
+        [*params, queue, queue],
+    )
+    [arrivals] = [_queue_state(*row[:-1]) for row in rows if row[-1] is None]
     for up_to_date, seq, _, _, key in rows:
         if key is not None:
             arrivals.jobs[seq] = key
             if not up_to_date:
                 (arrivals.missing if up_to_date is None else arrivals.outdated).add(key)
     return arrivals
+
+
+def _queue_state(paused: object, due: int | None, expires: int | None, now: int) -> Arrivals:
+    return Arrivals(
+        paused=bool(paused),
+        has_due=due is not None and due <= now,
+        has_expired=expires is not None and expires <= now,
+    )
 
 
 def clear_marks(cursor: Cursor, seqs: Collection[int]) -> None:

@@ -1,4 +1,4 @@
-"""Insert finished jobs into the history and result tables."""
+"""Insert many rows at once, such as finished jobs or new partitions."""
 
 from __future__ import annotations
 
@@ -12,38 +12,43 @@ from vtrr_django.engines.sql.store import Cursor, insert_batches, placeholders
 
 
 class Table(NamedTuple):
-    """A table and its columns. A row with the same id is kept, unless ``overwrite`` is set."""
+    """A table and its columns. A row with the same key is kept, unless ``overwrite`` is set."""
 
     name: str
     columns: Sequence[str]
     overwrite: bool = False
 
 
-def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> None:
-    """Insert each row into every table. The last table must start with the others' columns."""
+def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> int:
+    """Insert each row into every table, and return how many the last one accepted.
+
+    The last table must start with the others' columns.
+    """
+    inserted = 0
     for batch in insert_batches(rows, text_length):
         if cursor.dialect.json_rows:
-            _insert_as_json(cursor, tables, batch)
+            inserted += _insert_as_json(cursor, tables, batch)
             continue
-        for table in tables:
+        for table in tables[:-1]:
             _insert_as_values(cursor, table, [row[: len(table.columns)] for row in batch])
+        inserted += _insert_as_values(cursor, tables[-1], batch)
+    return inserted
 
 
-def _insert_as_values(cursor: Cursor, table: Table, rows: Sequence[Sequence[Any]]) -> None:
+def _insert_as_values(cursor: Cursor, table: Table, rows: Sequence[Sequence[Any]]) -> int:
     one = placeholders(table.columns)
     if cursor.dialect.serial:
         # SQLite would cache a statement for each number of rows, which takes megabytes.
-        cursor.run_each(_statement(cursor.dialect, table, f"VALUES {one}"), rows)
-        return
+        return cursor.run_each(_statement(cursor.dialect, table, f"VALUES {one}"), rows)
 
     def statement(rows: Sequence[Sequence[Any]]) -> tuple[str, list[Any]]:
         sql = _statement(cursor.dialect, table, f"VALUES {', '.join([one] * len(rows))}")
         return sql, [value for row in rows for value in row]
 
-    cursor.insert(rows, statement)
+    return cursor.insert(rows, statement)
 
 
-def _insert_as_json(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> None:
+def _insert_as_json(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> int:
     """Fill all tables with one statement that has one parameter."""
     *first, last = (
         _statement(cursor.dialect, table, f"SELECT {', '.join(table.columns)} FROM ended")
@@ -54,7 +59,7 @@ def _insert_as_json(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequ
     queries = [source, *(f"insert_{number} AS ({sql})" for number, sql in enumerate(first))]
     objects = [dict(zip(widest.columns, row, strict=True)) for row in rows]
     data = json.dumps(objects, ensure_ascii=False, default=str)
-    cursor.run(f"WITH {', '.join(queries)} {last}", [data])
+    return cursor.run(f"WITH {', '.join(queries)} {last}", [data])
 
 
 def _statement(dialect: Dialect, table: Table, source: str) -> str:

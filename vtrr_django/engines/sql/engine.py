@@ -47,6 +47,9 @@ from vtrr_django.exceptions import VTRRError, count_progress
 _RECLAIMS_PER_LEASE = 200
 """The size of the batches of due jobs and expired leases that are handled before each lease."""
 
+_CONCURRENT_LEASES = 100
+"""An allowance for the partitions that other workers lease from at the same time."""
+
 _EMPTY_ROUNDS = 20
 """How often a lease is retried after finding only empty partitions."""
 
@@ -73,6 +76,7 @@ class SQLEngine(Engine):
         self._finisher = Finisher(name, config, self._history)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
+        self._in_flood = False
 
     def _shares_of(self, keys: Collection[str]) -> Mapping[str, float]:
         return self.shares_of(keys)  # The queue assigns it after creating the engine.
@@ -95,7 +99,7 @@ class SQLEngine(Engine):
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
-        arrivals = self._prepare_lease() if n else Arrivals()
+        arrivals = self._prepare_lease(n) if n else Arrivals()
         leasing = n > 0 and not arrivals.paused
 
         def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
@@ -115,11 +119,14 @@ class SQLEngine(Engine):
             with self._report_errors(any(done)):
                 jobs = self.lease(n, worker_id=worker_id, lease_seconds=lease_seconds)
             return done, jobs
+        self._partitions.seen_limit |= leased.has_limits
         with self._report_errors(any(finished.done) or bool(leased.jobs)):
             stranded = self._partitions.stranded(leased.deactivated)
             stale = self._partitions.stale(leased.activated, leased.period)
             self._partitions.refresh([*finished.returned, *stranded, *stale])
-            self._partitions.after_finish(finished.freed - leased.still_active)
+            self._partitions.after_finish(
+                finished.freed - leased.still_active, still_busy=bool(leased.jobs)
+            )
             if leasing and not leased.jobs:
                 leased.jobs = self._retry_lease(leased, arrivals, n, worker_id, lease_seconds)
         return finished.done, leased.jobs
@@ -167,13 +174,22 @@ class SQLEngine(Engine):
                 return leased.jobs
         return []
 
-    def _prepare_lease(self) -> Arrivals:
+    def _prepare_lease(self, n: int) -> Arrivals:
         """Make due and expired jobs available, and find the new ones."""
         self.store.lock_for_writing()
-        arrivals = read_arrivals(self.store, self.name)
-        self._partitions.refresh(arrivals.missing)
-        if len(arrivals.jobs) == MAX_ARRIVALS and not arrivals.paused:
-            self._reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
+        enough = n + _CONCURRENT_LEASES
+        ahead = enough if self._in_flood else 0
+        arrivals = read_arrivals(self.store, self.name, unless_behind=ahead)
+        has_more = len(arrivals.jobs) == MAX_ARRIVALS and not arrivals.paused
+        new = arrivals.missing | arrivals.outdated
+        self._in_flood = arrivals.can_wait or (has_more and len(new) > enough)
+        if self._in_flood:
+            self._partitions.refresh(new)  # A lease would also read their payloads.
+            arrivals.outdated.clear()
+        else:
+            self._partitions.refresh(arrivals.missing)
+            if has_more:
+                self._reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
         if not self.store.dialect.serial and self.store.in_transaction:
             arrivals.jobs.clear()  # Unmarking would lock the jobs until the caller commits.
         if arrivals.has_due:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from vtrr_django.domain.batches import batched
+from vtrr_django.engines.sql.lookups import for_each
 from vtrr_django.engines.sql.models import JOB, JOB_ORDER, READY
 from vtrr_django.engines.sql.store import MAX_UNION, Cursor, Row
 
@@ -34,8 +35,7 @@ def first_jobs(
     )
     if len(keys) > 1 and dialect.lateral:
         # PostgreSQL would plan each part of a UNION separately, which takes longer than running it.
-        sql = f"SELECT head.* FROM unnest(%s::text[]) wanted, LATERAL ({select}) head"
-        return cursor.rows(sql.format("wanted"), [keys, *params])
+        return cursor.rows(*for_each(keys, select.format("wanted"), params))
     part = dialect.union_part.format(select.format("%s"))
     rows: list[Row] = []
     for batch in batched(keys, MAX_UNION):
@@ -66,16 +66,18 @@ class HeadScan:
         return heads
 
     def _statement(self, cursor: Cursor) -> tuple[str, list[str]]:
-        where = f"WHERE queue = %s AND state = {self._state:d}"
         if cursor.dialect.skips_equal_keys:
-            # MariaDB would scan every row at each step of the recursive query below.
+            # MariaDB would scan every row at each step of the recursive query below. With = instead
+            # of ranges, it would sort all groups before applying the LIMIT.
             order = "queue, state, partition_key, precedence"
             sql = (
                 f"SELECT partition_key, precedence, MIN(scheduled_at) FROM {JOB} "
-                f"FORCE INDEX FOR GROUP BY (vtrr_job_line) {where} AND partition_key >= %s "
-                f"GROUP BY {order} ORDER BY {order} LIMIT {SCAN_SIZE:d}"
+                "FORCE INDEX FOR GROUP BY (vtrr_job_line) WHERE queue >= %s AND queue <= %s "
+                f"AND state >= {self._state:d} AND state <= {self._state:d} "
+                f"AND partition_key >= %s GROUP BY {order} ORDER BY {order} LIMIT {SCAN_SIZE:d}"
             )
-            return sql, [self._queue, self._start]
+            return sql, [self._queue, self._queue, self._start]
+        where = f"WHERE queue = %s AND state = {self._state:d}"
         columns = "j.partition_key, j.precedence, j.scheduled_at"
         source = f"FROM {JOB} j{cursor.dialect.using('vtrr_job_line')} {where}"
         first = f"ORDER BY {columns} LIMIT 1"

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import heapq
 import json
+import math
 import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -44,6 +45,7 @@ class LeaseResult:
 
     jobs: list[LeasedJob] = field(default_factory=list)
     period: int = 0
+    has_limits: bool = False
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
     still_active: set[str] = field(default_factory=set)
@@ -65,6 +67,7 @@ class Leaser:
         picks: list[tuple[Row, float]] = []
         if candidates:
             self._apply_limits(cursor, candidates)
+            result.has_limits = any(one.capacity < math.inf for one in candidates)
             now = self._fetch_jobs(cursor, candidates, n // len(candidates) + 1)
             picks = self._pick(cursor, candidates, n)
             result.jobs = self._mark_leased(cursor, picks, now, worker_id, lease_seconds)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
@@ -56,9 +57,7 @@ class Lookup(NamedTuple):
     ) -> tuple[str, list[Any]]:
         """Return the query and its parameters."""
         if dialect.lateral:  # Before version 17, PostgreSQL can't use an ordered index for IN.
-            select = self.one(dialect, "wanted")
-            sql = f"SELECT found.* FROM unnest(%s::text[]) wanted, LATERAL ({select}) found"
-            return sql, [list(values), *params, queue]
+            return for_each(values, self.one(dialect, "wanted"), [*params, queue])
         condition = f"{self.column} IN {placeholders(values)}"
         return self._select(dialect, condition), [*params, queue, *values]
 
@@ -74,6 +73,13 @@ class Lookup(NamedTuple):
             f"{dialect.using(_INDEXES[self.table, self.column])} WHERE queue = %s{self.where} "
             f"AND {condition}{group}{order}{self.lock}"
         )
+
+
+def for_each(values: Sequence[str], select: str, params: Sequence[Any]) -> tuple[str, list[Any]]:
+    """Return a PostgreSQL query that runs ``select`` for each value, which it calls ``wanted``."""
+    source = "json_array_elements_text(%s::json) listed (wanted)"
+    sql = f"SELECT found.* FROM {source}, LATERAL ({select}) found"
+    return sql, [json.dumps(values, ensure_ascii=False), *params]  # psycopg adapts lists slowly.
 
 
 def select_jobs(dialect: Dialect, columns: str, listed: str, where: str = "") -> str:

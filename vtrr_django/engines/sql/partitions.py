@@ -21,8 +21,9 @@ from functools import partial
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
 from vtrr_django.engines.sql.heads import first_jobs
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.lookups import Lookup, list_seqs
 from vtrr_django.engines.sql.models import (
     AVERAGE,
     JOB,
@@ -35,7 +36,7 @@ from vtrr_django.engines.sql.models import (
     SCHEDULED,
 )
 from vtrr_django.engines.sql.notify import Notifier
-from vtrr_django.engines.sql.store import Cursor, Row, Store
+from vtrr_django.engines.sql.store import Conflict, Cursor, Row, Store, placeholders
 from vtrr_django.exceptions import count_progress
 
 _REFRESH_BATCH = 100
@@ -91,6 +92,11 @@ _SAVE_JSON = (
     f"FROM json_populate_recordset(NULL::{PARTITION}, %s::json) new "
     "WHERE p.id = new.id AND p.id = ANY(%s::bigint[])"  # The array lets it use the index.
 )
+_SAVE_JOINED = (
+    f"UPDATE ({{}}) saved STRAIGHT_JOIN {PARTITION} p FORCE INDEX (PRIMARY) ON p.id = saved.id "
+    f"SET {', '.join(f'p.{name} = saved.{name}' for name in _SAVED)}"
+)
+_NEW = Table(PARTITION, ["queue", "paused", "partition_key", "declared_share", *_SAVED])
 
 
 @dataclass(slots=True)
@@ -135,11 +141,16 @@ def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[Par
 
 def save_partitions(cursor: Cursor, rows: Sequence[Row]) -> None:
     """Update locked partitions with the results of :meth:`PartitionRow.update_params`."""
-    if len(rows) > 2 and cursor.dialect.json_rows:
-        objects = [dict(zip((*_SAVED, "id"), row, strict=True)) for row in rows]
-        cursor.run(_SAVE_JSON, [json.dumps(objects), [row[-1] for row in rows]])
-    else:
+    if len(rows) <= 2 or cursor.dialect.serial:
         cursor.run_each(_SAVE_ONE, rows)
+    elif cursor.dialect.json_rows:
+        objects = [dict(zip((*_SAVED, "id"), row, strict=True)) for row in rows]
+        ids = "{" + list_seqs(row[-1] for row in rows) + "}"
+        cursor.run(_SAVE_JSON, [json.dumps(objects), ids])
+    else:  # MySQL's drivers would send one statement for each row.
+        first = "SELECT " + ", ".join(f"%s AS {name}" for name in (*_SAVED, "id"))
+        others = f" UNION ALL SELECT {placeholders(rows[0])[1:-1]}" * (len(rows) - 1)
+        cursor.run(_SAVE_JOINED.format(first + others), [value for row in rows for value in row])
 
 
 def leased_counts(cursor: Cursor, queue: str, keys: Iterable[str]) -> dict[str, int]:
@@ -156,6 +167,8 @@ class Partitions:
     store: Store
     notifier: Notifier
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
+    seen_limit: bool = False
+    """Whether this process has met a concurrency limit. Until then, leases save a query."""
 
     def get(self, key: str) -> PartitionRow:
         """Read a partition without locking it. A missing row is returned with id 0."""
@@ -185,7 +198,10 @@ class Partitions:
         """Update a partition's settings and eligibility in one transaction."""
 
         def work(cursor: Cursor) -> _Changes:
-            [row], _ = self._lock_or_create(cursor, [key], shares)
+            [row], _ = self._lock(cursor, [key], shares)
+            if not row.id:
+                self._save(cursor, [row], [row.update_params(None, False, 0)])
+                [row] = lock_partitions(cursor, self.name, [key])
             if values:
                 assignments = ", ".join(f"{column} = %s" for column in values)
                 cursor.run(
@@ -200,28 +216,31 @@ class Partitions:
 
     def before_lease(self, cursor: Cursor, freed: set[str], returned: set[str]) -> None:
         """Activate partitions that this transaction brought below their limit or gave jobs."""
-        full = {key for key, at_limit in _INACTIVE.rows(cursor, self.name, freed) if at_limit}
+        inactive = _INACTIVE.rows(cursor, self.name, freed) if self.seen_limit else []
+        full = {key for key, at_limit in inactive if at_limit}
         if changed := sorted(full | returned):
             self._refresh_locked(cursor, changed, {})
 
-    def after_finish(self, freed: set[str]) -> None:
+    def after_finish(self, freed: set[str], *, still_busy: bool = False) -> None:
         """After the commit, activate partitions now below their limit, or end the busy period."""
         if not freed:
             return
         if inactive := self.store.call(lambda cursor: _INACTIVE.rows(cursor, self.name, freed)):
             self.refresh(key for key, at_limit in inactive if at_limit)
-            self.end_busy_period()
+            if not still_busy:
+                self.end_busy_period()
 
     def _refresh_locked(
         self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
     ) -> _Changes:
-        rows, changes = self._lock_or_create(cursor, keys, shares)
+        rows, changes = self._lock(cursor, keys, shares)
         heads = self._heads(cursor, [row.partition_key for row in rows if not row.paused])
         limits = {
             row.partition_key: limit
             for row in rows
             if (limit := self.config.effective_limit(row.in_flight_limit)) is not None
         }
+        self.seen_limit |= bool(limits)
         leased = leased_counts(cursor, self.name, [key for key in limits if key in heads])
         current: float | None = None
         updates = []
@@ -239,25 +258,26 @@ class Partitions:
                 # A job may have finished since the count, without seeing at_limit set.
                 changes.deactivated.append(key)
             updates.append(row.update_params(heads.get(key), full, changes.period))
-        save_partitions(cursor, updates)
+        self._save(cursor, rows, updates)
         return changes
 
-    def _lock_or_create(
+    def _save(self, cursor: Cursor, rows: Sequence[PartitionRow], updates: Sequence[Row]) -> None:
+        saved, new = [], []
+        for row, update in zip(rows, updates, strict=True):
+            if row.id:
+                saved.append(update)
+            else:
+                new.append((self.name, False, row.partition_key, row.declared_share, *update[:-1]))
+        save_partitions(cursor, saved)
+        if insert_rows(cursor, [_NEW], new) < len(new):
+            raise Conflict("Another transaction added the same tenant.")
+
+    def _lock(
         self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
     ) -> tuple[list[PartitionRow], _Changes]:
+        """Lock partitions and update their declared shares. Missing ones are returned with id 0."""
         changes = _Changes(period=current_period(cursor, self.name))
         rows = lock_partitions(cursor, self.name, keys)
-        if len(rows) < len(keys):
-            changes.created = sorted(set(keys) - {row.partition_key for row in rows})
-            cursor.run_each(
-                f"{cursor.dialect.insert_new} {PARTITION} "
-                "(queue, partition_key, share, declared_share, in_flight_limit, paused, period, "
-                "virtual_time, leased_tag, eligible, at_limit, head_id, head_precedence) "
-                "VALUES (%s, %s, NULL, 1.0, NULL, %s, 0, 0.0, 0.0, %s, %s, '', 0)"
-                + cursor.dialect.ignore_conflict,
-                [(self.name, key, False, False, False) for key in changes.created],
-            )
-            rows = lock_partitions(cursor, self.name, keys)
         new_shares = [
             (shares[row.partition_key], row.id)
             for row in rows
@@ -266,6 +286,11 @@ class Partitions:
         cursor.run_each(f"UPDATE {PARTITION} SET declared_share = %s WHERE id = %s", new_shares)
         # A new period may have begun while this transaction waited for the locks.
         changes.period = max([changes.period, *(row.period for row in rows)])
+        changes.created = sorted(set(keys) - {row.partition_key for row in rows})
+        rows += [
+            PartitionRow(partition_key=key, declared_share=shares.get(key, 1.0))
+            for key in changes.created
+        ]
         return rows, changes
 
     def _heads(self, cursor: Cursor, keys: list[str]) -> dict[str, tuple[str, int]]:
