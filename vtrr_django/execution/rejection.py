@@ -5,13 +5,15 @@ from __future__ import annotations
 from dataclasses import replace
 
 from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.exceptions import DataRejected
 from vtrr_django.execution import error_text
 
 
 def fallback_outcome(outcome: Outcome, error: BaseException) -> Outcome:
     """Return an outcome without the result or traceback. A completed job becomes a failed one."""
     if outcome.kind is OutcomeKind.ACK:
-        reason = f"The job ran, but its result could not be saved. {error_text.reason(error)}"
+        cause = error.problem if isinstance(error, DataRejected) else error_text.reason(error)
+        reason = f"The job ran, but its result could not be saved. {cause}"
         outcome = replace(
             outcome, kind=OutcomeKind.FAIL, reason=reason, error_class=error_text.error_class(error)
         )
