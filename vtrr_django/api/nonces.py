@@ -11,8 +11,9 @@ from django.db import DEFAULT_DB_ALIAS
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.signature import WINDOW
+from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
 from vtrr_django.engines.sql.models import Nonce
-from vtrr_django.engines.sql.store import MAX_KEYS, SHORT_TIMEOUT, Cursor, Store, lock_timeout
+from vtrr_django.engines.sql.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
 
 logger = logging.getLogger("vtrr_django.api")

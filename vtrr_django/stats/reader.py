@@ -13,6 +13,7 @@ from django.db.models import Case, Sum, When
 
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.histogram import Histogram
+from vtrr_django.engines.sql.cursor import MAX_KEYS
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.models import (
     FailedAttempt,
@@ -21,7 +22,7 @@ from vtrr_django.engines.sql.models import (
     QueueTotals,
     WorkerSighting,
 )
-from vtrr_django.engines.sql.store import MAX_KEYS, Store
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.stats.recorder import COUNTERS, MAX_WORKERS, OTHER_TENANTS, Tenant
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 

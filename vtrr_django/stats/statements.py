@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from vtrr_django.domain.batches import batched
+from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.models import (
     FailedAttempt,
     PartitionSample,
@@ -15,7 +16,6 @@ from vtrr_django.engines.sql.models import (
     QueueTotals,
     WorkerSighting,
 )
-from vtrr_django.engines.sql.store import Cursor, placeholders
 
 TOTALS: Final = QueueTotals._meta.db_table
 MINUTES: Final = QueueSample._meta.db_table

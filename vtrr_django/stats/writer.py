@@ -12,15 +12,9 @@ from typing import Any, Final, TypeVar
 
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
-from vtrr_django.engines.sql.store import (
-    SHORT_TIMEOUT,
-    Cursor,
-    Row,
-    Store,
-    lock_timeout,
-    placeholders,
-)
+from vtrr_django.engines.sql.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.stats.pruning import trim
 from vtrr_django.stats.recorder import COUNTERS, MAX_PARTITIONS, OTHER_TENANTS, Counts, Tenant

@@ -26,14 +26,9 @@ from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, Report, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, Row
 from vtrr_django.domain.job import NewJob
+from vtrr_django.engines.sql.cursor import Cursor, insert_batches, placeholders
 from vtrr_django.engines.sql.limits import text_length
-from vtrr_django.engines.sql.store import (
-    Conflict,
-    Cursor,
-    Store,
-    insert_batches,
-    placeholders,
-)
+from vtrr_django.engines.sql.store import Conflict, Store
 from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
 from vtrr_django.queues.enqueue import store

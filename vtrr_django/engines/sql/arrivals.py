@@ -12,9 +12,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
+from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
-from vtrr_django.engines.sql.store import MAX_KEYS, Cursor, Store
+from vtrr_django.engines.sql.store import Store
 
 MAX_ARRIVALS = MAX_KEYS
 """The number of marked jobs that one lease handles."""

@@ -11,10 +11,11 @@ from vtrr_django.domain.batches import batched
 from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import MAX_PRIORITY, MIN_PRIORITY, JobInfo, JobPage
 from vtrr_django.domain.states import State
+from vtrr_django.engines.sql.cursor import MAX_UNION, Row, placeholders
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED
-from vtrr_django.engines.sql.store import MAX_UNION, Row, Store, placeholders
+from vtrr_django.engines.sql.store import Store
 
 
 class _JobRow(NamedTuple):

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.lookups import Lookup, delete_jobs
 from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
-from vtrr_django.engines.sql.store import Cursor, Store
+from vtrr_django.engines.sql.store import Store
 
 
 def delete_waiting(

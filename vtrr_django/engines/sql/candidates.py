@@ -7,10 +7,14 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.engines.sql.cursor import Cursor, Row
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import PARTITION, QUEUE
-from vtrr_django.engines.sql.partitions import PARTITION_COLUMNS, PartitionRow, current_virtual_time
-from vtrr_django.engines.sql.store import Cursor, Row
+from vtrr_django.engines.sql.partition_rows import (
+    PARTITION_COLUMNS,
+    PartitionRow,
+    current_virtual_time,
+)
 
 # Most candidates have the same flags, and each column costs time in the MySQL driver.
 _COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")

@@ -87,7 +87,7 @@ class Dialect:
         return f"{column} = {value}"
 
     def delete_rows(self, table: str, column: str, count: int) -> str:
-        """Return a DELETE of ``count`` rows by a unique column."""
+        """Return a DELETE of ``count`` rows by a unique column; conditions may follow."""
         if not self.hints:
             return f"DELETE FROM {table} WHERE {column} IN ({', '.join(['%s'] * count)})"
         # MySQL reads an IN list as a range, which also locks the next row. A join touches only the
@@ -95,7 +95,7 @@ class Dialect:
         listed = " UNION ALL ".join(["SELECT %s AS chosen", *["SELECT %s"] * (count - 1)])
         return (
             f"DELETE {table} FROM ({listed}) listed STRAIGHT_JOIN {table} "
-            f"ON {table}.{column} = listed.chosen"
+            f"ON {table}.{column} = listed.chosen WHERE TRUE"
         )
 
     def clock_params(self) -> list[int]:

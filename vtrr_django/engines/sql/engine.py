@@ -32,6 +32,7 @@ from vtrr_django.engines.sql import inspect
 from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
+from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.enqueue import Enqueuer
 from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
@@ -39,9 +40,10 @@ from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
 from vtrr_django.engines.sql.models import JOB, QUEUE, SCHEDULED
 from vtrr_django.engines.sql.notify import Notifier, open_listener
-from vtrr_django.engines.sql.partitions import Partitions, current_period
+from vtrr_django.engines.sql.partition_rows import current_period
+from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
-from vtrr_django.engines.sql.store import Cursor, Store
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import VTRRError, count_progress
 
 _RECLAIMS_PER_LEASE = 200

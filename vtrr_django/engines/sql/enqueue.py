@@ -17,6 +17,7 @@ from django.db import IntegrityError
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
+from vtrr_django.engines.sql.cursor import Cursor, insert_batches, placeholders
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
@@ -29,7 +30,7 @@ from vtrr_django.engines.sql.models import (
     SCHEDULED,
 )
 from vtrr_django.engines.sql.partitions import Partitions
-from vtrr_django.engines.sql.store import Conflict, Cursor, Store, insert_batches, placeholders
+from vtrr_django.engines.sql.store import Conflict, Store
 from vtrr_django.engines.sql.transactions import after_commit
 
 _COLUMNS = (

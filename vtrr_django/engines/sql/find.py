@@ -30,15 +30,13 @@ _SELECT = ", ".join(f"{table}.{name}" for table, names in _COLUMNS.items() for n
 def find_job(store: Store, queue: str, job_id: str, result_ttl: float | None) -> JobStatus | None:
     """Return the live job with this id, or else its latest finished run."""
     dialect = store.dialect
-    joins = " ".join(
-        f"LEFT JOIN ({Lookup(table, 'id', ', '.join(names)).one(dialect, '%s')}) {table} ON 1 = 1"
-        for table, names in _COLUMNS.items()
-    )
-    params = [queue, job_id, job_id] if dialect.order_selects_index else [queue, job_id]
-    [row] = store.read(
-        f"SELECT {dialect.clock}, {_SELECT} FROM (SELECT 1 AS one) start {joins}",
-        [*dialect.clock_params(), *params * len(_COLUMNS)],
-    )
+    sql = f"SELECT {dialect.clock}, {_SELECT} FROM (SELECT 1 AS one) start"
+    params: list[object] = [*dialect.clock_params()]
+    for table, names in _COLUMNS.items():
+        select, more = Lookup(table, "id", ", ".join(names)).statement(dialect, queue, [job_id])
+        sql += f" LEFT JOIN ({select}) {table} ON 1 = 1"
+        params += more
+    [row] = store.read(sql, params)
     values = iter(row)
     now = from_microseconds(int(next(values)))
     runs = []

@@ -11,6 +11,7 @@ from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_charge, new_average
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
+from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
 from vtrr_django.engines.sql.lookups import Lookup, delete_by_id, delete_jobs, update_each
 from vtrr_django.engines.sql.models import (
@@ -22,8 +23,11 @@ from vtrr_django.engines.sql.models import (
     READY,
     SCHEDULED,
 )
-from vtrr_django.engines.sql.partitions import current_period, current_virtual_time, lock_partitions
-from vtrr_django.engines.sql.store import Cursor, placeholders
+from vtrr_django.engines.sql.partition_rows import (
+    current_period,
+    current_virtual_time,
+    lock_partitions,
+)
 
 _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
 _WITHOUT_PAYLOAD = ENDED_COLUMNS.replace("payload", "''")

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from vtrr_django.domain.batches import batched
+from vtrr_django.engines.sql.cursor import MAX_UNION, Cursor, Row
 from vtrr_django.engines.sql.lookups import for_each
 from vtrr_django.engines.sql.models import JOB, JOB_ORDER, READY
-from vtrr_django.engines.sql.store import MAX_UNION, Cursor, Row
 
 SCAN_SIZE = 500
 """The number of heads that a scan reads at a time. One partition can have 201."""

@@ -15,6 +15,7 @@ from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
+from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.limits import may_be_too_large
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
@@ -25,12 +26,7 @@ from vtrr_django.engines.sql.models import (
     FailedJob,
     JobResult,
 )
-from vtrr_django.engines.sql.store import (
-    Cursor,
-    Store,
-    field_time,
-    placeholders,
-)
+from vtrr_django.engines.sql.store import Store, field_time
 from vtrr_django.exceptions import DataRejected, count_progress
 
 ENDED_COLUMNS = (

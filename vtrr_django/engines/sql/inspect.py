@@ -13,6 +13,7 @@ from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.domain.states import State
+from vtrr_django.engines.sql.cursor import MAX_KEYS, placeholders
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.models import (
     JOB,
@@ -24,8 +25,8 @@ from vtrr_django.engines.sql.models import (
     SCHEDULED,
     Job,
 )
-from vtrr_django.engines.sql.partitions import PARTITION_COLUMNS, PartitionRow
-from vtrr_django.engines.sql.store import MAX_KEYS, Store, placeholders
+from vtrr_django.engines.sql.partition_rows import PARTITION_COLUMNS, PartitionRow
+from vtrr_django.engines.sql.store import Store
 
 _QUEUES_PER_QUERY = 25
 """This is small because each result row has two columns for every queue in the query."""

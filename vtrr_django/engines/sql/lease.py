@@ -23,12 +23,13 @@ from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, lock_candidates
+from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import update_all, update_each
 from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, READY
-from vtrr_django.engines.sql.partitions import leased_counts, save_partitions
-from vtrr_django.engines.sql.store import Conflict, Cursor, Row, placeholders
+from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
+from vtrr_django.engines.sql.store import Conflict
 
 _COLUMNS = (
     "partition_key, seq, id, precedence, weight, task_name, payload, delivery_count, timeouts, "

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from vtrr_django.domain.batches import batched
+from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.dialect import Dialect
 from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, RESULT
-from vtrr_django.engines.sql.store import Cursor, Row, placeholders
 
 _MAX_VALUES = 500
 
@@ -56,6 +56,9 @@ class Lookup(NamedTuple):
         self, dialect: Dialect, queue: str, values: Sequence[str], params: Sequence[Any] = ()
     ) -> tuple[str, list[Any]]:
         """Return the query and its parameters."""
+        if len(values) == 1:
+            repeats = dialect.equals(self.column, "%s").count("%s")
+            return self.one(dialect, "%s"), [*params, queue, *[values[0]] * repeats]
         if dialect.lateral:  # Before version 17, PostgreSQL can't use an ordered index for IN.
             return for_each(values, self.one(dialect, "wanted"), [*params, queue])
         condition = f"{self.column} IN {placeholders(values)}"

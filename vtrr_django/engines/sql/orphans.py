@@ -6,8 +6,9 @@ from collections.abc import Collection
 from typing import Final
 
 from vtrr_django.domain.job import OrphanedJobs
+from vtrr_django.engines.sql.cursor import placeholders
 from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
-from vtrr_django.engines.sql.store import Store, placeholders
+from vtrr_django.engines.sql.store import Store
 
 _MAX_QUEUES: Final = 1000
 

@@ -14,16 +14,14 @@ ignored, so incrementing the number in the queue's row resets all partitions.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from functools import partial
 
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.fairness import FIRST_TAG
-from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
+from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import first_jobs
-from vtrr_django.engines.sql.lookups import Lookup, list_seqs
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
     AVERAGE,
     JOB,
@@ -36,41 +34,21 @@ from vtrr_django.engines.sql.models import (
     SCHEDULED,
 )
 from vtrr_django.engines.sql.notify import Notifier
-from vtrr_django.engines.sql.store import Conflict, Cursor, Row, Store, placeholders
+from vtrr_django.engines.sql.partition_rows import (
+    BY_KEY,
+    PartitionRow,
+    current_period,
+    current_virtual_time,
+    leased_counts,
+    lock_partitions,
+    save_or_create,
+)
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import count_progress
 
 _REFRESH_BATCH = 100
 """The number of partitions refreshed in one transaction. It limits how long locks are held."""
 
-
-@dataclass(slots=True)
-class PartitionRow:
-    """A row of the partition table. The defaults are those of a new partition."""
-
-    id: int = 0
-    partition_key: str = ""
-    share: float | None = None
-    declared_share: float = 1.0
-    in_flight_limit: int | None = None
-    period: int = 0
-    virtual_time: float = 0.0
-    leased_tag: float = 0.0
-    paused: bool = False
-    eligible: bool = False
-
-    @property
-    def effective_share(self) -> float:
-        return self.declared_share if self.share is None else self.share
-
-    def update_params(self, head: tuple[str, int] | None, full: bool, period: int) -> Row:
-        """Return a row for :func:`save_partitions`, given the next job's id and precedence."""
-        flags = (not full, full, *head) if head else (False, False, "", 0)
-        return (*flags, self.virtual_time, self.leased_tag, period, self.id)
-
-
-PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow))
-
-_ROWS = Lookup(PARTITION, "partition_key", PARTITION_COLUMNS)
 _INACTIVE = Lookup(PARTITION, "partition_key", "partition_key, at_limit", " AND NOT eligible")
 _FLAGS = Lookup(
     PARTITION,
@@ -78,25 +56,6 @@ _FLAGS = Lookup(
     "partition_key, eligible, paused, in_flight_limit, "
     f"period < (SELECT period FROM {QUEUE} WHERE queue = %s)",
 )
-_LEASED_COUNTS = Lookup(
-    JOB, "partition_key", "partition_key, COUNT(*)", f" AND state = {LEASED}", group=True
-)
-
-_SAVED = (
-    *("eligible", "at_limit", "head_id", "head_precedence"),
-    *("virtual_time", "leased_tag", "period"),
-)
-_SAVE_ONE = f"UPDATE {PARTITION} SET {', '.join(f'{name} = %s' for name in _SAVED)} WHERE id = %s"
-_SAVE_JSON = (
-    f"UPDATE {PARTITION} p SET {', '.join(f'{name} = new.{name}' for name in _SAVED)} "
-    f"FROM json_populate_recordset(NULL::{PARTITION}, %s::json) new "
-    "WHERE p.id = new.id AND p.id = ANY(%s::bigint[])"  # The array lets it use the index.
-)
-_SAVE_JOINED = (
-    f"UPDATE ({{}}) saved STRAIGHT_JOIN {PARTITION} p FORCE INDEX (PRIMARY) ON p.id = saved.id "
-    f"SET {', '.join(f'p.{name} = saved.{name}' for name in _SAVED)}"
-)
-_NEW = Table(PARTITION, ["queue", "paused", "partition_key", "declared_share", *_SAVED])
 
 
 @dataclass(slots=True)
@@ -107,55 +66,6 @@ class _Changes:
     created: list[str] = field(default_factory=list)
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
-
-
-def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
-    """Return the number of the busy period, creating the queue's row if it is missing."""
-    sql = f"SELECT period FROM {QUEUE} WHERE queue = %s{lock}"
-    rows = cursor.rows(sql, [queue])
-    if not rows:
-        cursor.run(
-            f"{cursor.dialect.insert_new} {QUEUE} (queue, paused, period) VALUES (%s, %s, 1)"
-            + cursor.dialect.ignore_conflict,
-            [queue, False],
-        )
-        rows = cursor.rows(sql, [queue])
-    return int(rows[0][0])
-
-
-def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
-    """Return the largest start tag leased in a busy period. This takes one index lookup."""
-    rows = cursor.rows(
-        f"SELECT leased_tag FROM {PARTITION}{cursor.dialect.using('vtrr_partition_tag')} "
-        "WHERE queue = %s AND period = %s ORDER BY leased_tag DESC LIMIT 1",
-        [queue, period],
-    )
-    return max(FIRST_TAG, rows[0][0] if rows else 0.0)
-
-
-def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[PartitionRow]:
-    """Lock and return the partitions that exist."""
-    lookup = _ROWS._replace(lock=cursor.dialect.lock_wait)
-    return [PartitionRow(*row) for row in lookup.rows(cursor, queue, keys)]
-
-
-def save_partitions(cursor: Cursor, rows: Sequence[Row]) -> None:
-    """Update locked partitions with the results of :meth:`PartitionRow.update_params`."""
-    if len(rows) <= 2 or cursor.dialect.serial:
-        cursor.run_each(_SAVE_ONE, rows)
-    elif cursor.dialect.json_rows:
-        objects = [dict(zip((*_SAVED, "id"), row, strict=True)) for row in rows]
-        ids = "{" + list_seqs(row[-1] for row in rows) + "}"
-        cursor.run(_SAVE_JSON, [json.dumps(objects), ids])
-    else:  # MySQL's drivers would send one statement for each row.
-        first = "SELECT " + ", ".join(f"%s AS {name}" for name in (*_SAVED, "id"))
-        others = f" UNION ALL SELECT {placeholders(rows[0])[1:-1]}" * (len(rows) - 1)
-        cursor.run(_SAVE_JOINED.format(first + others), [value for row in rows for value in row])
-
-
-def leased_counts(cursor: Cursor, queue: str, keys: Iterable[str]) -> dict[str, int]:
-    """Count each partition's leased jobs. Partitions without any are omitted."""
-    return dict(_LEASED_COUNTS.rows(cursor, queue, keys))
 
 
 @dataclass
@@ -172,7 +82,7 @@ class Partitions:
 
     def get(self, key: str) -> PartitionRow:
         """Read a partition without locking it. A missing row is returned with id 0."""
-        rows = self.store.call(lambda cursor: _ROWS.rows(cursor, self.name, [key]))
+        rows = self.store.call(lambda cursor: BY_KEY.rows(cursor, self.name, [key]))
         return PartitionRow(*rows[0]) if rows else PartitionRow()
 
     def refresh(self, keys: Iterable[str], shares: Mapping[str, float] | None = None) -> None:
@@ -200,7 +110,7 @@ class Partitions:
         def work(cursor: Cursor) -> _Changes:
             [row], _ = self._lock(cursor, [key], shares)
             if not row.id:
-                self._save(cursor, [row], [row.update_params(None, False, 0)])
+                save_or_create(cursor, self.name, [row], [row.update_params(None, False, 0)])
                 [row] = lock_partitions(cursor, self.name, [key])
             if values:
                 assignments = ", ".join(f"{column} = %s" for column in values)
@@ -258,19 +168,8 @@ class Partitions:
                 # A job may have finished since the count, without seeing at_limit set.
                 changes.deactivated.append(key)
             updates.append(row.update_params(heads.get(key), full, changes.period))
-        self._save(cursor, rows, updates)
+        save_or_create(cursor, self.name, rows, updates)
         return changes
-
-    def _save(self, cursor: Cursor, rows: Sequence[PartitionRow], updates: Sequence[Row]) -> None:
-        saved, new = [], []
-        for row, update in zip(rows, updates, strict=True):
-            if row.id:
-                saved.append(update)
-            else:
-                new.append((self.name, False, row.partition_key, row.declared_share, *update[:-1]))
-        save_partitions(cursor, saved)
-        if insert_rows(cursor, [_NEW], new) < len(new):
-            raise Conflict("Another transaction added the same tenant.")
 
     def _lock(
         self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]

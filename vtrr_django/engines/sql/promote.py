@@ -7,10 +7,10 @@ partition's backlog, one microsecond apart so that they keep their order.
 
 from __future__ import annotations
 
+from vtrr_django.engines.sql.cursor import Cursor, Row
 from vtrr_django.engines.sql.heads import HeadScan, first_jobs
 from vtrr_django.engines.sql.lookups import update_all
 from vtrr_django.engines.sql.models import JOB, READY, SCHEDULED
-from vtrr_django.engines.sql.store import Cursor, Row
 
 _COLUMNS = "scheduled_at, seq, partition_key, precedence"
 

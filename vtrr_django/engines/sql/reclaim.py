@@ -12,13 +12,14 @@ from functools import partial
 from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import Reclaimed
+from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import HeadScan
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, History, timeout_failure
 from vtrr_django.engines.sql.lookups import delete_jobs, update_each
 from vtrr_django.engines.sql.models import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, READY
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.promote import Promoter
-from vtrr_django.engines.sql.store import Cursor, Store
+from vtrr_django.engines.sql.store import Store
 
 
 @dataclass

@@ -7,17 +7,16 @@ import math
 import random
 import sqlite3
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
+from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from datetime import datetime
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from django.conf import settings
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.utils import (
-    DataError,
     InterfaceError,
     InternalError,
     OperationalError,
@@ -27,23 +26,14 @@ from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
-from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.values import pluralize
-from vtrr_django.engines.sql import planner
-from vtrr_django.engines.sql.dialect import MYSQL, Dialect, dialect_of
+from vtrr_django.engines.sql.cursor import Cursor, Row
+from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.limits import check_packet, raise_if_rejected
-from vtrr_django.exceptions import ConfigurationError, DataRejected, StoreUnavailable
+from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
 T = TypeVar("T")
-Row = tuple[Any, ...]
-
-MAX_KEYS = 400
-"""The maximum number of values in one ``IN`` list."""
-
-MAX_UNION = 250
-"""The maximum number of SELECTs in one UNION. SQLite allows 500."""
 
 SHORT_TIMEOUT = 0.25
 """The lock timeout for work that can be postponed, and for a database known to be locked."""
@@ -66,114 +56,6 @@ _locked: set[str] = set()
 
 class Conflict(Exception):
     """Rows changed between reading and writing them, so the transaction must be retried."""
-
-
-class Cursor:
-    """A database cursor with its dialect.
-
-    ``owns_transaction`` means that the store began the transaction, and ends it after this cursor.
-    """
-
-    def __init__(self, raw: Any, store: Store, *, owns_transaction: bool = False) -> None:
-        self._raw = raw
-        self.store = store
-        self.dialect = store.dialect
-        self._owns_transaction = owns_transaction
-        self._needs_settings = self.dialect.order_selects_index
-        self._callers_settings: Sequence[str] = ()
-
-    def _execute(self, sql: str, params: Sequence[Any]) -> None:
-        if self._needs_settings and planner.HINT in sql:
-            if self._owns_transaction or not self.store.in_transaction:
-                self._needs_settings = not self._owns_transaction
-                planner.execute_with_settings(self.store.connection, self._raw, sql, params)
-                return
-            self._callers_settings = planner.swap_settings(self.store.connection)
-            self._needs_settings = False
-        self._raw.execute(sql, params)
-
-    def restore_settings(self) -> None:
-        """Restore PostgreSQL's planner settings, which would affect the caller's queries."""
-        if self._callers_settings:
-            planner.swap_settings(self.store.connection, self._callers_settings)
-
-    def rows(self, sql: str, params: Sequence[Any] = ()) -> list[Row]:
-        """Run a statement and return all its rows."""
-        self._execute(sql, params)
-        found: list[Row] = self._raw.fetchall()
-        return found
-
-    def rows_in(self, sql: str, params: Sequence[Any], values: Sequence[Any]) -> list[Row]:
-        """Run a query that ends with ``IN`` for any number of values, in batches."""
-        return [
-            row
-            for batch in batched(values, MAX_KEYS)
-            for row in self.rows(f"{sql} {placeholders(batch)}", [*params, *batch])
-        ]
-
-    def run(self, sql: str, params: Sequence[Any] = (), *, reserve: int = 0) -> int:
-        """Run a statement and return how many rows it touched.
-
-        Raise DataRejected if the database cannot store the values. On MySQL, the statement must be
-        ``reserve`` bytes below the limit.
-        """
-        if self.dialect is MYSQL:
-            check_packet(self.store.connection, sql, params, reserve)
-        try:
-            self._execute(sql, params)
-        except (DataError, OperationalError) as error:
-            raise_if_rejected(error, [params])
-            raise
-        count: int = self._raw.rowcount
-        return count
-
-    def run_each(self, sql: str, params: Sequence[Sequence[Any]]) -> int:
-        """Run a statement once for each set of parameters; return how many rows it touched."""
-        if not params:
-            return 0
-        if len(params) == 1:
-            return self.run(sql, params[0])
-        if self._needs_settings and planner.HINT in sql:
-            return self.run(sql, params[0]) + self.run_each(sql, params[1:])
-        if self.dialect is MYSQL:
-            connection = self.store.connection
-            for row in params:  # The drivers send a large row in its own statement.
-                check_packet(connection, sql, row, 0)
-        try:
-            self._raw.executemany(sql, params)
-        except (DataError, OperationalError) as error:
-            raise_if_rejected(error, params)
-            raise
-        count: int = self._raw.rowcount
-        return count
-
-    def insert(
-        self,
-        items: Sequence[T],
-        statement: Callable[[Sequence[T]], tuple[str, Sequence[Any]]],
-        *,
-        reserve: int = 0,
-    ) -> int:
-        """Run the INSERT that ``statement`` builds, or several if MySQL's limit requires it."""
-        try:
-            return self.run(*statement(items), reserve=reserve)
-        except DataRejected:
-            if len(items) == 1 or self.dialect is not MYSQL:
-                raise
-        halves = batched(items, (len(items) + 1) // 2)
-        return sum(self.insert(half, statement, reserve=reserve) for half in halves)
-
-    def delete(self, table: str, column: str, values: Sequence[Any]) -> int:
-        """Delete rows by a unique column, and return how many."""
-        if not values:
-            return 0
-        return self.run(self.dialect.delete_rows(table, column, len(values)), values)
-
-    def now(self) -> int:
-        """Return the database's time in microseconds since the epoch."""
-        if self.dialect.clock_is_parameter:
-            return self.dialect.clock_params()[0]
-        return int(self.rows(f"SELECT {self.dialect.clock}")[0][0])
 
 
 def field_time(microseconds: int) -> datetime:
@@ -279,8 +161,12 @@ class Store:
 
     def in_cursor(self, work: Callable[[Cursor], T], *, owns_transaction: bool = False) -> T:
         """Run ``work`` with a cursor, in whatever transaction is open."""
-        with self.connection.cursor() as raw:
-            cursor = Cursor(raw, self, owns_transaction=owns_transaction)
+        connection = self.connection
+        with connection.cursor() as raw:
+            owner: Final = "store" if owns_transaction else "caller"
+            cursor = Cursor(
+                raw, connection, self.dialect, owner if in_transaction(connection) else None
+            )
             result = work(cursor)
             cursor.restore_settings()  # After an error, the rollback does this.
             return result
@@ -460,16 +346,3 @@ def is_contention(error: Exception) -> bool:
     if code is not None:
         return (code & 0xFF) in (_SQLITE_BUSY, _SQLITE_LOCKED)
     return error_code(error) in (*_POSTGRESQL_CONTENTION, *_MYSQL_CONTENTION)
-
-
-def placeholders(values: Sized) -> str:
-    """Return ``(%s, %s, ...)`` with one placeholder per value."""
-    return "(" + ", ".join(["%s"] * len(values)) + ")"
-
-
-def insert_batches(items: Iterable[T], length: Callable[[T], int]) -> Iterator[list[T]]:
-    """Split rows into INSERTs that fit MariaDB's default ``max_allowed_packet`` of 16 MiB.
-
-    ``length`` returns the number of characters in a row. Escaping can double it.
-    """
-    return batched_by_size(items, length, max_size=2 * 1024 * 1024, max_items=500)

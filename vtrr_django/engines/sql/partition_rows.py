@@ -1,0 +1,132 @@
+"""Read, lock and save partition rows, and read the queue's busy period and virtual time."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, fields
+
+from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
+from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
+from vtrr_django.engines.sql.lookups import Lookup, list_seqs
+from vtrr_django.engines.sql.models import (
+    JOB,
+    LEASED,
+    PARTITION,
+    QUEUE,
+)
+from vtrr_django.engines.sql.store import Conflict
+
+
+@dataclass(slots=True)
+class PartitionRow:
+    """A row of the partition table. The defaults are those of a new partition."""
+
+    id: int = 0
+    partition_key: str = ""
+    share: float | None = None
+    declared_share: float = 1.0
+    in_flight_limit: int | None = None
+    period: int = 0
+    virtual_time: float = 0.0
+    leased_tag: float = 0.0
+    paused: bool = False
+    eligible: bool = False
+
+    @property
+    def effective_share(self) -> float:
+        return self.declared_share if self.share is None else self.share
+
+    def update_params(self, head: tuple[str, int] | None, full: bool, period: int) -> Row:
+        """Return a row for :func:`save_partitions`, given the next job's id and precedence."""
+        flags = (not full, full, *head) if head else (False, False, "", 0)
+        return (*flags, self.virtual_time, self.leased_tag, period, self.id)
+
+
+PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow))
+
+BY_KEY = Lookup(PARTITION, "partition_key", PARTITION_COLUMNS)
+_LEASED_COUNTS = Lookup(
+    JOB, "partition_key", "partition_key, COUNT(*)", f" AND state = {LEASED}", group=True
+)
+
+_SAVED = (
+    *("eligible", "at_limit", "head_id", "head_precedence"),
+    *("virtual_time", "leased_tag", "period"),
+)
+_SAVE_ONE = f"UPDATE {PARTITION} SET {', '.join(f'{name} = %s' for name in _SAVED)} WHERE id = %s"
+_SAVE_JSON = (
+    f"UPDATE {PARTITION} p SET {', '.join(f'{name} = new.{name}' for name in _SAVED)} "
+    f"FROM json_populate_recordset(NULL::{PARTITION}, %s::json) new "
+    "WHERE p.id = new.id AND p.id = ANY(%s::bigint[])"  # The array lets it use the index.
+)
+_SAVE_JOINED = (
+    f"UPDATE ({{}}) saved STRAIGHT_JOIN {PARTITION} p FORCE INDEX (PRIMARY) ON p.id = saved.id "
+    f"SET {', '.join(f'p.{name} = saved.{name}' for name in _SAVED)}"
+)
+_NEW = Table(PARTITION, ["queue", "paused", "partition_key", "declared_share", *_SAVED])
+
+
+def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
+    """Return the number of the busy period, creating the queue's row if it is missing."""
+    sql = f"SELECT period FROM {QUEUE} WHERE queue = %s{lock}"
+    rows = cursor.rows(sql, [queue])
+    if not rows:
+        cursor.run(
+            f"{cursor.dialect.insert_new} {QUEUE} (queue, paused, period) VALUES (%s, %s, 1)"
+            + cursor.dialect.ignore_conflict,
+            [queue, False],
+        )
+        rows = cursor.rows(sql, [queue])
+    return int(rows[0][0])
+
+
+def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
+    """Return the largest start tag leased in a busy period. This takes one index lookup."""
+    rows = cursor.rows(
+        f"SELECT leased_tag FROM {PARTITION}{cursor.dialect.using('vtrr_partition_tag')} "
+        "WHERE queue = %s AND period = %s ORDER BY leased_tag DESC LIMIT 1",
+        [queue, period],
+    )
+    return max(FIRST_TAG, rows[0][0] if rows else 0.0)
+
+
+def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[PartitionRow]:
+    """Lock and return the partitions that exist."""
+    lookup = BY_KEY._replace(lock=cursor.dialect.lock_wait)
+    return [PartitionRow(*row) for row in lookup.rows(cursor, queue, keys)]
+
+
+def save_partitions(cursor: Cursor, rows: Sequence[Row]) -> None:
+    """Update locked partitions with the results of :meth:`PartitionRow.update_params`."""
+    if len(rows) <= 2 or cursor.dialect.serial:
+        cursor.run_each(_SAVE_ONE, rows)
+    elif cursor.dialect.json_rows:
+        objects = [dict(zip((*_SAVED, "id"), row, strict=True)) for row in rows]
+        ids = "{" + list_seqs(row[-1] for row in rows) + "}"
+        cursor.run(_SAVE_JSON, [json.dumps(objects), ids])
+    else:  # MySQL's drivers would send one statement for each row.
+        first = "SELECT " + ", ".join(f"%s AS {name}" for name in (*_SAVED, "id"))
+        others = f" UNION ALL SELECT {placeholders(rows[0])[1:-1]}" * (len(rows) - 1)
+        cursor.run(_SAVE_JOINED.format(first + others), [value for row in rows for value in row])
+
+
+def save_or_create(
+    cursor: Cursor, queue: str, rows: Sequence[PartitionRow], updates: Sequence[Row]
+) -> None:
+    """Like :func:`save_partitions`, but insert the partitions whose id is 0."""
+    saved, new = [], []
+    for row, update in zip(rows, updates, strict=True):
+        if row.id:
+            saved.append(update)
+        else:
+            new.append((queue, False, row.partition_key, row.declared_share, *update[:-1]))
+    save_partitions(cursor, saved)
+    if insert_rows(cursor, [_NEW], new) < len(new):
+        raise Conflict("Another transaction added the same tenant.")
+
+
+def leased_counts(cursor: Cursor, queue: str, keys: Iterable[str]) -> dict[str, int]:
+    """Count each partition's leased jobs. Partitions without any are omitted."""
+    return dict(_LEASED_COUNTS.rows(cursor, queue, keys))
