@@ -17,8 +17,10 @@ from benchmarks.results import Bench, Result, Target, rate
 LIBRARY = Library("vtrr-django", "neighbors")
 
 FLOOD, TENANTS = 50_000, 50
-SMALL_JOBS, PAUSE, JOB_SECONDS = 100, 0.02, 0.001
-CAP_SECONDS, RATE_SECONDS = 300, 4
+SMALL_JOBS, PAUSE, JOB_SECONDS = 50, 0.1, 0.001
+"""Ten jobs per second are within the small tenant's fair share beside 50 others."""
+
+CAP_SECONDS, RATE_SECONDS = 300, 3
 
 
 class Run:
@@ -77,9 +79,9 @@ def _flood(run: Run) -> Iterator[Result]:
         run.call("flood", n=FLOOD, tenants=TENANTS)
         run.call("resume")
         run.start_small_tenant()
+        before = per_second(run.deployment.reports(0, 0)[200 // REPORT_EVERY :], REPORT_EVERY)
         yield run.waits("beside a flood into an analyzed table")
         if run.bench.kind != "redis":
-            before = run.rate()
             run.call("analyze")
             after = run.rate()
             what, other = "jobs run with outdated statistics", f"after ANALYZE {rate(after)}"

@@ -122,7 +122,7 @@ def ack_and_die(part: Part) -> None:
     """Lease a job, ack it, and be killed behind the commit of the ack."""
     job = part.queue.lease()[0]
 
-    def die(*args):
+    def die(*args, **kwargs):
         os.kill(os.getpid(), signal.SIGKILL)
 
     wrap_step(pytest.MonkeyPatch(), part.queue, "update partitions after finish", lambda _: die)

@@ -16,7 +16,7 @@ FOLDER = Path(str(resources.files("vtrr_django.engines.redis")))
 FILES = {path.stem: path.read_text() for path in (FOLDER / "lua").rglob("*.lua")}
 PYTHON = "\n".join(path.read_text() for path in FOLDER.glob("*.py"))
 COMMANDS = sorted(
-    set(re.findall(r'\.run(?:_together)?\([^"()]*(?:\(.*?\)[^"()]*)?"(\w+)"', PYTHON))
+    set(re.findall(r'(?<!router)\.run(?:_together)?\([^"()]*(?:\(.*?\)[^"()]*)?"(\w+)"', PYTHON))
 )
 """Files that Python runs."""
 
