@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from vtrr_django.engines.sql.cursor import Cursor, Row
 from vtrr_django.engines.sql.heads import HeadScan, first_jobs
-from vtrr_django.engines.sql.lookups import update_all
+from vtrr_django.engines.sql.lookups import update_all, update_each
 from vtrr_django.engines.sql.models import JOB, READY, SCHEDULED
 
 _COLUMNS = "scheduled_at, seq, partition_key, precedence"
@@ -28,11 +28,13 @@ class Promoter:
         rows = self._by_time(cursor, now, f"LIMIT {limit + 1:d}{cursor.dialect.lock_skip}")
         if len(rows) > limit:
             rows = self._by_partition(cursor, now, rows, limit)
-        if rows:
-            seqs = [seq for _, seq, _, _ in sorted(rows)]
+        seqs = [seq for _, seq, _, _ in sorted(rows)]
+        assignments = f"state = {READY}, scheduled_at = %s"
+        if cursor.dialect.serial:
+            update_each(cursor, assignments, [(now + index, seq) for index, seq in enumerate(seqs)])
+        else:  # One statement for each job would take a round trip.
             offsets = " ".join(f"WHEN {seq:d} THEN {index}" for index, seq in enumerate(seqs))
-            assignments = f"state = {READY}, scheduled_at = {now:d} + CASE seq {offsets} END"
-            update_all(cursor, assignments, [], seqs)
+            update_all(cursor, f"{assignments} + CASE seq {offsets} END", [now], seqs)
         return {key for _, _, key, _ in rows}
 
     def _by_time(self, cursor: Cursor, now: int, tail: str) -> list[Row]:
