@@ -11,12 +11,12 @@ from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, outcome
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
 from vtrr_django.domain.job import OutcomeKind, Renewal
-from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, RESULT
-from vtrr_django.models import CompletedJob, Partition
+from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.models import CompletedJob, Partition, RuntimeAverage
 
 pytestmark = pytest.mark.stores(*SQL_STORES)
 
-TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT)
+TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, AVERAGE)
 FLOOD = 1500
 
 
@@ -53,10 +53,10 @@ def flooded(store, statistics):
     engine = store.engine(partition_limit=100)
     forget_statistics(store)
     if statistics in ("empty table", "two rows"):
-        other = store.engine()
+        other = store.engine(cost="runtime")
         put(other, *"abcd" * 25)
         ack_all(other, take(other, 100))
-        for model in (CompletedJob, Partition):
+        for model in (CompletedJob, Partition, RuntimeAverage):
             model.objects.using(store.alias).all().delete()
         if statistics == "two rows":
             put(other, "a", "a", "a", "a")
@@ -66,6 +66,11 @@ def flooded(store, statistics):
     put(engine, *["large"] * FLOOD, delay=3600.0)
     idle = (Partition(queue=engine.name, partition_key=f"idle {n}") for n in range(FLOOD))
     Partition.objects.using(store.alias).bulk_create(idle)
+    averages = (
+        RuntimeAverage(queue=engine.name, partition_key=f"idle {n}", seconds=1)
+        for n in range(FLOOD)
+    )
+    RuntimeAverage.objects.using(store.alias).bulk_create(averages)
     times = dict.fromkeys(["created_at", "ready_at", "completed_at"], datetime.now(UTC))
     done = (CompletedJob(queue=engine.name, id=str(n), **times) for n in range(FLOOD))
     CompletedJob.objects.using(store.alias).bulk_create(done)
@@ -97,8 +102,11 @@ def use(store, engine):
         put(engine, "a", msg_id="in a transaction")
         assert engine.finish_in_transaction(outcome(OutcomeKind.ACK, take(engine)[0]))
     engine.reclaim()
+    measured = store.engine_named(engine.name, cost="runtime")
+    assert all(ack_all(measured, take(measured, 3)))
 
 
+@pytest.mark.stores("sqlite", "postgres", slow=["mariadb"])
 @pytest.mark.parametrize("statistics", ["none", "empty table", "two rows", "full table"])
 def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
     with rows_read(store.alias) as statements:

@@ -17,6 +17,7 @@ _SQLITE_NAMES = {
     "vtrr_failed_id": "sqlite_autoindex_vtrr_django_failedjob_1",
     "vtrr_result_id": "sqlite_autoindex_vtrr_django_jobresult_1",
     "vtrr_partition_key": "sqlite_autoindex_vtrr_django_partition_1",
+    "vtrr_average_key": "sqlite_autoindex_vtrr_django_runtimeaverage_1",
 }
 """SQLite numbers the indexes of a table's unique constraints, in the order of their definition."""
 

@@ -23,10 +23,10 @@ from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, lock_candidates
-from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
+from vtrr_django.engines.sql.cursor import Cursor, Row
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.heads import first_jobs
-from vtrr_django.engines.sql.lookups import update_all, update_each
+from vtrr_django.engines.sql.lookups import Lookup, update_all, update_each
 from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, READY
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.store import Conflict
@@ -141,11 +141,8 @@ class Leaser:
         return picks
 
     def _averages(self, cursor: Cursor, candidates: Sequence[Candidate]) -> dict[Row, float]:
-        rows = cursor.rows(
-            f"SELECT partition_key, task_name, seconds FROM {AVERAGE} "
-            f"WHERE queue = %s AND partition_key IN {placeholders(candidates)}",
-            [self.name, *(candidate.partition_key for candidate in candidates)],
-        )
+        averages = Lookup(AVERAGE, "partition_key", "partition_key, task_name, seconds")
+        rows = averages.rows(cursor, self.name, [one.partition_key for one in candidates])
         return {(key, task): seconds for key, task, seconds in rows}
 
     def _mark_leased(

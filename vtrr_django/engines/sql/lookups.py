@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from vtrr_django.domain.batches import batched
 from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.dialect import Dialect
-from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
 
 _MAX_VALUES = 500
 
@@ -23,6 +23,7 @@ _INDEXES = {
     (FAILED, "msg_id"): "vtrr_failed_msg_id",
     (RESULT, "id"): "vtrr_result_id",
     (PARTITION, "partition_key"): "vtrr_partition_key",
+    (AVERAGE, "partition_key"): "vtrr_average_key",
 }
 
 

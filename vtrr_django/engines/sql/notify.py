@@ -31,8 +31,13 @@ _UNLESS_BUSY = (
 
 _HAS_JOBS = f"""
     SELECT (
-        EXISTS (SELECT 1 FROM {PARTITION} WHERE queue = :queue AND eligible = 1) OR
-        EXISTS (SELECT 1 FROM {JOB} WHERE queue = :queue AND lease_expires_at = {NOT_ACTIVATED})
+        EXISTS (
+            SELECT 1 FROM {PARTITION} INDEXED BY vtrr_partition_next
+            WHERE queue = :queue AND eligible = 1
+        ) OR EXISTS (
+            SELECT 1 FROM {JOB} INDEXED BY vtrr_job_lease
+            WHERE queue = :queue AND lease_expires_at = {NOT_ACTIVATED}
+        )
     ) AND NOT EXISTS (SELECT 1 FROM {QUEUE} WHERE queue = :queue AND paused)
 """
 

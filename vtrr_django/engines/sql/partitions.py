@@ -301,7 +301,7 @@ class Partitions:
             f"ORDER BY virtual_time LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, False, False, period, current, current, batch],
         )
-        sql = f"SELECT id FROM {AVERAGE} WHERE queue = %s AND partition_key IN"
-        averages = cursor.rows_in(sql, [self.name], [key for _, key in rows])
+        keys = [key for _, key in rows]
+        averages = Lookup(AVERAGE, "partition_key", "id").rows(cursor, self.name, keys)
         cursor.delete(AVERAGE, "id", [pk for (pk,) in averages])
         return cursor.delete(PARTITION, "id", [pk for pk, _ in rows])
