@@ -67,8 +67,7 @@ def flooded(store, statistics):
     idle = (Partition(queue=engine.name, partition_key=f"idle {n}") for n in range(FLOOD))
     Partition.objects.using(store.alias).bulk_create(idle)
     averages = (
-        RuntimeAverage(queue=engine.name, partition_key=f"idle {n}", seconds=1)
-        for n in range(FLOOD)
+        RuntimeAverage(queue=engine.name, partition_key=str(n), seconds=1) for n in range(FLOOD)
     )
     RuntimeAverage.objects.using(store.alias).bulk_create(averages)
     times = dict.fromkeys(["created_at", "ready_at", "completed_at"], datetime.now(UTC))

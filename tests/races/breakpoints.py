@@ -16,6 +16,7 @@ STEPS = {
     "update partitions after finish": "_partitions.after_finish",
     "save leased partitions": "_leaser._save_partitions",
     "sweep": "_reclaimer.sweep",
+    "promote jobs": "_reclaimer._promoter.promote",
     "resolve requeue conflicts": "_enqueuer._resolve_conflicts",
 }
 

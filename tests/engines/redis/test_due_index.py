@@ -46,3 +46,11 @@ def test_an_entry_that_an_older_worker_left_does_not_start_a_job_early(store):
     assert (drain(engine), client.exists(*index_keys(engine))) == ([], 0)
     store.advance(engine.name, 3600)
     assert [one.id for one in drain(engine)] == [postponed]
+
+
+def test_reclaim_deletes_the_index_after_an_older_process_has_purged_the_queue(store):
+    engine = store.engine()
+    put(engine, "a", delay=3600.0)
+    engine.commands.client.delete(engine.commands.keys["scheduled"])
+    engine.reclaim()
+    assert engine.commands.client.exists(*index_keys(engine)) == 0

@@ -20,9 +20,7 @@ def first_jobs(
     params: Sequence[object],
     keys: list[str],
     count: int,
-    *,
     where: str = f"state = {READY}",
-    lock: str = "",
 ) -> list[Row]:
     """Read each partition's first ``count`` jobs, and return them in no particular order.
 
@@ -31,7 +29,7 @@ def first_jobs(
     dialect = cursor.dialect
     select = (
         f"SELECT {columns} FROM {JOB}{dialect.using('vtrr_job_line')} WHERE queue = %s "
-        f"AND {where} AND partition_key = {{}} ORDER BY {JOB_ORDER} LIMIT {count:d}{lock}"
+        f"AND {where} AND partition_key = {{}} ORDER BY {JOB_ORDER} LIMIT {count:d}"
     )
     if len(keys) > 1 and dialect.lateral:
         # PostgreSQL would plan each part of a UNION separately, which takes longer than running it.

@@ -7,12 +7,29 @@ partition's backlog, one microsecond apart so that they keep their order.
 
 from __future__ import annotations
 
-from vtrr_django.engines.sql.cursor import Cursor, Row
+from typing import NamedTuple
+
+from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import HeadScan, first_jobs
-from vtrr_django.engines.sql.lookups import update_all, update_each
+from vtrr_django.engines.sql.lookups import list_seqs, select_jobs, update_all, update_each
 from vtrr_django.engines.sql.models import JOB, READY, SCHEDULED
 
-_COLUMNS = "scheduled_at, seq, partition_key, precedence"
+
+class _Due(NamedTuple):
+    """A scheduled job. These sort in the order of promotion."""
+
+    scheduled_at: int
+    seq: int
+    partition_key: str
+    precedence: int
+
+    @property
+    def group(self) -> tuple[str, int]:
+        """The jobs whose order must be kept."""
+        return self.partition_key, self.precedence
+
+
+_COLUMNS = ", ".join(_Due._fields)
 
 
 class Promoter:
@@ -25,42 +42,56 @@ class Promoter:
     def promote(self, cursor: Cursor, limit: int) -> set[str]:
         """Make about ``limit`` due jobs ready, and return their partitions."""
         now = cursor.now()
-        rows = self._by_time(cursor, now, f"LIMIT {limit + 1:d}{cursor.dialect.lock_skip}")
-        if len(rows) > limit:
-            rows = self._by_partition(cursor, now, rows, limit)
-        seqs = [seq for _, seq, _, _ in sorted(rows)]
-        assignments = f"state = {READY}, scheduled_at = %s"
+        jobs = self._by_time(cursor, now, "ASC", limit + 1)
+        if len(jobs) > limit:
+            jobs = self._by_partition(cursor, now, jobs, limit)
+        jobs.sort()
+        ready = f"state = {READY}, scheduled_at = "
         if cursor.dialect.serial:
-            update_each(cursor, assignments, [(now + index, seq) for index, seq in enumerate(seqs)])
-        else:  # One statement for each job would take a round trip.
-            offsets = " ".join(f"WHEN {seq:d} THEN {index}" for index, seq in enumerate(seqs))
-            update_all(cursor, f"{assignments} + CASE seq {offsets} END", [now], seqs)
-        return {key for _, _, key, _ in rows}
+            update_each(cursor, f"{ready}%s", [(now + i, job.seq) for i, job in enumerate(jobs)])
+        elif jobs := _lock_in_order(cursor, jobs, now):
+            # The clock is read again, because another worker may have promoted earlier jobs since.
+            offsets = " ".join(f"WHEN {job.seq:d} THEN {i}" for i, job in enumerate(jobs))
+            assignments = f"{ready}{cursor.dialect.clock} + CASE seq {offsets} END"
+            update_all(cursor, assignments, [], [job.seq for job in jobs])
+        return {job.partition_key for job in jobs}
 
-    def _by_time(self, cursor: Cursor, now: int, tail: str) -> list[Row]:
+    def _by_time(self, cursor: Cursor, now: int, direction: str, limit: int) -> list[_Due]:
         # Ordering by seq too would make PostgreSQL sort all jobs that are due at the same time.
-        return cursor.rows(
+        rows = cursor.rows(
             f"SELECT {_COLUMNS} FROM {JOB}{cursor.dialect.using('vtrr_job_due')} "
             f"WHERE queue = %s AND state = {SCHEDULED} AND scheduled_at <= %s "
-            f"ORDER BY scheduled_at {tail}",
+            f"ORDER BY scheduled_at {direction} LIMIT {limit:d}",
             [self._name, now],
         )
+        return list(map(_Due._make, rows))
 
-    def _by_partition(self, cursor: Cursor, now: int, oldest: list[Row], limit: int) -> list[Row]:
-        """Lock an equal number of due jobs for each partition and priority."""
+    def _by_partition(self, cursor: Cursor, now: int, oldest: list[_Due], limit: int) -> list[_Due]:
+        """Choose an equal number of due jobs for each partition and priority."""
         # The scan may need several calls to reach a job that has just become due.
-        newest = self._by_time(cursor, now, f"DESC LIMIT {limit // 4:d}")
-        groups = {(key, precedence) for _, _, key, precedence in (*oldest, *newest)}
+        newest = self._by_time(cursor, now, "DESC", limit // 4)
+        groups = {job.group for job in (*oldest, *newest)}
         groups |= {head[:2] for head in self._scan.next(cursor) if head.scheduled_at <= now}
-        rows: list[Row] = []
+        count = max(1, limit // len(groups))
+        jobs: list[_Due] = []
         for precedence in {precedence for _, precedence in groups}:
-            rows += first_jobs(
-                cursor,
-                _COLUMNS,
-                [self._name],
-                [key for key, its in groups if its == precedence],
-                max(1, limit // len(groups)),
-                where=f"state = {SCHEDULED} AND {cursor.dialect.equals('precedence', precedence)}",
-                lock=cursor.dialect.lock_skip,
-            )
-        return [row for row in rows if row[0] <= now]
+            keys = [key for key, its in groups if its == precedence]
+            where = f"state = {SCHEDULED} AND {cursor.dialect.equals('precedence', precedence)}"
+            jobs += map(_Due._make, first_jobs(cursor, _COLUMNS, [self._name], keys, count, where))
+        return [job for job in jobs if job.scheduled_at <= now]
+
+
+def _lock_in_order(cursor: Cursor, jobs: list[_Due], now: int) -> list[_Due]:
+    """Lock the jobs that are still due, except those behind one that another worker has taken."""
+    if not jobs:
+        return []
+    due = f" AND state + 0 = {SCHEDULED} AND scheduled_at + 0 <= {now:d}"
+    select = select_jobs(cursor.dialect, "seq", list_seqs(job.seq for job in jobs), due)
+    locked = {seq for (seq,) in cursor.rows(select + cursor.dialect.lock_skip)}
+    taken, ours = set(), []
+    for job in jobs:
+        if job.seq not in locked:
+            taken.add(job.group)
+        elif job.group not in taken:
+            ours.append(job)
+    return ours

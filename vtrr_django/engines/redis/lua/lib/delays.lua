@@ -33,7 +33,9 @@ local function add(jobs)
   end
   call('ZADD', key.scheduled, unpack(scores))
   call('ZADD', key.due, unpack(members))
-  for group, due in pairs(earliest) do call('ZADD', key.due_groups, 'LT', text(due / 1e6), group) end
+  for group, due in pairs(earliest) do
+    call('ZADD', key.due_groups, 'LT', text(due / 1e6), group)
+  end
 end
 
 -- Set a group's next turn. If it has more due jobs, it goes behind the groups that are waiting.
@@ -63,6 +65,9 @@ end
 -- Unschedule the `limit` jobs that have been due longest, and divide as many again between the
 -- groups that still have due jobs. Return the jobs, and the number of entries handled.
 local function remove_due(limit)
+  if call('EXISTS', key.scheduled) == 0 and call('EXISTS', key.due) == 1 then
+    call('UNLINK', key.due, key.due_groups)
+  end
   local jobs, groups, timestamp = {}, {}, text(now / 1e6)
   local function remove_job(id, seconds)
     local job = read_meta(id)
@@ -71,7 +76,8 @@ local function remove_due(limit)
     groups[unschedule(job, seconds)] = true
   end
 
-  local oldest = call('ZRANGEBYSCORE', key.scheduled, '-inf', timestamp, 'WITHSCORES', 'LIMIT', 0, limit)
+  local oldest =
+    call('ZRANGEBYSCORE', key.scheduled, '-inf', timestamp, 'WITHSCORES', 'LIMIT', 0, limit)
   for index = 1, #oldest, 2 do remove_job(oldest[index], oldest[index + 1]) end
   local handled = #oldest / 2
   local waiting = call('ZRANGEBYSCORE', key.due_groups, '-inf', timestamp, 'LIMIT', 0, limit)
