@@ -20,6 +20,7 @@ def first_jobs(
     params: Sequence[object],
     keys: list[str],
     count: int,
+    *,
     where: str = f"state = {READY}",
 ) -> list[Row]:
     """Read each partition's first ``count`` jobs, and return them in no particular order.

@@ -77,7 +77,8 @@ class Promoter:
         for precedence in {precedence for _, precedence in groups}:
             keys = [key for key, its in groups if its == precedence]
             where = f"state = {SCHEDULED} AND {cursor.dialect.equals('precedence', precedence)}"
-            jobs += map(_Due._make, first_jobs(cursor, _COLUMNS, [self._name], keys, count, where))
+            rows = first_jobs(cursor, _COLUMNS, [self._name], keys, count, where=where)
+            jobs += map(_Due._make, rows)
         return [job for job in jobs if job.scheduled_at <= now]
 
 
