@@ -10,7 +10,7 @@ from django.db import connections, transaction
 from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, outcome, put, take
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
-from vtrr_django.domain.job import OutcomeKind, Renewal
+from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
 from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
 from vtrr_django.models import CompletedJob, Partition, RuntimeAverage
 
@@ -90,6 +90,9 @@ def use(store, engine):
         assert all(end(engine, one, kind) for one, kind in zip(leased, kinds, strict=False))
         assert engine.find(first.id).status == "completed"
         assert store.lapse(engine.name, "w") == 1
+        lost = take(engine, batch)
+        assert engine.leases_with_prefix(lost[0].token[:12])
+        assert engine.expire([Expiry(job_id=one.id, token=one.token) for one in lost])
         put(engine, "new")
         put(engine, "large", priority=1)
         put(engine, "a", msg_id=f"key {batch}")

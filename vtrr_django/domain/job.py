@@ -166,6 +166,20 @@ class Renewal:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class Expiry:
+    """A request to reclaim one lease now, because its process died.
+
+    ``reason`` is empty unless the job is known to have caused that. The reason and ``traceback``
+    are only stored if the job fails.
+    """
+
+    job_id: str
+    token: str
+    reason: str = ""
+    traceback: str = ""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class Reclaimed:
     """A job whose lease expired.
 

@@ -13,6 +13,7 @@ from typing import Final
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
     Due,
+    Expiry,
     JobInfo,
     JobPage,
     LeasedJob,
@@ -102,7 +103,8 @@ class Engine(ABC):
         """Lease up to ``n`` jobs in fair order.
 
         This first promotes a limited number of due jobs and reclaims expired leases. One
-        partition's due jobs must not keep another's from being promoted.
+        partition's due jobs must not keep another's from being promoted. Each token starts with
+        ``domain.tokens.PREFIX``.
         """
 
     @abstractmethod
@@ -131,6 +133,23 @@ class Engine(ABC):
     @abstractmethod
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         """Reclaim up to ``limit`` expired leases, promote due jobs and recover from crashes."""
+
+    def leases_with_prefix(self, prefix: str) -> dict[str, str]:
+        """Map each lease token that starts with ``prefix`` to its job's id.
+
+        This includes expired leases until they are reclaimed. An empty prefix matches nothing.
+        """
+        return {}
+
+    def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
+        """Reclaim these leases now, and skip those with outdated tokens.
+
+        A job without a ``reason`` keeps its position in the backlog and never fails. Any other job
+        is treated as in :meth:`reclaim`, but fails with the given reason and traceback.
+
+        The default does nothing, so the leases are reclaimed when they expire.
+        """
+        return []
 
     def archive(self, limit: int = 1000) -> int:
         """Move about ``limit`` jobs from the outbox, if any, to the history. Return how many."""

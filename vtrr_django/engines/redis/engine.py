@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -11,7 +10,9 @@ from typing import Any
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
+    LEASE_TIMEOUT,
     Due,
+    Expiry,
     JobInfo,
     JobPage,
     LeasedJob,
@@ -26,6 +27,7 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.listener import Listener
 from vtrr_django.domain.states import State
+from vtrr_django.domain.tokens import new_token
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.redis import codec, inspect
 from vtrr_django.engines.redis.browse import Browser
@@ -111,7 +113,7 @@ class RedisEngine(Engine):
         if not outcomes and not n:
             return [], []
         args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
-        token = secrets.token_hex(8) + "-" if n else ""
+        token = new_token() + "-" if n else ""
         done, now, leased, reclaimed = self.commands.run(
             "lease", len(outcomes), n, lease_seconds, token, worker_id, _RECLAIMS_PER_SCRIPT, *args
         )
@@ -155,6 +157,23 @@ class RedisEngine(Engine):
                     self.on_reclaimed(found)
                 if int(promoted) < count and len(found) < count:
                     break
+        return reclaimed
+
+    def leases_with_prefix(self, prefix: str) -> dict[str, str]:
+        tokens = inspect.read_hash(self.commands, "lease") if prefix else {}
+        return {token: job_id for job_id, token in tokens.items() if token.startswith(prefix)}
+
+    def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
+        reclaimed: list[Reclaimed] = []
+        with count_progress(lambda: len(reclaimed)):
+            for chunk in batched(expiries, _RECLAIMS_PER_SCRIPT):
+                args: list[str] = []
+                for expiry in chunk:
+                    args += [expiry.job_id, expiry.token, expiry.reason, expiry.traceback]
+                reply = self.commands.run("expire", LEASE_TIMEOUT, *args)
+                reclaimed += (found := codec.decode_reclaimed(reply))
+                if found:
+                    self.on_reclaimed(found)
         return reclaimed
 
     def _adopt(self) -> None:

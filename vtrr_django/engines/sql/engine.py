@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -14,6 +14,7 @@ from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
     Due,
+    Expiry,
     JobInfo,
     JobPage,
     LeasedJob,
@@ -197,7 +198,7 @@ class SQLEngine(Engine):
         if arrivals.has_due:
             self._reclaimer.promote(_RECLAIMS_PER_LEASE)
         if arrivals.has_expired:
-            self._reclaim(_RECLAIMS_PER_LEASE)
+            self._reclaim(partial(self._reclaimer.reclaim, limit=_RECLAIMS_PER_LEASE))
         return arrivals
 
     @classmethod
@@ -211,10 +212,20 @@ class SQLEngine(Engine):
 
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         self._reclaimer.promote(limit)
-        reclaimed = self._reclaim(limit)
+        reclaimed = self._reclaim(partial(self._reclaimer.reclaim, limit=limit))
         with count_progress(lambda: len(reclaimed)):
             self._reclaimer.sweep()
         return reclaimed
+
+    def leases_with_prefix(self, prefix: str) -> dict[str, str]:
+        if not prefix:
+            return {}
+        return self.store.call(partial(self._reclaimer.leases_with_prefix, prefix=prefix))
+
+    def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
+        if not expiries:
+            return []
+        return self._reclaim(partial(self._reclaimer.expire, expiries=expiries))
 
     def skip_delay(self) -> bool:
         """Bring all scheduled jobs forward until the first is due. Return False if there are none.
@@ -231,8 +242,8 @@ class SQLEngine(Engine):
         )
         return True
 
-    def _reclaim(self, limit: int) -> list[Reclaimed]:
-        reclaimed = self.store.transact(partial(self._reclaimer.reclaim, limit=limit))
+    def _reclaim(self, work: Callable[[Cursor], list[Reclaimed]]) -> list[Reclaimed]:
+        reclaimed = self.store.transact(work)
         if reclaimed:
             try:
                 with count_progress(lambda: len(reclaimed)):

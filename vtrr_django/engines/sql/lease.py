@@ -11,7 +11,6 @@ from __future__ import annotations
 import heapq
 import json
 import math
-import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -21,6 +20,7 @@ from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.tokens import new_token
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, lock_candidates
 from vtrr_django.engines.sql.cursor import Cursor, Row
@@ -156,7 +156,7 @@ class Leaser:
         if not picks:
             return []
         expires = now + round(lease_seconds * 1_000_000)
-        prefix = f"{uuid.uuid4().hex}-"
+        prefix = f"{new_token()}-"
         seqs = [row[_SEQ] for row, _ in picks]
         assignments = (
             f"state = {LEASED}, token = {cursor.dialect.token}, claimed_by = %s, claimed_at = %s, "

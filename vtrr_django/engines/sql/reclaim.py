@@ -6,16 +6,24 @@ their order.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import starmap
 
 from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.job import Reclaimed
+from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry, Reclaimed
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import HeadScan
-from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, History, timeout_failure
-from vtrr_django.engines.sql.lookups import delete_jobs, update_each
+from vtrr_django.engines.sql.history import (
+    ENDED_COLUMNS,
+    EndedJob,
+    Failure,
+    History,
+    timeout_failure,
+)
+from vtrr_django.engines.sql.lookups import Lookup, delete_jobs, update_each
 from vtrr_django.engines.sql.models import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, READY
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.promote import Promoter
@@ -49,21 +57,51 @@ class Reclaimer:
             f"AND state = %s ORDER BY lease_expires_at, seq LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, now, LEASED, limit],
         )
-        jobs = [EndedJob(*row) for row in rows]
-        for job in jobs:
+        return self._time_out(cursor, [(EndedJob(*row), None) for row in rows], now)
+
+    def leases_with_prefix(self, cursor: Cursor, prefix: str) -> dict[str, str]:
+        """See :meth:`Engine.leases_with_prefix`."""
+        rows = cursor.rows(
+            f"SELECT token, id FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
+            f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED} "
+            f"AND SUBSTR(token, 1, {len(prefix)}) = %s ORDER BY lease_expires_at",
+            [self.name, prefix],
+        )
+        return {row[0]: row[1] for row in rows}
+
+    def expire(self, cursor: Cursor, expiries: Sequence[Expiry]) -> list[Reclaimed]:
+        """See :meth:`Engine.expire`."""
+        lock = cursor.dialect.lock_wait
+        leased = Lookup(JOB, "id", ENDED_COLUMNS, f" AND state + 0 = {LEASED}", lock=lock)
+        rows = leased.rows(cursor, self.name, [expiry.job_id for expiry in expiries])
+        jobs = {(job.id, job.token): job for job in starmap(EndedJob, rows)}
+        leases = [
+            (job, expiry)
+            for expiry in expiries
+            if (job := jobs.pop((expiry.job_id, expiry.token), None))
+        ]
+        return self._time_out(cursor, leases, cursor.now())
+
+    def _time_out(
+        self, cursor: Cursor, leases: Sequence[tuple[EndedJob, Expiry | None]], now: int
+    ) -> list[Reclaimed]:
+        """End the leases of locked jobs. The expiry is None if a lease expired by itself."""
+        limit = self.config.max_timeouts
+        rows: list[tuple[int, str, int]] = []
+        for job, expiry in leases:
             job.timeouts += 1
-            if self.config.max_timeouts is not None and job.timeouts >= self.config.max_timeouts:
-                job.ended_at, job.failure = now, timeout_failure(job)
+            blamed = expiry is None or bool(expiry.reason)
+            if blamed and limit is not None and job.timeouts >= limit:
+                job.ended_at, job.failure = now, _failure(job, expiry)
             else:
-                job.attempts = append_attempt(job.attempts, job.claimed_at, job.claimed_by, "")
-        ready = [job for job in jobs if not job.failure]
+                log = append_attempt(job.attempts, job.claimed_at, job.claimed_by, "")
+                rows.append((now + len(rows) if blamed else job.scheduled_at, log, job.seq))
         assignments = (
             f"state = {READY}, timeouts = timeouts + 1, scheduled_at = %s, attempts = %s, "
             + CLEAR_LEASE
         )
-        rows = [(now + i, job.attempts, job.seq) for i, job in enumerate(ready)]
         update_each(cursor, assignments, rows)
-        if failed := [job for job in jobs if job.failure]:
+        if failed := [job for job, _ in leases if job.failure]:
             delete_jobs(cursor, [job.seq for job in failed])
             self.history.record(cursor, failed)
         return [
@@ -74,7 +112,7 @@ class Reclaimer:
                 timeouts=job.timeouts,
                 dead=job.failure is not None,
             )
-            for job in jobs
+            for job, _ in leases
         ]
 
     def sweep(self) -> list[str]:
@@ -86,3 +124,9 @@ class Reclaimer:
         keys = self.partitions.outdated({head.partition_key for head in heads})
         self.partitions.refresh(keys)
         return keys
+
+
+def _failure(job: EndedJob, expiry: Expiry | None) -> Failure:
+    if expiry is None:
+        return timeout_failure(job)
+    return Failure(expiry.reason, LEASE_TIMEOUT, expiry.traceback)

@@ -28,29 +28,21 @@ local function older(a, b)
   return less(a.id, b.id)
 end
 
--- Reclaim up to `limit` leases in order of expiry. Return five values for each: id, partition key,
--- task JSON, timeouts, and "1" if the job reached MAX_TIMEOUTS.
-local function reclaim(limit)
-  local late = call('ZRANGEBYSCORE', key.inflight, '-inf', text(now / 1e6), 'WITHSCORES', 'LIMIT',
-    0, limit)
-  if #late == 0 then return {} end
-  local ids, reply, gone = {}, {}, {}
-  for index = 1, #late, 2 do ids[#ids + 1] = late[index] end
-  local jobs = end_leases(ids)
-  for index, job in ipairs(jobs) do
-    job.expires, job.created = tonumber(late[2 * index]), created_at(job)
-  end
-  table.sort(jobs, older)
+-- Count a timeout for each job from end_leases(). A job with a `failure` (see send_to_history) goes
+-- to the end of its backlog, or fails at MAX_TIMEOUTS. Any other job keeps its position. Return five
+-- values for each: id, partition key, task JSON, timeouts, and "1" if the job failed.
+local function time_out(jobs)
+  local reply, gone = {}, {}
   for _, job in ipairs(jobs) do
     local timeouts = call('HINCRBY', key.timeouts, job.id, 1)
-    local dead = rule_max_timeouts ~= nil and timeouts >= rule_max_timeouts
+    local dead = job.failure and rule_max_timeouts ~= nil and timeouts >= rule_max_timeouts
     job.more = true
     if dead then
-      end_job(job, 0, { 'timeout', '', '', '' })
+      end_job(job, 0, job.failure)
       gone[#gone + 1] = job.id
     else
       log_attempt(job, '')
-      put_back(job, false)
+      put_back(job, not job.failure)
     end
     for _, value in ipairs({ job.id, job.name, job.task, text(timeouts), dead and '1' or '0' }) do
       reply[#reply + 1] = value
@@ -62,4 +54,20 @@ local function reclaim(limit)
   return reply
 end
 
-return { promote = promote, reclaim = reclaim }
+-- Reclaim up to `limit` leases in order of expiry. Return the same values as time_out().
+local function reclaim(limit)
+  local late = call('ZRANGEBYSCORE', key.inflight, '-inf', text(now / 1e6), 'WITHSCORES', 'LIMIT',
+    0, limit)
+  if #late == 0 then return {} end
+  local ids = {}
+  for index = 1, #late, 2 do ids[#ids + 1] = late[index] end
+  local jobs = end_leases(ids)
+  for index, job in ipairs(jobs) do
+    job.expires, job.created = tonumber(late[2 * index]), created_at(job)
+    job.failure = { 'timeout', '', '', '' }
+  end
+  table.sort(jobs, older)
+  return time_out(jobs)
+end
+
+return { promote = promote, reclaim = reclaim, time_out = time_out }
