@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import sys
 from contextlib import suppress
 from importlib import import_module
 
 from django.apps import AppConfig, apps
 from django.utils.translation import gettext_lazy
+
+
+def _exit_on_signals() -> None:
+    """Let ``vtrr_worker`` stop while the project loads, which is before its command is imported.
+
+    PID 1 would ignore SIGTERM, and Ctrl-C would print a traceback.
+    """
+    for number in (signal.SIGTERM, signal.SIGINT):
+        if signal.getsignal(number) in (signal.SIG_DFL, signal.default_int_handler):
+            with suppress(ValueError):  # This is not the main thread.
+                signal.signal(number, lambda number, frame: os._exit(0))
+
+
+if sys.argv[1:2] == ["vtrr_worker"]:
+    _exit_on_signals()
 
 
 class VTRRConfig(AppConfig):

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
 import multiprocessing
 import os
+import re
+import resource
+import signal
+import subprocess
 import threading
 import time
 import warnings
@@ -45,6 +51,55 @@ def get_stuck(self: Any, began: str) -> None:
             threading.Event().wait(LONGEST)
         except BaseException:  # noqa: BLE001, S112 - it is stuck
             continue
+
+
+def _record(path, *values):
+    with Path(path).open("a") as file:
+        file.write(" ".join(map(str, values)) + "\n")
+
+
+def _wait_for(paths):
+    deadline = time.monotonic() + LONGEST
+    while not all(Path(path).exists() for path in paths) and time.monotonic() < deadline:
+        time.sleep(0.01)
+
+
+@default.task
+def record(self, path, after=()):
+    """Add a line to a file, then wait for other files."""
+    _record(path, self.request.id, os.getpid(), self.request.vtrr_timeouts)
+    _wait_for(after)
+
+
+def _misbehave(how, path, after):
+    _wait_for(after)
+    programs = [subprocess.Popen(["sleep", "60"], start_new_session=how in ("regex", "block"))]
+    _record(path, os.getpid(), programs[0].pid)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    match how:
+        case "segfault":
+            ctypes.string_at(0)
+        case "kill":  # As the kernel does when memory runs out.
+            os.kill(os.getpid(), signal.SIGKILL)
+        case "exit":
+            os._exit(0)
+        case "regex":
+            re.match(r"(a+)+$", "a" * 60 + "!")
+        case "block":
+            with contextlib.chdir("/"):
+                programs[0].wait()
+
+
+@default.task
+def crash(self, how, path, after=()):
+    """Start a program, write both process ids, and end the process."""
+    _misbehave(how, path, after)
+
+
+@default.task(time_limit=0.5)
+def hang(self, how, path, after=()):
+    """Start a program, write both process ids, and never return."""
+    _misbehave(how, path, after)
 
 
 @default.task

@@ -79,6 +79,16 @@ class Process:
             self._process.wait(PATIENCE)
 
 
+def is_running(pid):
+    try:
+        # An orphan stays a zombie in a container whose first process doesn't collect it.
+        os.kill(pid, 0)
+        stat = Path(f"/proc/{pid}/stat")
+        return not stat.exists() or ") Z " not in stat.read_text()
+    except (ProcessLookupError, FileNotFoundError):
+        return False
+
+
 def _content(path: Path) -> str:
     return path.read_text() if path.exists() else ""
 

@@ -3,20 +3,18 @@
 import math
 import os
 import signal
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 from django.core.management import CommandError
 
 from tests.app import tasks
-from tests.management.manage import call, manage, run
+from tests.management.manage import call, is_running, manage, run
 from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, Job
-from vtrr_django.worker import Worker, WorkerError, pool
-from vtrr_django.worker.heartbeat_file import HeartbeatFile
+from vtrr_django.worker import WorkerError, parent
 
 pytestmark = pytest.mark.usefixtures("transactional_db")
 
@@ -30,29 +28,20 @@ def occupy(worker, folder, *names):
     return [int(worker.wait_for_file(folder / name)) for name in names]
 
 
-def is_running(pid):
-    try:
-        os.kill(pid, 0)
-        # An orphan stays a zombie in a container whose first process doesn't collect it.
-        stat = Path(f"/proc/{pid}/stat")
-        return not stat.exists() or ") Z " not in stat.read_text()
-    except (ProcessLookupError, FileNotFoundError):
-        return False
-
-
 def counts(*names):
     stats = get_queue().stats()
     return [stats[name] for name in names]
 
 
-def test_a_signal_to_the_whole_group_lets_every_job_finish(tmp_path):
+def test_a_signal_to_every_process_lets_every_job_finish(tmp_path):
     heartbeat = tmp_path / "beat"
     with manage(tmp_path, *WORKER, "--worker-id=w", f"--heartbeat-file={heartbeat}") as worker:
         pids = occupy(worker, tmp_path, "a", "b")
         assert len({worker.pid, *pids}) == 3
         assert sorted(Job.objects.values_list("claimed_by", flat=True)) == ["w.1", "w.2"]
         assert heartbeat.read_text().split()[1] == "w"
-        os.killpg(worker.pid, signal.SIGINT)  # As Ctrl-C does. The parent also forwards it.
+        for pid in (worker.pid, *pids):  # As systemd does. The parent also forwards it.
+            os.kill(pid, signal.SIGTERM)
         until(lambda: worker.err.count("is stopping") == 2, "both workers to stop")
         (tmp_path / "go").touch()
         ended = worker.end()
@@ -79,15 +68,7 @@ def test_a_killed_process_is_replaced(tmp_path):
         os.kill(killed, signal.SIGKILL)
         [new] = occupy(worker, tmp_path, "c")
         assert new not in (killed, survivor)
-        assert f"process {killed} was killed by signal 9" in worker.err
-
-
-def test_a_process_with_a_stuck_job_is_replaced(tmp_path):
-    tasks.get_stuck.enqueue(str(tmp_path / "began"), partition_key="acme")
-    with manage(tmp_path, *WORKER) as worker:
-        stuck = int(worker.wait_for_file(tmp_path / "began"))
-        until(lambda: not is_running(stuck), "the process to exit")
-        assert len(set(occupy(worker, tmp_path, "a", "b"))) == 2
+        worker.wait_for(f"process {killed} was killed by signal 9")
 
 
 @pytest.mark.parametrize("processes", [1, 2])
@@ -95,16 +76,6 @@ def test_a_job_can_terminate_a_process_that_it_forked(tmp_path, processes):
     tasks.terminate_a_fork.enqueue(str(tmp_path / "code"), partition_key="acme")
     ended = run(tmp_path, "vtrr_worker", "--burst", f"--processes={processes}")
     assert (tmp_path / "code").read_text() == str(-signal.SIGTERM), ended.err
-
-
-def test_a_process_stops_even_if_its_signal_handler_does_not_run(monkeypatch):
-    worker = Mock()
-    made = pool.ProcessPool([worker])
-    made._forward(signal.SIGINT)
-    monkeypatch.setattr(os, "getppid", iter([os.getpid(), 1]).__next__)
-    monkeypatch.setattr(pool, "CHECK_INTERVAL", 0)
-    made._watch_parent(worker)
-    assert [one[0] for one in worker.mock_calls] == ["stop", "abort"]  # The parent dies last.
 
 
 def write(folder, count):
@@ -128,24 +99,19 @@ def test_max_jobs_replaces_each_process(tmp_path):
 def test_the_heartbeat_stops_with_that_of_any_process(tmp_path):
     own = tmp_path / "beat.1"
     own.touch()
-    made = pool.ProcessPool(
-        [Worker([get_queue()], heartbeat_file=own)], HeartbeatFile(tmp_path / "beat", "w")
-    )
-    [child] = made._children
-    child.process, child.started_at = pool.multiprocessing.current_process(), -math.inf
+    options = parent.ParentOptions(processes=2, heartbeat_file=str(tmp_path / "beat"))
+    made = parent.Parent(options, Mock())
+    made._places[0].process, made._places[0].started_at = Mock(pid=123), -math.inf
     assert made._heartbeat_problem() == ""
     os.utime(own, (0, 0))
-    assert str(os.getpid()) in made._heartbeat_problem()
+    assert "123" in made._heartbeat_problem()
 
 
 def test_a_burst_gives_up_if_no_process_can_start(monkeypatch, caplog):
-    def fork():
-        raise BlockingIOError("Resource temporarily unavailable")
-
-    monkeypatch.setattr(os, "fork", fork)
-    monkeypatch.setattr(pool, "MIN_RESTART_INTERVAL", 0)
-    monkeypatch.setattr(pool, "CHECK_INTERVAL", 0.001)
-    made = pool.ProcessPool([Worker([get_queue()], burst=True)])
+    monkeypatch.setattr(os, "fork", Mock(side_effect=BlockingIOError("temporarily unavailable")))
+    monkeypatch.setattr(parent, "MIN_RESTART_INTERVAL", 0)
+    monkeypatch.setattr(parent, "CHECK_INTERVAL", 0.001)
+    made = parent.Parent(parent.ParentOptions(burst=True), Mock())
     with pytest.raises(WorkerError, match="crashed 5 times"):
         made.run()
     assert caplog.text.count("temporarily unavailable") == 5
@@ -157,6 +123,10 @@ def test_a_burst_gives_up_if_no_process_can_start(monkeypatch, caplog):
     [
         (["--processes=0"], "--processes"),
         (["--processes=2", "--reload"], "--reload"),
+        (["--max-memory=1G", "--reload"], "--reload"),
+        (["--max-memory=0"], "512M"),
+        (["--max-memory=lots"], "512M"),
+        (["--max-memory=1,500"], "--max-memory"),
         (["--processes=2", "--concurrency=0"], "concurrency"),
         (["--processes=2", "--heartbeat-file=/missing/folder/beat"], "heartbeat"),
     ],

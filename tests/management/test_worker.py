@@ -117,20 +117,6 @@ def test_a_second_signal_gives_the_job_back(tmp_path, waiting):
     assert (stats["ready"], stats["claimed"]) == (1, 0)
 
 
-def test_a_stuck_job_replaces_the_process(tmp_path, files):
-    began = files / "began"
-    tasks.get_stuck.enqueue(str(began), partition_key="acme")
-    vtrr = {"QUEUES": {"default": {"LEASE_SECONDS": 1, "RECLAIM_INTERVAL": 0.1}}}
-    with manage(tmp_path, "vtrr_worker", "--poll-interval=0.05", vtrr=vtrr) as worker:
-        assert int(worker.wait_for_file(began)) == worker.pid
-        # Each start of the process warns about the misspelled queue in tests.app.tasks.
-        until(lambda: sum("defautl" in line for line in worker.err.splitlines()) >= 2, "a restart")
-        until(lambda: get_queue().stats()["completed"] == 1, "the job to run again")
-        worker.signal(signal.SIGTERM)
-        ended = worker.end()
-    assert ended.status == 0, ended.err
-
-
 # -- reload -----------------------------------------------------------------------------------
 
 

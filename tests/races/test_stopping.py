@@ -1,4 +1,4 @@
-"""``manage.py vtrr_worker`` on both engines: hard time limits and signals."""
+"""``manage.py vtrr_worker`` on both engines: signals."""
 
 from __future__ import annotations
 
@@ -57,31 +57,6 @@ def start(store, queue, tmp_path):
 
 def _completed(store: Store, queue: Queue) -> dict[str, dict[str, Any]]:
     return {row["id"]: row for row in store.history(queue.name)["completed"]}
-
-
-def test_a_stuck_job_comes_back_and_holds_up_no_other(store, queue, start, tmp_path):
-    stuck_began, began, go, late = (tmp_path / name for name in ("stuck", "began", "go", "late"))
-    running = tasks.wait.enqueue(str(began), str(go), partition_key="b")
-    with start("--concurrency=2", LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1) as worker:
-        assert int(worker.wait_for_file(began)) == worker.pid
-        # Not before: were it the only one that runs, the worker would be replaced at once.
-        stuck = tasks.get_stuck.enqueue(str(stuck_began), partition_key="a")
-        assert int(worker.wait_for_file(stuck_began)) == worker.pid
-        worker.wait_for(stuck)
-        # The other job still runs, so it is the same process that renews one lease only.
-        until(lambda: store.live(queue.name)[stuck]["timeouts"] == 1, "the lease to run out")
-        assert store.live(queue.name)[running]["state"] == "leased"
-        waiting = tasks.write.enqueue(str(late), partition_key="a")
-        go.touch()
-        until(lambda: len(_completed(store, queue)) == 3, "all jobs to end")
-        worker.signal(signal.SIGTERM)
-        ended = worker.end()
-    assert ended.status == 0, ended.err
-    rows = _completed(store, queue)
-    assert rows[waiting]["worker_id"] != rows[running]["worker_id"], "The worker did not restart."
-    counts = {job_id: (row["timeouts"], row["delivery_count"]) for job_id, row in rows.items()}
-    assert counts == {stuck: (1, 0), running: (0, 0), waiting: (0, 0)}
-    assert store.live(queue.name) == {}
 
 
 def _request_stop(worker):

@@ -305,7 +305,6 @@ def test_a_process_that_is_replaced_goes_on_with_it(tmp_path, path):
     began = tmp_path / "began"
     with manage(tmp_path, "vtrr_worker", f"--heartbeat-file={path}") as worker:
         first = worker.wait_for_file(path).split(" ")[1]
-        assert first.split(":")[1] == str(worker.pid)
         tasks.get_stuck.enqueue(str(began), partition_key="acme")
         wait_until(lambda: path.read_text().split(" ")[1] != first, "the next one to write it")
         worker.signal(signal.SIGTERM)

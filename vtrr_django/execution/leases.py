@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.tokens import PREFIX
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
@@ -82,12 +83,15 @@ class LeaseTracker:
     :func:`fallback_outcome` is saved instead. If that fails too, the lease is left to expire.
     """
 
-    def __init__(self, source: JobSource, worker_id: str, hooks: WorkerHooks) -> None:
+    def __init__(
+        self, source: JobSource, worker_id: str, hooks: WorkerHooks, prefix: str = ""
+    ) -> None:
         self.source = source
         self.name = source.name
         self.config = source.config
         self.worker_id = worker_id
         self.hooks = hooks
+        self._prefix = prefix
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self._lock = threading.Lock()
@@ -157,7 +161,11 @@ class LeaseTracker:
         if not finished and not count:
             return []
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
-        results, jobs = self.source.finish_and_lease(outcomes, count, worker_id=self.worker_id)
+        outer = PREFIX.set(self._prefix)
+        try:
+            results, jobs = self.source.finish_and_lease(outcomes, count, worker_id=self.worker_id)
+        finally:
+            PREFIX.reset(outer)
         now = time.monotonic()
         leases = [Lease(job, self, now) for job in jobs]
         self.settle(finished, outcomes, results, leases)
@@ -281,13 +289,14 @@ class LeaseTracker:
             self._held.add(lease)
         return lease
 
-    def drop(self, lease: Lease, reason: str) -> None:
-        """Stop renewing a lease, if it is still held, and count it under ``reason``."""
+    def drop(self, lease: Lease, reason: str | None) -> None:
+        """Stop renewing a lease, if it is still held, and count it under ``reason``, if any."""
         with self._lock:
             if lease in self._held:
                 self._held.remove(lease)
-                self._counts[reason] += 1
-                lease.dropped_as = reason
+                if reason:
+                    self._counts[reason] += 1
+                    lease.dropped_as = reason
 
     def mark_lost(self, lease: Lease) -> bool:
         """Record that a renewal was refused. Return False if the job has finished meanwhile."""

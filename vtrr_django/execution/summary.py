@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 
+from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.leases import LeaseTracker
+
+_OUTCOMES = {"lost": "lost the lease", "died": "exited unexpectedly", "stuck": "timed out"}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -42,3 +45,17 @@ def summarize(trackers: Iterable[LeaseTracker], *, aborted: bool = False) -> Wor
     """Add up the counts of a worker's queues."""
     counts: Counter[str] = sum((tracker.counts() for tracker in trackers), Counter())
     return WorkerSummary(jobs=counts.total() - counts["released"], aborted=aborted, **counts)
+
+
+def format_summary(summary: WorkerSummary) -> str:
+    """Return the sentence that ``vtrr_worker`` prints when it exits."""
+    outcomes = [
+        f"{getattr(summary, field.name):,} {_OUTCOMES.get(field.name, field.name)}"
+        for field in fields(summary)
+        if field.name not in {"jobs", "released", "aborted"} and getattr(summary, field.name)
+    ]
+    text = f"Finished {pluralize(summary.jobs, 'job run')}"
+    text += f": {', '.join(outcomes)}." if outcomes else "."
+    if summary.released:
+        text += f" Returned {pluralize(summary.released, 'job')} to the queue."
+    return text

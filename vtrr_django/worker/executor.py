@@ -8,6 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 
+from vtrr_django.domain.suspects import is_suspect
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker, count_released, drain
 from vtrr_django.execution.logs import label, logger
@@ -25,6 +26,8 @@ class Executor(threading.Thread):
     are released, and the size returns to one. The lease renewer does this if a job is still
     running, so a slow job delays the rest of its batch only briefly.
 
+    With ``isolate``, a job that may have crashed a worker runs while the other executors wait.
+
     Attributes:
         tracker: The source of the current batch.
         deadline: When the lease renewer should break up the batch.
@@ -37,6 +40,7 @@ class Executor(threading.Thread):
         *,
         fetcher: Fetcher,
         runner: Runner,
+        isolate: bool,
         hooks: WorkerHooks,
         on_batch: Callable[[LeaseTracker], None],
         on_exit: Callable[[Executor, BaseException | None], None],
@@ -45,6 +49,7 @@ class Executor(threading.Thread):
         super().__init__(name=f"vtrr-executor-{number}", daemon=True)
         self._fetcher = fetcher
         self._runner = runner
+        self._isolate = isolate
         self._hooks = hooks
         self._on_batch = on_batch
         self._on_exit = on_exit
@@ -113,7 +118,10 @@ class Executor(threading.Thread):
 
     def _run_job(self, lease: Lease) -> None:
         try:
-            self._runner.run(lease)
+            if self._isolate and lease.job.timeouts and is_suspect(lease.job, lease.tracker.config):
+                self._run_alone(lease)
+            else:
+                self._runner.run(lease)
         except BaseException:  # noqa: BLE001 - not even MemoryError may stop the executor
             logger.critical(
                 "Job %s was interrupted by an internal worker error. It will be reclaimed when "
@@ -124,6 +132,16 @@ class Executor(threading.Thread):
             )
         if lease.outcome is not None:
             self.finished.append(lease)
+
+    def _run_alone(self, lease: Lease) -> None:
+        batch = self.take_batch()
+        lease.tracker.defer(batch)
+        lease.tracker.flush()
+        with self._fetcher.alone(released=count_released(batch)) as may_run:
+            if may_run:
+                self._runner.run(lease)
+            else:
+                lease.outcome = lease.release_outcome()
 
     def _resize(self, size: int, seconds: float, turn: Turn) -> None:
         tracker = turn.queue.tracker

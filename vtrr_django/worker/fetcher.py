@@ -30,6 +30,9 @@ TURN_SECONDS = 0.05
 Switching costs an extra call to save the last outcomes. Longer turns delay the other queues.
 """
 
+ALONE_SECONDS = 60.0
+"""How long a job that should run alone waits for other jobs. They may never end."""
+
 MIN_WAKE_GAP, MAX_WAKE_GAP = 0.005, 0.2
 """The time between wake-ups starts at 0, and doubles within this range while they find no jobs."""
 
@@ -123,6 +126,7 @@ class Fetcher:
         self._epoch = 0
         self._final_epoch = -1
         self._background_calls = 0
+        self._alone = False
         self.stopping = False
 
     def next_turn(self, executor: ExecutorState) -> Turn | None:
@@ -136,7 +140,8 @@ class Fetcher:
             while True:
                 finished = self._is_finished()
                 now = time.monotonic()
-                queue = None if finished or self._budget <= 0 else self._choose(executor, now)
+                paused = finished or self._budget <= 0 or self._alone
+                queue = None if paused else self._choose(executor, now)
                 if (
                     executor.has_outcomes
                     and executor.queue is not None
@@ -215,6 +220,26 @@ class Fetcher:
                 self._background_calls -= 1
                 if self._burst:
                     self._changed.notify()
+
+    @contextmanager
+    def alone(self, *, released: int) -> Iterator[bool]:
+        """Stop leasing during the block, and first wait for the other executors' jobs.
+
+        Yield False if another executor is doing this, or if the worker is stopping.
+        """
+        deadline = time.monotonic() + ALONE_SECONDS
+        with self._changed:
+            self._budget += released
+            first, self._alone = not self._alone, True
+            while first and self._busy > 1 and not self.stopping and time.monotonic() < deadline:
+                self._changed.wait(0.01)
+        try:
+            yield first and not self.stopping
+        finally:
+            if first:
+                with self._changed:
+                    self._alone = False
+                    self._changed.notify_all()
 
     def stop(self) -> None:
         """Stop leasing. Executors still get turns to save their outcomes."""
@@ -331,7 +356,7 @@ class Fetcher:
 
     def _wait(self, now: float) -> None:
         due = min((queue.due_at for queue in self._queues if not queue.polling), default=math.inf)
-        if self._budget <= 0 or due >= self._timer_at:
+        if self._budget <= 0 or self._alone or due >= self._timer_at:
             self._changed.wait()
             return
         self._timer_at, timer = due, object()

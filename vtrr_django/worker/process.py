@@ -1,13 +1,17 @@
-"""Signal handlers, and restarting or exiting the worker's process."""
+"""Signal handlers, and restarting, inspecting or ending a process."""
 
 from __future__ import annotations
 
+import contextlib
 import logging
+import mmap
 import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable
+from pathlib import Path
 from types import FrameType
 from typing import NoReturn
 
@@ -17,6 +21,9 @@ from vtrr_django.exceptions import WorkerError
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 _handlers: set[object] = set()
+_directory = os.curdir
+with contextlib.suppress(FileNotFoundError):  # It has been deleted.
+    _directory = os.getcwd()
 
 
 def _reset_sigterm() -> None:
@@ -39,10 +46,20 @@ def replace_process() -> NoReturn:
             "embedded interpreter. Pass a different function as the replace argument."
         )
     flush_output()
-    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own argv
+    os.chdir(_directory)  # A job may have changed it.
+    os.execv(sys.executable, command_line())  # noqa: S606 - our own argv
 
 
-def exit_hard(status: int) -> None:
+def command_line() -> list[str]:
+    """Return this process's command. The script is absolute, in case it has changed directory."""
+    command, main = [sys.executable, *sys.orig_argv[1:]], sys.modules["__main__"]
+    script = len(command) - len(sys.argv)
+    if script > 0 and command[script] == sys.argv[0] and main.__spec__ is None:
+        command[script] = getattr(main, "__file__", sys.argv[0])
+    return command
+
+
+def exit_hard(status: int) -> NoReturn:
     """Exit immediately, without waiting for other threads."""
     try:
         flush_output()
@@ -52,11 +69,56 @@ def exit_hard(status: int) -> None:
 
 def flush_output() -> None:
     """Flush logs and streams before skipping Python's normal shutdown."""
-    for handler in logging.getLogger().handlers:
-        handler.flush()
+    logging.shutdown()
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.flush()
+
+
+def kill_descendants(pid: int) -> None:
+    """Kill the programs that a process has started, even in other sessions. This needs Linux."""
+    children: dict[int, list[int]] = {}
+    for path in Path("/proc").glob("[0-9]*") if _has_own_proc() else ():
+        if status := _status(path):
+            children.setdefault(int(status[1]), []).append(int(path.name))
+    found = children.pop(pid, [])
+    for descendant in found:
+        found += children.pop(descendant, [])
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(descendant, signal.SIGKILL)
+
+
+def is_computing(pid: int, thread: int) -> bool:
+    """Return whether a thread is using a processor. One that waits for the GIL wakes briefly."""
+    for _ in range(5):
+        if _status(Path(f"/proc/{pid}/task/{thread}"))[:1] != [b"R"]:
+            return False
+        time.sleep(0.002)
+    return True
+
+
+def _has_own_proc() -> bool:
+    """Return False if /proc is missing, or has the pids of another namespace."""
+    return os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
+
+
+def _status(folder: Path) -> list[bytes]:
+    try:
+        return (folder / "stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:  # It has exited.
+        return []
+
+
+def memory_used() -> int:
+    """Return this process's resident memory in bytes. Without /proc, return its peak."""
+    try:
+        with open("/proc/self/statm", "rb", buffering=0) as file:
+            return int(file.read(256).split()[1]) * mmap.PAGESIZE
+    except FileNotFoundError:
+        import resource  # noqa: PLC0415 - Windows doesn't have it
+
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak if sys.platform == "darwin" else peak * 1024
 
 
 def handle_signals(on_signal: Callable[[int], None]) -> Callable[[], None]:

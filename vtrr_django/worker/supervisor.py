@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Hashable, Iterable, Sequence
 from functools import partial
+from typing import Protocol
 
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.leases import Lease, LeaseTracker
@@ -40,6 +41,15 @@ class Message(enum.Enum):
     EXITED = "exited"
 
 
+class Parent(Protocol):
+    """The link to a process that watches this one. ``prefix`` starts this one's lease tokens."""
+
+    prefix: str
+
+    def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner: ...
+    def on_overdue(self, lease: Lease) -> None: ...
+
+
 class Supervisor:
     """Manages the threads of one ``Worker.run()`` call.
 
@@ -58,22 +68,25 @@ class Supervisor:
         burst: bool,
         replace_grace: float,
         heartbeat: HeartbeatFile | None,
+        parent: Parent | None,
     ) -> None:
         self.trackers = trackers
         self.fetcher = fetcher
         self.mailbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
         self._replace_grace = replace_grace
         self._heartbeat = heartbeat
+        self._parent = parent
         self._worker_id = trackers[0].worker_id
         self._extra = {"worker_id": self._worker_id}
         hooks = trackers[0].hooks
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
-        runner = Runner(watchdog)
+        runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
         self._executors = [
             Executor(
                 number,
                 fetcher=fetcher,
                 runner=runner,
+                isolate=parent is None,
                 hooks=hooks,
                 on_batch=self._on_batch,
                 on_exit=self._on_exit,
@@ -161,10 +174,12 @@ class Supervisor:
 
     def _on_overdue(self, lease: Lease) -> None:
         lease.tracker.drop(lease, "stuck")
+        if self._parent is not None:
+            self._heartbeat = None  # The replacement writes it.
+            self._parent.on_overdue(lease)
         logger.error(
-            "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. "
-            "Its thread cannot be stopped, so this worker will take no new jobs until it "
-            "restarts.",
+            "Job %s exceeded its hard time limit. Its thread cannot be stopped, so this process "
+            "will take no new jobs, and will end when its other jobs have finished.",
             label(lease.job),
             extra=lease.log_extra,
         )
@@ -200,10 +215,9 @@ class Supervisor:
     def _next_message(self, seconds: float) -> Message | None:
         """Wait for a message, and keep the heartbeat file up to date meanwhile."""
         deadline = time.monotonic() + seconds
-        heartbeat = self._heartbeat
         while True:
             wait = deadline - time.monotonic()
-            if heartbeat is not None:
+            if (heartbeat := self._heartbeat) is not None:
                 if not heartbeat.due_in:
                     heartbeat.beat(self._monitored_threads())
                 wait = min(wait, heartbeat.due_in)

@@ -24,7 +24,7 @@ from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.process import exit_hard, handle_signals
-from vtrr_django.worker.supervisor import Message, Supervisor
+from vtrr_django.worker.supervisor import Message, Parent, Supervisor
 
 
 class Worker:
@@ -87,6 +87,7 @@ class Worker:
         self.replace = replace
         self.replace_grace = _seconds("replace_grace", replace_grace)
         self.heartbeat_file = heartbeat_file
+        self.parent: Parent | None = None
         self._supervisor: Supervisor | None = None
         self._stopped = False
         self._signals = 0
@@ -158,7 +159,8 @@ class Worker:
         if self.heartbeat_file is not None:
             heartbeat = HeartbeatFile(self.heartbeat_file, worker_id)
             heartbeat.create()
-        trackers = [LeaseTracker(source, worker_id, self.hooks) for source in self.sources]
+        prefix = "" if self.parent is None else self.parent.prefix
+        trackers = [LeaseTracker(source, worker_id, self.hooks, prefix) for source in self.sources]
         fetcher = Fetcher(
             trackers,
             poll_interval=self.poll_interval,
@@ -174,6 +176,7 @@ class Worker:
             burst=burst,
             replace_grace=self.replace_grace,
             heartbeat=heartbeat,
+            parent=self.parent,
         )
         if self._stopped:  # stop() was called before the supervisor existed.
             self._send(Message.STOP)
@@ -198,7 +201,7 @@ class Worker:
                 extra=extra,
             )
             replace = None if self._stopped or not supervisor.needs_restart else self.replace
-            if heartbeat is not None and replace is None:
+            if heartbeat is not None and replace is None and self.parent is None:
                 heartbeat.remove()
             if self._exit_status is not None:
                 exit_hard(self._exit_status)

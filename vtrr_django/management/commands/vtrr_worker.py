@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import logging
 import os
+import re
+import signal
+import sys
 import threading
 from collections.abc import Sequence
-from dataclasses import fields
-from typing import Any
+from functools import partial
+from typing import Any, NoReturn
 
+from django.core import checks
 from django.core.management.base import CommandError, CommandParser
 from django.db import connections
 from django.utils import autoreload
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config, get_settings
+from vtrr_django.conf.numbers import parse_number
 from vtrr_django.connections import DjangoHooks, close_before_fork, pool_size
-from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import UnknownQueueError
-from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
@@ -28,27 +32,37 @@ from vtrr_django.management.commands._base import (
 from vtrr_django.management.commands._logging import log_to_stderr
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import known_queues
-from vtrr_django.worker import Worker, WorkerSummary, replace_process
+from vtrr_django.worker import Worker, launch, replace_process
+from vtrr_django.worker.child import EXIT_SECONDS, ParentLink
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
-from vtrr_django.worker.pool import ProcessPool
+from vtrr_django.worker.parent import Parent, ParentOptions
+from vtrr_django.worker.process import exit_hard
+from vtrr_django.worker.shutdown import join_all
 
 BACKOFF_INTERVAL = 2.0
 RELOAD_SECONDS = 5.0
 """How long to wait for leases to be released before reloading."""
 
-_OUTCOMES = {"lost": "lost the lease", "died": "exited unexpectedly", "stuck": "timed out"}
+_UNITS = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
 
 logger = logging.getLogger("vtrr_django.commands")
 
 
 class Command(QueueCommand):
-    """Run a worker in this process, or several in child processes."""
+    """Run workers in child processes. ``call_command()`` runs a single one in this process."""
 
     help = (
         "Runs jobs. Tasks are loaded from the tasks module of each installed app. On SIGTERM or "
         "Ctrl-C, the worker finishes its running jobs and exits. A second signal returns them to "
         "the queue and exits immediately."
     )
+
+    _can_repeat = False
+    """Whether running this process's command line again would run this command."""
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        self._can_repeat = argv[1:] == sys.argv[1:] and bool(sys.executable and sys.orig_argv)
+        super().run_from_argv(argv)
 
     def add_arguments(self, parser: CommandParser) -> None:
         add_queues_argument(parser, "all configured queues without a CELERY_QUEUE")
@@ -84,11 +98,21 @@ class Command(QueueCommand):
             ),
         )
         parser.add_argument(
+            "--max-memory",
+            metavar="SIZE",
+            help=(
+                "Replace a process that uses more than this after a job, once its running jobs "
+                "have finished. For example, 512M or 2G. A plain number is in megabytes. Default: "
+                "no limit."
+            ),
+        )
+        parser.add_argument(
             "--reload",
             action="store_true",
             help=(
                 "Restart when the code changes, and return running jobs to the queue. For "
-                "development. Cannot be combined with --burst, --max-jobs or --processes."
+                "development. Cannot be combined with --burst, --max-jobs, --max-memory or "
+                "--processes."
             ),
         )
         parser.add_argument(
@@ -127,22 +151,36 @@ class Command(QueueCommand):
         _check_processes(options)
         queues = _queues(options["queue"])
         worker = _worker(queues, options)
+        if options["max_memory"] is not None:
+            options["max_memory"] = _max_memory(str(options["max_memory"]))
         with log_to_stderr(options["verbosity"]):
-            if options["processes"] > 1:
-                self._work_in_processes(queues, options)
-                return
-            if options["reload"]:
+            if files := launch.inherited_files():
+                link = ParentLink(files[0], files[1], options["concurrency"])
+                self._prepare(queues, options, quiet=not link.assignment.first)
+                _work_for(link, queues, options)
+            elif options["reload"]:
                 self._work_and_reload(queues, worker, options)
-                return
-            self._prepare(queues, options)
-            restore = worker.install_signal_handlers()
-            try:
-                self._work(worker, options)
-            finally:
-                restore()
+            elif self._can_repeat and hasattr(os, "fork"):
+                launch.become_parent(_parent_options(options), verbose=options["verbosity"] >= 1)
+            elif options["processes"] > 1 or options["max_memory"]:
+                self._work_in_forks(queues, options)
+            else:
+                self._prepare(queues, options)
+                restore = worker.install_signal_handlers()
+                try:
+                    self._work(worker, options)
+                finally:
+                    restore()
 
-    def _prepare(self, queues: Sequence[Queue], options: dict[str, Any]) -> None:
+    def _prepare(
+        self, queues: Sequence[Queue], options: dict[str, Any], *, quiet: bool = False
+    ) -> None:
         autodiscover_modules("tasks")
+        if quiet:
+            if not options["skip_checks"]:
+                checks.run_checks()  # They import the URLconf, which may register tasks.
+            connections.close_all()
+            return
         if not options["skip_checks"]:
             self.check()
         require_tables(queues)
@@ -154,19 +192,15 @@ class Command(QueueCommand):
 
     def _work(self, worker: Worker, options: dict[str, Any]) -> None:
         summary = worker.run()
-        self.info(_format_summary(summary), options)
+        self.info(format_summary(summary), options)
 
-    def _work_in_processes(self, queues: Sequence[Queue], options: dict[str, Any]) -> None:
-        numbers = range(1, options["processes"] + 1)
-        workers = [_worker(queues, options, number) for number in numbers]
-        heartbeat = None
-        if options["heartbeat_file"] is not None:
-            worker_id = options["worker_id"] or new_worker_id()
-            heartbeat = HeartbeatFile(options["heartbeat_file"], worker_id)
+    def _work_in_forks(self, queues: Sequence[Queue], options: dict[str, Any]) -> None:
+        """Fork the caller, whose settings and tasks a new interpreter might not have."""
         DjangoHooks().before_run()
         self._prepare(queues, options)
         close_before_fork()
-        self.info(_format_summary(ProcessPool(workers, heartbeat).run()), options)
+        parent = Parent(_parent_options(options), partial(_work_in_fork, queues, options))
+        self.info(format_summary(parent.run()), options)
 
     def _work_and_reload(
         self, queues: Sequence[Queue], worker: Worker, options: dict[str, Any]
@@ -181,6 +215,7 @@ class Command(QueueCommand):
             finally:
                 finished.set()
 
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # See apps.py.
         try:
             autoreload.run_with_reloader(work)
         finally:
@@ -193,10 +228,57 @@ class Command(QueueCommand):
 def _check_processes(options: dict[str, Any]) -> None:
     if options["processes"] < 1:
         raise CommandError(f"--processes must be at least 1, not {options['processes']}.")
-    if options["processes"] > 1 and options["reload"]:
-        raise CommandError("--reload cannot be combined with --processes.")
-    if options["processes"] > 1 and not hasattr(os, "fork"):
-        raise CommandError("--processes is not supported on Windows. Start several workers.")
+    for flag, used in [
+        ("--processes", options["processes"] > 1),
+        ("--max-memory", options["max_memory"] is not None),
+    ]:
+        if used and options["reload"]:
+            raise CommandError(f"--reload cannot be combined with {flag}.")
+        if used and not hasattr(os, "fork"):
+            raise CommandError(f"{flag} is not supported on Windows.")
+
+
+def _max_memory(text: str) -> int:
+    """Convert a size such as "512", "512Mi" or "1.5 GB" to bytes."""
+    found = re.fullmatch(r"([\d., ]+?) *(?:([kmg])i?b?)?", text.strip().lower())
+    try:
+        size = parse_number(found[1], float) * _UNITS[found[2] or "m"] if found else 0
+    except ValueError as error:
+        raise CommandError(f"--max-memory: {error}") from error
+    if size < _UNITS["m"]:
+        raise CommandError(f"--max-memory must be a size such as 512M or 2G, not {text!r}.")
+    return int(size)
+
+
+def _parent_options(options: dict[str, Any]) -> ParentOptions:
+    path = options["heartbeat_file"]
+    if path is not None:
+        heartbeat = HeartbeatFile(path, "")
+        heartbeat.create()  # Report a bad path once, before any process starts.
+        heartbeat.remove()
+    names = ("processes", "concurrency", "burst", "max_jobs", "worker_id")
+    return ParentOptions(
+        **{name: options[name] for name in names}, heartbeat_file=path and os.fspath(path)
+    )
+
+
+def _work_for(link: ParentLink, queues: Sequence[Queue], options: dict[str, Any]) -> None:
+    worker = _worker(queues, options, link.assignment.number)
+    worker.replace = None
+    link.run(worker, options["max_memory"])
+
+
+def _work_in_fork(
+    queues: Sequence[Queue], options: dict[str, Any], channel: int, ledger: int
+) -> NoReturn:
+    try:
+        _work_for(ParentLink(channel, ledger, options["concurrency"]), queues, options)
+    except Exception:
+        logger.exception("Worker process %s raised an exception.", os.getpid())
+        exit_hard(1)
+    others = [one for one in threading.enumerate() if one is not threading.current_thread()]
+    join_all([thread for thread in others if not thread.daemon], EXIT_SECONDS)
+    exit_hard(0)
 
 
 def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -> Worker:
@@ -214,7 +296,7 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -
         burst=options["burst"],
         max_jobs=options["max_jobs"],
         hooks=DjangoHooks(),
-        replace=None if number else replace_process,
+        replace=replace_process,
         heartbeat_file=numbered("heartbeat_file"),
     )
 
@@ -266,16 +348,3 @@ def _log_registered_tasks(queues: Sequence[Queue]) -> None:
                 logger.warning(
                     "Tasks registered on queue %s cannot be enqueued. %s", queue.name, error
                 )
-
-
-def _format_summary(summary: WorkerSummary) -> str:
-    outcomes = [
-        f"{getattr(summary, field.name):,} {_OUTCOMES.get(field.name, field.name)}"
-        for field in fields(summary)
-        if field.name not in {"jobs", "released", "aborted"} and getattr(summary, field.name)
-    ]
-    text = f"Finished {pluralize(summary.jobs, 'job run')}"
-    text += f": {', '.join(outcomes)}." if outcomes else "."
-    if summary.released:
-        text += f" Returned {pluralize(summary.released, 'job')} to the queue."
-    return text

@@ -1,0 +1,201 @@
+"""``vtrr_worker`` with jobs that crash or hang beside other tenants' jobs.
+
+Leases last an hour here, so a job that waited for one to expire would fail its test.
+"""
+
+import signal
+
+import pytest
+
+from tests.app import tasks
+from tests.management.manage import is_running, manage
+from tests.management.output import numbers
+from tests.races.waiting import until
+from vtrr_django.domain.job import LEASE_TIMEOUT
+from vtrr_django.models import CompletedJob, FailedJob
+
+# The queue's name is fixed, so Redis needs a server that no other test process uses.
+pytestmark = [pytest.mark.disrupts_store, pytest.mark.stores("sqlite")]
+slow = pytest.mark.slow
+
+REASONS = {
+    "segfault": "SIGSEGV",
+    "kill": "SIGKILL",
+    "exit": "status 0",
+    "regex": "hard time limit",
+    "block": "hard time limit",
+}
+
+
+class Site:
+    def __init__(self, store, folder, settings):
+        self.store, self.folder, self.settings = store, folder, settings
+        self.log, self.bad_log, self.go = folder / "log", folder / "bad", folder / "go"
+        self.configure()
+
+    def configure(self, **config):
+        config = {"LEASE_SECONDS": 3600, "MAX_TIMEOUTS": 2, **config}
+        self.settings.VTRR = {"QUEUES": {"default": self.store.settings(**config)}}
+
+    def worker(self, *arguments):
+        arguments = ("vtrr_worker", "--poll-interval=0.05", *arguments)
+        return manage(self.folder, *arguments, vtrr=self.settings.VTRR)
+
+    def good(self, count=1, tenant="good", after=()):
+        item = {"args": [str(self.log), [str(path) for path in after]]}
+        return tasks.record.queue(tenant, [item] * count)
+
+    def bad(self, how, tenant="bad", after=()):
+        task = tasks.hang if how in ("regex", "block") else tasks.crash
+        after = [str(path) for path in after]
+        return task.enqueue(how, str(self.bad_log), after, partition_key=tenant)
+
+    def runs(self, log=None):
+        log = log or self.log
+        return [line.split() for line in log.read_text().splitlines()] if log.exists() else []
+
+    def ended(self, model):
+        tasks.default.archive()
+        return {job.id: job for job in model.objects.using(tasks.default.config.database)}
+
+    def assert_programs_ended(self):
+        pids = [int(pid) for run in self.runs(self.bad_log) for pid in run]
+        until(lambda: not any(map(is_running, pids)), "the programs to end", 30)
+
+
+@pytest.fixture
+def site(store, tmp_path, settings):
+    return Site(store, tmp_path, settings)
+
+
+def check_that_only_the_guilty_job_fails(site, how, processes):
+    site.configure(MAX_TIMEOUTS=1)
+    running = [site.good(tenant=name, after=[site.go])[0] for name in "abcd"[: 2 * processes]]
+    with site.worker("--concurrency=3", f"--processes={processes}") as worker:
+        until(lambda: len(site.runs()) == len(running), lambda: worker.err)
+        guilty = site.bad(how)
+        until(lambda: site.ended(FailedJob), lambda: worker.err)
+        site.go.touch()
+        until(lambda: len(site.ended(CompletedJob)) == len(running), lambda: worker.err)
+        site.assert_programs_ended()
+        worker.signal(signal.SIGTERM)
+        assert worker.end().status == 0
+    [failed] = site.ended(FailedJob).values()
+    assert (failed.id, failed.error_class) == (guilty, LEASE_TIMEOUT)
+    assert REASONS[how] in failed.reason
+    assert how != "segfault" or "in _misbehave" in failed.traceback
+
+
+def test_a_crash_fails_only_the_guilty_job(site):
+    check_that_only_the_guilty_job_fails(site, "segfault", 1)
+
+
+@slow
+@pytest.mark.stores("postgres", "redis")
+@pytest.mark.parametrize("processes", [1, 2])
+@pytest.mark.parametrize("how", ["segfault", "regex"])
+def test_the_same_on_servers_and_with_several_processes(site, how, processes):
+    check_that_only_the_guilty_job_fails(site, how, processes)
+
+
+@slow
+@pytest.mark.parametrize("how", ["kill", "exit"])
+def test_jobs_run_alone_if_the_guilty_one_is_unknown(site, how):
+    site.configure(MAX_TIMEOUTS=1)
+    [innocent] = site.good(after=[site.go])
+    guilty = site.bad(how, after=[site.log])
+    with site.worker("--concurrency=2", "--burst") as worker:
+        until(lambda: site.ended(FailedJob), lambda: worker.err)
+        site.go.touch()
+        assert worker.end().status == 0
+    assert REASONS[how] in site.ended(FailedJob)[guilty].reason
+    assert list(site.ended(CompletedJob)) == [innocent]
+    assert [timeouts for _, _, timeouts in site.runs()] == ["0", "1"]
+
+
+@pytest.mark.parametrize("how", [pytest.param("segfault", marks=slow), "regex"])
+def test_the_rest_of_a_batch_runs_once_without_a_timeout(site, how):
+    site.configure(MAX_TIMEOUTS=1)
+    good = site.good(35)
+    guilty = site.bad(how, tenant="good")
+    good += site.good(35)
+    with site.worker("--burst") as worker:
+        ended = worker.end()
+    assert ended.status == 0, ended.err
+    assert sorted((job, timeouts) for job, _, timeouts in site.runs()) == [(j, "0") for j in good]
+    assert sorted(site.ended(CompletedJob)) == good
+    assert REASONS[how] in site.ended(FailedJob)[guilty].reason
+    site.assert_programs_ended()
+
+
+@slow
+def test_a_burst_runs_a_crashing_job_until_max_timeouts(site):
+    site.configure(MAX_TIMEOUTS=3)
+    guilty = site.bad("segfault")
+    with site.worker("--burst") as worker:
+        ended = worker.end()
+    assert (ended.status, numbers(ended.out)) == (0, [3, 3]), ended.err
+    assert site.ended(FailedJob)[guilty].timeouts == len(site.runs(site.bad_log)) == 3
+
+
+def test_other_jobs_start_and_finish_while_a_job_is_stuck(site):
+    site.configure(MAX_TIMEOUTS=1)
+    [running] = site.good(after=[site.go])
+    guilty = site.bad("block", after=[site.log])
+    with site.worker("--concurrency=2") as worker:
+        worker.wait_for("hard time limit")
+        [new] = site.good()
+        until(lambda: new in site.ended(CompletedJob), lambda: worker.err, 30)
+        site.go.touch()
+        until(lambda: guilty in site.ended(FailedJob), lambda: worker.err)
+        site.assert_programs_ended()
+    assert [(job, timeouts) for job, _, timeouts in site.runs()] == [(running, "0"), (new, "0")]
+    assert running in site.ended(CompletedJob)
+
+
+@slow
+def test_a_stopping_worker_still_ends_a_job_that_hangs_in_c(site):
+    guilty = site.bad("regex")
+    with site.worker() as worker:
+        worker.wait_for_file(site.bad_log)
+        worker.signal(signal.SIGTERM)
+        assert worker.end().status == 0
+    job = tasks.default.job(guilty)
+    assert (job.state.name, job.timeouts) == ("READY", 1)
+
+
+@slow
+def test_a_tenant_whose_jobs_all_crash_stops_interrupting_others(site):
+    site.configure(MAX_TIMEOUTS=1)
+    [innocent] = site.good(after=[site.go])
+    with site.worker("--concurrency=2") as worker:
+        for count in range(1, 6):
+            until(lambda count=count: len(site.runs()) >= min(count, 2), lambda: worker.err)
+            site.bad("segfault")
+            until(lambda count=count: len(site.ended(FailedJob)) == count, lambda: worker.err)
+        [later] = site.good()
+        until(lambda: later in site.ended(CompletedJob), lambda: worker.err)
+        site.bad("segfault")
+        until(lambda: len(site.ended(FailedJob)) == 6, lambda: worker.err)
+        [last] = site.good()
+        until(lambda: last in site.ended(CompletedJob), lambda: worker.err)
+        site.go.touch()
+        until(lambda: innocent in site.ended(CompletedJob), lambda: worker.err)
+    pids = {job: pid for job, pid, _ in site.runs()}
+    assert pids[later] == pids[last]
+
+
+@slow
+def test_a_job_whose_leases_expired_on_a_lost_machine_runs_alone(site):
+    site.configure(MAX_TIMEOUTS=5)
+    [twice], [once] = site.good(tenant="a"), site.good(tenant="b")
+    for count in (1, 2):
+        tasks.default.pause("b") if count == 1 else tasks.default.resume("b")
+        tasks.default.lease(count, worker_id="lost")
+        site.store.advance("default", 3601)
+        tasks.default.reclaim()
+    [never] = site.good(tenant="c")
+    with site.worker("--burst") as worker:
+        assert worker.end().status == 0
+    pids = {job: pid for job, pid, _ in site.runs()}
+    assert pids[twice] != pids[once] == pids[never]

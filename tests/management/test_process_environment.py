@@ -1,0 +1,207 @@
+"""``vtrr_worker`` in production: the project's threads, PID 1, signals and memory."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+
+from tests.app import tasks
+from tests.management.manage import Process, is_running, manage, run
+from tests.races.waiting import until
+from vtrr_django import get_queue
+from vtrr_django.models import CompletedJob
+
+pytestmark = pytest.mark.usefixtures("transactional_db")
+slow = pytest.mark.slow
+
+
+def install(folder, **modules):
+    """Write an app, and return the environment that installs it."""
+    app = folder / "own_app"
+    app.mkdir()
+    for name, source in {"__init__": "", **modules}.items():
+        head = "from vtrr_django import get_queue\n" if name == "tasks" else ""
+        (app / f"{name}.py").write_text(head + textwrap.dedent(source))
+    return {"VTRR_TEST_EXTRA_APP": app.name, "PYTHONPATH": str(folder), "FOLDER": str(folder)}
+
+
+def enqueue(task, count=1):
+    get_queue().put_all([{"task": f"own_app.tasks.{task}"}] * count)
+
+
+@pytest.mark.parametrize("processes", [pytest.param(1, marks=slow), 2])
+def test_jobs_have_the_projects_logging_and_start_method(tmp_path, processes):
+    logs = """
+        import atexit, logging.handlers, os, queue
+        logger, records = logging.getLogger("own"), queue.Queue()
+        file = logging.FileHandler(os.environ["FOLDER"] + "/log")
+        listener = logging.handlers.QueueListener(records, file)
+        listener.start()
+        atexit.register(listener.stop)
+        logger.addHandler(logging.handlers.QueueHandler(records))
+        logger.addHandler(logging.handlers.MemoryHandler(100, target=file))
+    """
+    task = """
+        import logging, multiprocessing
+
+        @get_queue().task
+        def log(self):
+            logging.getLogger("own").warning(multiprocessing.get_start_method(allow_none=True))
+    """
+    env = install(tmp_path, __init__=logs, tasks=task)
+    enqueue("log", 3)
+    ended = run(tmp_path, "vtrr_worker", "--burst", f"--processes={processes}", env=env)
+    assert (tmp_path / "log").read_text().split() == ["None"] * 6, ended.err
+
+
+LOAD_SLOWLY = """
+    import os, pathlib, time
+    pathlib.Path(os.environ["FOLDER"], "loading").write_text(str(os.getpid()))
+    time.sleep(600)
+"""
+
+
+@pytest.mark.parametrize("module", ["models", pytest.param("tasks", marks=slow)])
+def test_ctrl_c_while_the_project_loads(tmp_path, module):
+    with manage(tmp_path, "vtrr_worker", env=install(tmp_path, **{module: LOAD_SLOWLY})) as worker:
+        loading = int(worker.wait_for_file(tmp_path / "loading"))
+        os.killpg(worker.pid, signal.SIGINT)
+        ended = worker.end()
+    assert (ended.status, ended.err) == (0, "")
+    assert not is_running(loading)
+
+
+@pytest.fixture
+def as_pid_1(tmp_path):
+    """Start the worker in a PID namespace. Return the process outside it, and PID 1's pid there."""
+    unshare = [shutil.which("unshare") or "false", "--pid", "--mount-proc", "--kill-child"]
+    if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("This user cannot create a PID namespace.")
+    started = []
+
+    def start(env):
+        command = [*unshare, sys.executable, "manage.py", "vtrr_worker"]
+        code = f"import os; os.execv({command[0]!r}, {command!r})"
+        started.append(outer := Process(tmp_path, ["-c", code], env))
+        [pid] = until(lambda: children(outer.pid), "PID 1")
+        return outer, pid
+
+    yield start
+    for process in started:
+        process.kill()
+
+
+def children(pid):
+    found = []
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        try:
+            if int(stat.read_text().rpartition(")")[2].split()[1]) == pid:
+                found.append(int(stat.parent.name))
+        except (FileNotFoundError, ProcessLookupError):
+            continue
+    return found
+
+
+@slow
+@pytest.mark.parametrize("module", ["models", "tasks"])
+def test_pid_1_stops_while_the_project_loads(tmp_path, as_pid_1, module):
+    outer, pid = as_pid_1(install(tmp_path, **{module: LOAD_SLOWLY}))
+    outer.wait_for_file(tmp_path / "loading")
+    os.kill(pid, signal.SIGTERM)
+    assert outer.end().status == 0
+
+
+@slow
+def test_pid_1_reaps_orphans(tmp_path, as_pid_1):
+    task = """
+        import subprocess
+
+        @get_queue().task
+        def leave_orphan(self):
+            subprocess.run("sleep 600 &", shell=True)
+    """
+    enqueue("leave_orphan")
+    _, pid = as_pid_1(install(tmp_path, tasks=task))
+    until(CompletedJob.objects.exists, "the job")
+    [orphan] = until(
+        lambda: [
+            one for one in children(pid) if Path(f"/proc/{one}/comm").read_text() == "sleep\n"
+        ],
+        "the orphan",
+    )
+    os.kill(orphan, signal.SIGKILL)
+    until(lambda: orphan not in children(pid), "the zombie to be reaped", 30)
+
+
+@slow
+def test_the_projects_own_signal_handlers_run_and_other_signals_end_the_worker(tmp_path):
+    handler = """
+        import os, pathlib, signal
+        path = pathlib.Path(os.environ["FOLDER"], "handled")
+        signal.signal(signal.SIGUSR1, lambda *_: path.write_text("yes"))
+    """
+    with manage(tmp_path, "vtrr_worker", env=install(tmp_path, tasks=handler)) as worker:
+        worker.wait_for("started")
+        worker.signal(signal.SIGUSR1)
+        worker.wait_for_file(tmp_path / "handled")
+        worker.signal(signal.SIGHUP)
+        assert worker.end().status == 128 + signal.SIGHUP
+
+
+@slow
+def test_killing_the_command_kills_its_job(tmp_path):
+    tasks.wait.enqueue(str(tmp_path / "began"), str(tmp_path / "go"), partition_key="acme")
+    with manage(tmp_path, "vtrr_worker") as worker:
+        pid = int(worker.wait_for_file(tmp_path / "began"))
+        worker.signal(signal.SIGKILL)
+        until(lambda: not is_running(pid), "the process to end", 30)
+
+
+def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
+    task = """
+        leaked = []
+
+        @get_queue().task
+        def leak(self):
+            leaked.append(b"x" * 300_000_000)
+    """
+    began, go = tmp_path / "began", tmp_path / "go"
+    running = tasks.wait.enqueue(str(began), str(go), partition_key="acme")
+    options = ("--max-memory=0.25 GB", "--concurrency=2", "--burst")
+    with manage(tmp_path, "vtrr_worker", *options, env=install(tmp_path, tasks=task)) as worker:
+        worker.wait_for_file(began)
+        enqueue("leak")
+        worker.wait_for("is stopping")
+        later = tasks.write.enqueue(str(tmp_path / "later"), partition_key="acme")
+        go.touch()
+        assert worker.end().status == 0
+    jobs = {job.id: job for job in CompletedJob.objects.all()}
+    assert [job.timeouts for job in jobs.values()] == [0, 0, 0]
+    assert len({job.worker_id for job in jobs.values()}) == 2
+    assert jobs[running].worker_id != jobs[later].worker_id
+
+
+@slow
+@pytest.mark.parametrize("processes", [1, 2])
+def test_call_command_in_a_script_survives_a_stuck_job(tmp_path, processes):
+    script = (
+        "import django; django.setup(); from django.core.management import call_command\n"
+        f"call_command('vtrr_worker', burst=True, processes={processes})"
+    )
+    tasks.hang.enqueue("block", str(tmp_path / "pids"), partition_key="acme")
+    tasks.write.enqueue(str(tmp_path / "later"), partition_key="acme")
+    vtrr = {"QUEUES": {"default": {"MAX_TIMEOUTS": 1}}}
+    env = {"VTRR_TEST_SETTINGS": json.dumps(vtrr)}
+    process = Process(tmp_path, ["-c", script], env)
+    ended = process.end()
+    for pid in map(int, (tmp_path / "pids").read_text().split()):
+        if is_running(pid):
+            os.kill(pid, signal.SIGKILL)
+    assert ended.status == 0, ended.err
+    assert (tmp_path / "later").exists()

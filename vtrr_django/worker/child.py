@@ -1,0 +1,248 @@
+"""A worker process's side of its link to the parent."""
+
+from __future__ import annotations
+
+import faulthandler
+import os
+import pickle
+import queue
+import select
+import signal
+import socket
+import threading
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import asdict
+from types import FunctionType
+from typing import Any
+
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
+from vtrr_django.domain.suspects import ALONE, is_suspect
+from vtrr_django.domain.tokens import new_prefix
+from vtrr_django.execution.context import Runnable, TaskContext
+from vtrr_django.execution.hooks import call_hook
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.run import Runner, make_outcome
+from vtrr_django.execution.summary import summarize
+from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.worker.channel import Assignment, Channel, Death
+from vtrr_django.worker.ledger import Ledger
+from vtrr_django.worker.process import (
+    SIGNALS,
+    exit_hard,
+    handle_signals,
+    kill_descendants,
+    memory_used,
+)
+from vtrr_django.worker.recovery import HandedOver, end_leases
+from vtrr_django.worker.suspects import group_of
+from vtrr_django.worker.watched import SLOT_FRAME
+from vtrr_django.worker.worker import Worker
+
+BEAT_INTERVAL = 0.2
+RECOVERY_SECONDS = 2.0
+"""How long a start or an exit waits for the leases of a dead process to be ended."""
+
+STARTUP_SECONDS = 60.0
+"""The extra lease time of a job that waits for its own process to load the project."""
+
+EXIT_SECONDS = 10.0
+"""How long a process that will be replaced waits for threads that its jobs left running."""
+
+
+class ParentLink:
+    """Runs a worker for the parent. The arguments are inherited file descriptors."""
+
+    def __init__(self, channel: int, ledger: int, threads: int) -> None:
+        os.set_inheritable(channel, False)
+        os.set_inheritable(ledger, False)
+        self._channel = Channel(socket.socket(fileno=channel))
+        self._parent = os.getppid()
+        self._sending, self._asking = threading.Lock(), threading.Lock()
+        self._replies: queue.SimpleQueue[float] = queue.SimpleQueue()
+        self._trackers: Sequence[LeaseTracker] = ()
+        self._recoveries: list[threading.Thread] = []
+        self._max_memory: int | None = None
+        self._too_large = False
+        self.ledger = Ledger(threads, ledger)
+        self.suspects: frozenset[str | int] = frozenset()
+        self._unread: list[tuple[Any, ...]] = []
+        while not self._unread:
+            self._unread = self._receive()
+            if self._channel.closed:
+                raise SystemExit(1)
+        self.assignment: Assignment = self._unread.pop(0)[1]
+        self.prefix = self.assignment.prefix
+
+    def run(self, worker: Worker, max_memory: int | None) -> None:
+        """Run the worker, or the assigned job. Return only if no job is still running."""
+        self._worker, self._queues, self._max_memory = worker, worker.sources, max_memory
+        worker.parent, assignment = self, self.assignment
+        if assignment.job is not None:
+            job, worker.worker_id = pickle.loads(assignment.job)  # noqa: S301 - from a sibling
+            worker.sources = (HandedOver.among(worker.sources, job, self.prefix),)
+            worker.concurrency, worker.burst, worker.max_jobs = 1, True, 1
+        if assignment.job is not None or assignment.stopped:
+            worker.heartbeat_file = None
+        if assignment.stopped:
+            worker.stop()
+        handle_signals(lambda number: worker.stop())
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
+        faulthandler.enable(self.ledger.file, all_threads=False)
+        at_fork(after_in_child=faulthandler.disable)
+        self._handle([*self._unread, *self._receive(0.0)])
+        threading.Thread(target=self._listen, name="vtrr-parent", daemon=True).start()
+        self._wait_for_recoveries()  # A reclaim would count a timeout for every job.
+        summary = worker.run()
+        self._wait_for_recoveries()
+        abandoned = bool(summary.stuck or summary.aborted)
+        self._send("counts", self._counts())
+        self._send("done", abandoned, self._too_large)
+        if abandoned:
+            kill_descendants(os.getpid())
+            exit_hard(0)
+        if assignment.number or assignment.job or self._too_large:
+            timer = threading.Timer(EXIT_SECONDS, exit_hard, [0])
+            timer.daemon = True
+            timer.start()
+
+    def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner:
+        self._trackers = trackers
+        self.ledger.beat()
+        self._send("ready")
+        return _RecordingRunner(self, watchdog)
+
+    def on_overdue(self, lease: Lease) -> None:
+        self._send("stuck", lease.job.token)
+
+    def check_memory(self) -> None:
+        if self._max_memory and not self._too_large and (used := memory_used()) > self._max_memory:
+            self._too_large = True
+            message = "Worker process %s uses %d MB, which exceeds --max-memory."
+            logger.warning(message, os.getpid(), used >> 20)
+            self._worker.stop()
+
+    def hand_over(self, lease: Lease) -> None:
+        """Give a job to a new process. Postpone it if the parent cannot start one now."""
+        job, tracker, prefix = lease.job, lease.tracker, new_prefix()
+        pickled = pickle.dumps((job, tracker.worker_id))
+        with self._asking:
+            self._send("isolate", pickled, (job.id, group_of(job)), prefix)
+            delay = self._replies.get()
+        if delay:
+            lease.outcome = make_outcome(OutcomeKind.SNOOZE, lease, delay=delay, reason=ALONE)
+            return
+        logger.info("Job %s will run alone in a new process.", label(job), extra=lease.log_extra)
+        tracker.drop(lease, None)
+        # The new process makes the same renewal, so it doesn't matter which one comes first.
+        renewal = Renewal(job_id=job.id, token=job.token, new_token=HandedOver.token(job, prefix))
+        source: Any = tracker.source
+        try:
+            tracker.hooks.before_store()
+            source.renew_many([renewal], tracker.config.lease_seconds + STARTUP_SECONDS)
+        except Exception as error:  # noqa: BLE001 - the lease may last long enough anyway
+            tracker.outage.failed(error)
+        finally:
+            call_hook(tracker.hooks.after_job, tracker.worker_id, job)
+
+    def _send(self, *message: Any) -> None:
+        with self._sending:
+            self._channel.send(*message)
+
+    def _receive(self, seconds: float = BEAT_INTERVAL) -> list[tuple[Any, ...]]:
+        poller = select.poll()
+        poller.register(self._channel.socket, select.POLLIN)
+        poller.poll(1000 * seconds)
+        return list(self._channel.receive())
+
+    def _counts(self) -> dict[str, int]:
+        counts = asdict(summarize(self._trackers))
+        del counts["aborted"]
+        return counts
+
+    def _listen(self) -> None:
+        sent = self._counts()
+        while os.getppid() == self._parent and not self._channel.closed:
+            self.ledger.beat()
+            self._handle(self._receive())
+            if (counts := self._counts()) != sent:  # A crash would lose them.
+                self._send("counts", sent := counts)
+        self._worker.abort()
+        logger.error("The parent process has died. Worker process %s is stopping.", os.getpid())
+
+    def _handle(self, messages: list[tuple[Any, ...]]) -> None:
+        for message in messages:
+            match message:
+                case ("suspects", suspects):
+                    self.suspects = suspects
+                case ("reply", delay):
+                    self._replies.put(delay)
+                case ("stop",):
+                    self._worker.stop()
+                case ("abort",):
+                    self._worker.abort()
+                case ("recover", death):
+                    thread = threading.Thread(target=self._recover, args=[death], daemon=True)
+                    thread.start()
+                    self._recoveries = [
+                        thread,
+                        *filter(threading.Thread.is_alive, self._recoveries),
+                    ]
+
+    def _recover(self, death: Death) -> None:
+        end_leases(self._queues, death)
+        call_hook(self._worker.hooks.thread_exit, self._worker.worker_id or "")
+        self._send("recovered", death.prefix)
+        self._worker.wake()
+
+    def _wait_for_recoveries(self) -> None:
+        deadline = time.monotonic() + RECOVERY_SECONDS
+        for thread in self._recoveries:
+            thread.join(max(0.0, deadline - time.monotonic()))
+
+
+class _RecordingRunner(Runner):
+    """Keeps the ledger up to date, and hands suspects over."""
+
+    def __init__(self, link: ParentLink, watchdog: Watchdog) -> None:
+        super().__init__(watchdog)
+        self._link, self._ledger = link, link.ledger
+        self._slots: dict[int, tuple[int, Callable[..., None]]] = {}
+
+    def run(self, lease: Lease) -> None:
+        link = self._link
+        if link.assignment.job is None and self._is_suspect(lease.job, lease.tracker):
+            link.hand_over(lease)
+            return
+        slot, run = self._slots.get(threading.get_ident()) or self._new_slot()
+        self._ledger.start(slot, lease)
+        try:
+            run(self, lease)
+        finally:
+            self._ledger.end(slot, lease)
+        link.check_memory()
+
+    def _is_suspect(self, job: LeasedJob, tracker: LeaseTracker) -> bool:
+        if (suspects := self._link.suspects) and (job.id in suspects or group_of(job) in suspects):
+            return True
+        return is_suspect(job, tracker.config)
+
+    def _new_slot(self) -> tuple[int, Callable[..., None]]:
+        """Give this thread a copy of ``Runner.run`` whose name identifies it in a crash's stack."""
+        with self._lock:
+            slot = len(self._slots)
+            code = Runner.run.__code__.replace(co_name=f"{SLOT_FRAME}{slot}")
+            found = slot, FunctionType(code, Runner.run.__globals__)
+            return self._slots.setdefault(threading.get_ident(), found)
+
+    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+        if not runnable.time_limit:
+            return super().call_with_limits(lease, runnable, context)
+        slot = self._slots[threading.get_ident()][0]
+        self._ledger.times[slot] = time.monotonic() + runnable.time_limit
+        try:
+            return super().call_with_limits(lease, runnable, context)
+        finally:
+            self._ledger.times[slot] = 0.0

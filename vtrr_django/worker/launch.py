@@ -1,0 +1,73 @@
+"""Turn a ``vtrr_worker`` command line into a small parent whose children repeat that command.
+
+A fork would lose the threads that the project started, such as a ``QueueListener``'s, and is unsafe
+with many libraries. The parent doesn't load the project, so it adds little memory.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import logging
+import os
+import signal
+import sys
+from dataclasses import asdict
+from functools import partial
+from typing import NoReturn
+
+from vtrr_django.exceptions import VTRRError
+from vtrr_django.execution.summary import format_summary
+from vtrr_django.worker.parent import Parent, ParentOptions
+from vtrr_django.worker.process import SIGNALS, command_line, flush_output
+
+_CHILD, _PARENT = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT"
+_PR_SET_PDEATHSIG = 1
+
+
+def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
+    """Replace this interpreter with the parent. Signals wait until it has started."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
+    os.environ[_PARENT] = json.dumps([sys.path, asdict(options), verbose])
+    code = (
+        f"import json,os,sys; sys.path[:] = json.loads(os.environ['{_PARENT}'])[0]; "
+        f"from {__name__} import main; main()"
+    )
+    flush_output()
+    os.execv(sys.executable, [sys.executable, "-P", "-c", code, *command_line()[1:]])  # noqa: S606
+
+
+def inherited_files() -> list[int]:
+    """Return the channel and the ledger if the parent started this process."""
+    return [int(file) for file in os.environ.pop(_CHILD, "").split()]
+
+
+def main() -> None:
+    """Run the parent."""
+    _, options, verbose = json.loads(os.environ.pop(_PARENT))
+    logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
+    launch = partial(_launch, only=options["processes"] == 1)
+    parent = Parent(ParentOptions(**options), launch, dedicated=True)
+    for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2):
+        if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
+            signal.signal(number, parent.forward)
+    for number in SIGNALS:  # They are ignored from when the parent has finished until it exits.
+        signal.signal(number, lambda number, frame: None)
+    try:
+        summary = parent.run()
+    except VTRRError as error:
+        sys.exit(f"CommandError: {error}")
+    if verbose:
+        sys.stdout.write(format_summary(summary) + "\n")
+
+
+def _launch(channel: int, ledger: int, *, only: bool) -> NoReturn:
+    if only and sys.platform == "linux":  # Killing the command must kill its job.
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+    for file in (channel, ledger):
+        os.set_inheritable(file, True)
+    os.environ[_CHILD] = f"{channel} {ledger}"
+    for number in SIGNALS:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
+    os.execv(sys.executable, [sys.executable, *sys.argv[1:]])  # noqa: S606 - our own command

@@ -1,0 +1,107 @@
+"""Shared memory in which a process records its jobs. The parent reads it, even after a crash."""
+
+from __future__ import annotations
+
+import itertools
+import mmap
+import os
+import struct
+import tempfile
+import threading
+import time
+from typing import NamedTuple
+
+from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.execution.leases import Lease
+from vtrr_django.worker.suspects import group_of
+
+_RUNNING = struct.Struct("64s256sIQ")
+_ENDED = struct.Struct("64sd")
+_ENDED_PER_THREAD = 1000  # The largest batch.
+_MAX_ENDED = 20_000
+_MAX_TRACEBACK = 32 * 1024
+
+
+class Running(NamedTuple):
+    """A job that has started and not ended. ``deadline`` is 0 without a hard time limit."""
+
+    slot: int
+    token: str
+    job_id: str
+    group: int
+    thread: int
+    deadline: float
+
+
+class Ledger:
+    """One record for each thread, and a ring of the jobs that ended last.
+
+    Records are never removed from the ring, because the store ignores tokens that are outdated.
+
+    Attributes:
+        times: Each thread's deadline, followed by the last time that the process ran Python code.
+        file: The mapped file. ``faulthandler`` appends the stack of a crashing thread to it.
+    """
+
+    def __init__(self, threads: int, file: int | None = None) -> None:
+        self._threads = threads
+        self._ring = min(_MAX_ENDED, threads * _ENDED_PER_THREAD)
+        self._running_at = 8 * (threads + 1)
+        self._ended_at = self._running_at + threads * _RUNNING.size
+        size = self._ended_at + self._ring * _ENDED.size
+        self.file = _new_file(size) if file is None else file
+        self._memory = mmap.mmap(self.file, size)
+        self.times = memoryview(self._memory)[: self._running_at].cast("d")
+        self._count = itertools.count()
+
+    def start(self, slot: int, lease: Lease) -> None:
+        job = lease.job
+        record = job.token.encode(), job.id.encode(), group_of(job), threading.get_native_id()
+        _RUNNING.pack_into(self._memory, self._running_at + slot * _RUNNING.size, *record)
+
+    def end(self, slot: int, lease: Lease) -> None:
+        outcome = lease.outcome
+        succeeded = outcome and outcome.kind is OutcomeKind.ACK and outcome.result is None
+        runtime = (lease.runtime or 0.0) if succeeded else -1.0
+        offset = self._ended_at + next(self._count) % self._ring * _ENDED.size
+        _ENDED.pack_into(self._memory, offset, lease.job.token.encode(), runtime)
+        self._memory[self._running_at + slot * _RUNNING.size] = 0
+
+    def beat(self) -> None:
+        self.times[-1] = time.monotonic()
+
+    def running(self) -> list[Running]:
+        records = _RUNNING.iter_unpack(self._memory[self._running_at : self._ended_at])
+        return [
+            Running(slot, _text(token), _text(job_id), group, thread, self.times[slot])
+            for slot, (token, job_id, group, thread) in enumerate(records)
+            if token[0]
+        ]
+
+    def ended(self) -> dict[str, float]:
+        """Map tokens to run times. A time is negative unless the job succeeded without a result."""
+        records = _ENDED.iter_unpack(self._memory[self._ended_at :])
+        return {_text(token): runtime for token, runtime in records if token[0]}
+
+    def traceback(self) -> str:
+        return _text(os.pread(self.file, _MAX_TRACEBACK, len(self._memory))).strip()
+
+    def close(self) -> None:
+        self.times.release()
+        self._memory.close()
+        os.close(self.file)
+
+
+def _new_file(size: int) -> int:
+    if hasattr(os, "memfd_create"):  # A container may have no writable directory.
+        file = os.memfd_create("vtrr-ledger")
+    else:
+        file, path = tempfile.mkstemp()
+        os.unlink(path)
+    os.ftruncate(file, size)
+    os.lseek(file, size, os.SEEK_SET)
+    return file
+
+
+def _text(data: bytes) -> str:
+    return data.rstrip(b"\0").decode(errors="replace")

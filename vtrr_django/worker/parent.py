@@ -1,0 +1,327 @@
+"""The process that runs no jobs. It starts worker processes, watches them and replaces them.
+
+It never uses a store. When a process dies, another one ends its leases, so that the project's
+logging and signal receivers apply and an outage cannot block the parent.
+
+Signals can reach the parent and its children at once, so only the parent counts them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import select
+import signal
+import time
+from collections import Counter
+from dataclasses import dataclass
+from typing import Any
+
+from vtrr_django.domain.tokens import new_prefix
+from vtrr_django.exceptions import WorkerError
+from vtrr_django.execution.logs import logger
+from vtrr_django.execution.summary import WorkerSummary
+from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.worker.channel import Assignment, Death
+from vtrr_django.worker.heartbeat_file import HeartbeatFile
+from vtrr_django.worker.process import SIGNALS, handle_signals
+from vtrr_django.worker.suspects import Suspects
+from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
+
+CHECK_INTERVAL = 0.1
+
+MIN_RESTART_INTERVAL = 1.0
+"""A process that crashes without running a job is replaced no sooner than this after its start."""
+
+MAX_HEARTBEAT_AGE = 30.0
+
+MAX_CRASHES = 5
+"""After this many such crashes in a row, each before ``MAX_HEARTBEAT_AGE``, it is unhealthy."""
+
+_CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the log for the cause."
+
+
+@dataclass(kw_only=True)
+class ParentOptions:
+    """The options of ``vtrr_worker`` that concern the parent."""
+
+    processes: int = 1
+    concurrency: int = 1
+    burst: bool = False
+    max_jobs: int | None = None
+    worker_id: str | None = None
+    heartbeat_file: str | None = None
+
+
+@dataclass
+class _Place:
+    """One of the ``--processes``. It has no ``process`` while it waits for ``start_at``."""
+
+    number: int
+    process: WatchedProcess | None = None
+    start_at: float = math.inf
+    started_at: float = 0.0
+    crashes: int = 0
+
+    @property
+    def is_young(self) -> bool:
+        return time.monotonic() - self.started_at < MAX_HEARTBEAT_AGE
+
+
+class Parent:
+    """Keeps a process in each place. Others run one job alone, or finish their last jobs.
+
+    If ``dedicated``, nothing else runs in this process, so it also reaps orphans.
+    """
+
+    def __init__(self, options: ParentOptions, launch: Launch, *, dedicated: bool = False) -> None:
+        self._options, self._launch, self._dedicated = options, launch, dedicated
+        numbers = range(1, options.processes + 1) if options.processes > 1 else [0]
+        self._places = [_Place(number) for number in numbers]
+        self._places[0].start_at = 0.0  # The others wait, so that errors are reported once.
+        self._processes: dict[int, WatchedProcess] = {}
+        self._suspects = Suspects()
+        self._deaths: list[Death] = []
+        self._received: list[int] = []
+        self._forwarded: set[int] = set()
+        self._counts: Counter[str] = Counter()
+        self._loaded = self._stopping = False
+        self._status = 0
+        self._revisit_at: float | None = None
+        self._alone_from = 0.0
+
+    def run(self) -> WorkerSummary:
+        """Run until a signal arrives or a burst ends. Return the sum of the workers' summaries."""
+        heartbeat, path = None, self._options.heartbeat_file
+        with contextlib.ExitStack() as stack:
+            if path is not None and len(self._places) > 1:
+                heartbeat = HeartbeatFile(path, self._options.worker_id or new_worker_id())
+                heartbeat.create()
+            for suffix in {"", *(f".{p.number}" for p in self._places if p.number)} if path else ():
+                stack.callback(HeartbeatFile(f"{path}{suffix}", "").remove)
+            stack.callback(handle_signals(self._on_signal))
+            stack.callback(self._kill_all)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
+            while len(self._received) < 3 and self._step():
+                if heartbeat is not None and not heartbeat.due_in:
+                    heartbeat.update(self._heartbeat_problem())
+                self._wait()
+        if len(self._received) > 1 or self._status:
+            raise SystemExit(self._status or 128 + self._received[-1])
+        if self._options.burst and any(place.crashes >= MAX_CRASHES for place in self._places):
+            raise WorkerError(_CRASHING)
+        return WorkerSummary(aborted=False, **self._counts)
+
+    def forward(self, number: int, frame: object = None) -> None:
+        """Pass on a signal that the project may handle. If it doesn't, the worker exits."""
+        self._forwarded.add(number)
+        for process in list(self._processes.values()):
+            process.signal(number)
+
+    def _on_signal(self, number: int) -> None:
+        self._received.append(number)
+        if len(self._received) == 1:
+            self._stop()
+
+    def _stop(self) -> None:
+        self._stopping = True
+        for process in list(self._processes.values()):
+            if not process.assignment.stopped:
+                process.signal(signal.SIGTERM)
+
+    def _step(self) -> bool:
+        """Do what is due. Return False when no process is running or will be."""
+        for process in list(self._processes.values()):
+            self._read(process)
+            process.enforce_deadlines()
+        self._reap()
+        for place in self._places:
+            if self._stopping:
+                place.start_at = math.inf
+            if place.start_at <= time.monotonic():
+                place.start_at, place.started_at = math.inf, time.monotonic()
+                place.process = self._start(number=place.number, first=not self._loaded)
+                if place.process is None:
+                    self._on_crash(place)
+        will_start = any(place.start_at < math.inf for place in self._places)
+        self._tell_processes(will_start=will_start)
+        if self._processes or will_start:
+            return True
+        # Jobs that ran alone may have become ready after the burst's other processes ended.
+        options = self._options
+        if self._revisit_at is None or self._stopping or options.max_jobs or not options.burst:
+            return False
+        self._places[0].start_at, self._revisit_at = self._revisit_at, None
+        return True
+
+    def _wait(self) -> None:
+        channels = [process.channel for process in self._processes.values()]
+        poller = select.poll()
+        for channel in channels:
+            if not channel.closed:
+                writable = select.POLLOUT if channel.unsent else 0
+                poller.register(channel.socket, select.POLLIN | writable)
+        exiting = any(channel.closed for channel in channels)
+        poller.poll(1000 * CHECK_INTERVAL / (20 if exiting else 1))
+
+    def _start(self, **details: Any) -> WatchedProcess | None:
+        assignment = Assignment(**{"prefix": new_prefix(), **details})
+        try:
+            process = WatchedProcess(assignment, self._options.concurrency, self._launch)
+        except OSError as error:  # The other processes can continue.
+            logger.error("Could not start a worker process: %s", error)
+            return None
+        self._processes[process.pid] = process
+        process.channel.send("assignment", assignment)
+        return process
+
+    def _tell_processes(self, *, will_start: bool) -> None:
+        suspects = self._suspects.names(time.monotonic())
+        for process in self._processes.values():
+            process.channel.flush()
+            if process.suspects != suspects:
+                process.suspects = suspects
+                process.channel.send("suspects", suspects)
+            level = 2 if len(self._received) > 1 else int(self._stopping)
+            if process.stop_level < level:
+                process.stop_level = level
+                process.channel.send("stop" if level == 1 else "abort")
+            if level == 2 and process.is_frozen and not process.done:
+                process.kill()
+        if not self._deaths:
+            return
+        able = [p.process for p in self._places if p.process and not p.process.is_frozen]
+        helper = max(able, key=lambda process: process.ready, default=None)
+        if helper is None and not will_start:
+            helper = self._start(stopped=True)
+        if helper is not None:
+            helper.deaths += self._deaths
+            for death in self._deaths:
+                helper.channel.send("recover", death)
+            self._deaths = []
+
+    def _read(self, process: WatchedProcess) -> None:
+        for name, *arguments in process.channel.receive():
+            getattr(self, f"_on_{name}")(process, *arguments)
+
+    def _on_ready(self, process: WatchedProcess) -> None:
+        process.ready = True
+        if not self._loaded:
+            self._loaded = True
+            for place in self._places[1:]:
+                place.start_at = 0.0
+
+    def _on_counts(self, process: WatchedProcess, counts: dict[str, int]) -> None:
+        process.counts = counts
+
+    def _on_recovered(self, process: WatchedProcess, prefix: str) -> None:
+        process.deaths = [death for death in process.deaths if death.prefix != prefix]
+
+    def _on_stuck(self, process: WatchedProcess, token: str) -> None:
+        process.stuck.add(token)
+        stuck = [(job.job_id, job.group) for job in process.ledger.running() if job.token == token]
+        self._suspects.crashed(stuck, time.monotonic())
+        if place := self._vacate(process):
+            place.start_at = 0.0
+
+    def _on_done(self, process: WatchedProcess, abandoned: bool, replace: bool) -> None:
+        process.done = True
+        process.abandoned_at = time.monotonic() if abandoned else math.inf
+        if place := self._vacate(process):
+            place.crashes = 0
+            if replace or (place.number and not self._options.burst):
+                place.start_at = 0.0
+
+    def _on_isolate(
+        self, process: WatchedProcess, job: bytes, alone: tuple[str, int], prefix: str
+    ) -> None:
+        """Start a process for one job, or reply with a delay. Each group gets one at a time."""
+        now, delay, started = time.monotonic(), 0.0, None
+        groups = [other.alone[1] for other in self._processes.values() if other.alone]
+        has_room = alone[1] not in groups and len(groups) <= len(self._places)
+        if has_room and now >= self._alone_from and not self._stopping:
+            started = self._start(prefix=prefix, job=job)
+        if started is None:
+            delay = self._suspects.postpone(alone[1], now)
+        else:
+            started.alone = alone
+        self._revisit_at = max(self._revisit_at or 0.0, now + delay)
+        process.channel.send("reply", delay)
+
+    def _vacate(self, process: WatchedProcess) -> _Place | None:
+        place = next((place for place in self._places if place.process is process), None)
+        if place is not None:
+            place.process = None
+        return place
+
+    def _reap(self) -> None:
+        for wanted in [-1] if self._dedicated else list(self._processes):
+            with contextlib.suppress(ChildProcessError):  # No child is left.
+                while (ended := os.waitpid(wanted, os.WNOHANG))[0]:
+                    if process := self._processes.pop(ended[0], None):
+                        self._on_exit(process, os.waitstatus_to_exitcode(ended[1]))
+                        process.close()
+
+    def _on_exit(self, process: WatchedProcess, status: int) -> None:
+        self._read(process)
+        self._counts.update(process.counts)
+        if not process.assignment.stopped:
+            self._deaths += process.deaths
+        if process.done and process.abandoned_at == math.inf:
+            if process.alone and process.ledger.ended():
+                self._suspects.survived(*process.alone)
+            elif process.alone:  # It was stopped before its job started.
+                self._deaths.append(Death(process.assignment.prefix, "", "", {}, {}))
+            return
+        process.kill_group()
+        death, suspects = process.post_mortem(status, aborted=len(self._received) > 1)
+        self._suspects.crashed([(job.job_id, job.group) for job in suspects], time.monotonic())
+        if death.interrupted:
+            self._revisit_at = self._revisit_at or 0.0
+        if (process.ready or process.alone) and (process.stuck or not process.done):
+            self._deaths.append(death)
+        if not process.done:
+            self._replace(process, status, len(death.interrupted) - len(process.stuck))
+
+    def _replace(self, process: WatchedProcess, status: int, running: int) -> None:
+        """Replace a process that died, or stop if the command itself has failed."""
+        place = self._vacate(process)
+        self._counts.update(jobs=running, died=running)
+        if not process.ready and self._loaded and not self._stopping:
+            logger.error("Worker process %s %s while starting.", process.pid, describe_exit(status))
+            self._alone_from = time.monotonic() + MAX_CRASHES * MIN_RESTART_INTERVAL
+        if self._stopping or (place is None and -status not in self._forwarded):
+            return
+        is_fatal = not self._loaded or (len(self._places) == 1 and status >= 0 and not running)
+        if is_fatal or -status in self._forwarded:
+            self._status = status if status >= 0 else 128 - status
+            self._stop()
+        elif place and running:
+            place.start_at = 0.0
+        elif place:
+            self._on_crash(place)
+
+    def _on_crash(self, place: _Place) -> None:
+        place.crashes = place.crashes + 1 if place.is_young else 1
+        if place.crashes < MAX_CRASHES or not self._options.burst:
+            place.start_at = place.started_at + MIN_RESTART_INTERVAL
+
+    def _kill_all(self) -> None:
+        for process in self._processes.values():
+            process.kill()
+            os.waitpid(process.pid, 0)
+            process.kill_group()
+            process.close()
+
+    def _heartbeat_problem(self) -> str:
+        for place in self._places:
+            if place.is_young and place.crashes >= MAX_CRASHES:
+                return _CRASHING
+            if place.is_young or place.process is None:
+                continue
+            with contextlib.suppress(FileNotFoundError):  # It is still starting.
+                written = os.stat(f"{self._options.heartbeat_file}.{place.number}").st_mtime
+                if time.time() - written > MAX_HEARTBEAT_AGE:
+                    return f"Worker process {place.process.pid} is not responding."
+        return ""

@@ -1,0 +1,144 @@
+"""The parent's view of one worker process: start it, kill it, and find out why it ended."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import re
+import signal
+import socket
+import time
+from collections.abc import Callable
+from typing import NoReturn
+
+from vtrr_django.worker.channel import Assignment, Channel, Death
+from vtrr_django.worker.ledger import Ledger, Running
+from vtrr_django.worker.process import SIGNALS, is_computing, kill_descendants
+
+FROZEN_SECONDS = 1.0
+"""A process that runs no Python code for this long cannot enforce a time limit itself."""
+
+EXIT_SECONDS = 2.0
+"""How long a process that has abandoned jobs gets to flush its logs."""
+
+SLOT_FRAME = "vtrr_slot_"
+"""The name of a frame in each job's stack, followed by the thread's slot in the ledger."""
+
+Launch = Callable[[int, int], NoReturn]
+"""Runs in a forked process, with the file descriptors of its channel and its ledger."""
+
+
+class WatchedProcess:
+    """A process in its own session, so that its process group includes the programs it starts.
+
+    Attributes:
+        ready: It has loaded the project, and may hold leases.
+        done: Its worker has stopped in an orderly way.
+        abandoned_at: When it stopped without waiting for all of its jobs, or infinity.
+        stop_level: 1 if it was told to stop, and 2 if it was told to abort.
+        stuck: The tokens of jobs that it has reported as past their hard time limit.
+        deaths: Those that it was sent and has not confirmed.
+        alone: The id and group of the job that it runs alone.
+    """
+
+    def __init__(self, assignment: Assignment, threads: int, launch: Launch) -> None:
+        self.assignment = assignment
+        self.ready = self.done = False
+        self.abandoned_at = math.inf
+        self.stop_level = 0
+        self.counts: dict[str, int] = {}
+        self.stuck: set[str] = set()
+        self.deaths: list[Death] = []
+        self.alone: tuple[str, int] | None = None
+        self.suspects: frozenset[str | int] = frozenset()
+        self._frozen: list[Running] = []
+        self.ledger = Ledger(threads)
+        ours, theirs = socket.socketpair()
+        ours.setblocking(False)
+        self.channel = Channel(ours)
+        # The process unblocks them when it has replaced the parent's handlers.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
+        try:
+            self.pid = os.fork()
+            if not self.pid:
+                try:
+                    os.setsid()
+                    launch(theirs.detach(), self.ledger.file)
+                finally:
+                    os._exit(1)
+        except OSError:
+            self.close()
+            raise
+        finally:
+            theirs.close()
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def close(self) -> None:
+        self.channel.socket.close()
+        self.ledger.close()
+
+    def signal(self, number: int) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(self.pid, number)
+
+    def kill(self) -> None:
+        """Kill the process and its descendants."""
+        self.signal(signal.SIGSTOP)  # It must not notice their deaths and fail its jobs.
+        kill_descendants(self.pid)
+        self.signal(signal.SIGKILL)
+
+    def kill_group(self) -> None:
+        """Kill the programs that outlived the process."""
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.pid, signal.SIGKILL)
+
+    @property
+    def is_frozen(self) -> bool:
+        return self.ready and time.monotonic() > self.ledger.times[-1] + FROZEN_SECONDS
+
+    def enforce_deadlines(self) -> None:
+        """Kill the process if it should have ended itself but cannot."""
+        now = time.monotonic()
+        if now > self.abandoned_at + EXIT_SECONDS:
+            self.kill()
+        elif self.is_frozen and not self._frozen:
+            running = self.ledger.running()
+            # The margin is for a job that has only just released the GIL.
+            if late := [job for job in running if 0 < job.deadline < now - FROZEN_SECONDS / 2]:
+                # A job can be late because another one holds the GIL.
+                busy = [job for job in running if is_computing(self.pid, job.thread)]
+                self._frozen = busy or late
+                self.kill()
+
+    def post_mortem(self, status: int, *, aborted: bool) -> tuple[Death, list[Running]]:
+        """Return what to do with the leases, and the jobs that may have ended the process.
+
+        A job can only fail if it ran alone, or if the process itself found it stuck.
+        """
+        running, traceback = self.ledger.running(), self.ledger.traceback()
+        overdue = "The job exceeded its hard time limit, and its process was stopped."
+        how = describe_exit(status)
+        suspects, message = running, f"Worker process {self.pid} {how}."
+        reason = f"The job's process {how}."
+        if status == -signal.SIGKILL:
+            reason += " It may have used too much memory."
+        if self.done or aborted:
+            running, suspects, message = [], [job for job in running if job.token in self.stuck], ""
+        elif self._frozen:
+            suspects, reason = self._frozen, overdue.replace("stopped", "killed with SIGKILL")
+            message = f"Worker process {self.pid} did not respond after a job's hard time limit."
+        elif slot := re.search(rf" in {SLOT_FRAME}(\d+)$", traceback, re.MULTILINE):
+            suspects = [job for job in running if job.slot == int(slot[1])]
+        interrupted = {job.token: reason if len(running) == 1 else "" for job in running}
+        interrupted |= dict.fromkeys(self.stuck, overdue)
+        prefix = self.assignment.prefix
+        return Death(prefix, message, traceback, interrupted, self.ledger.ended()), suspects
+
+
+def describe_exit(status: int) -> str:
+    """Describe an exit status, which is negative for a signal."""
+    if status >= 0:
+        return f"exited with status {status}"
+    names = {number.value: f" ({number.name})" for number in signal.Signals}
+    return f"was killed by signal {-status}{names.get(-status, '')}"
