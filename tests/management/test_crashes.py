@@ -4,6 +4,7 @@ Leases last an hour here, so a job that waited for one to expire would fail its 
 """
 
 import signal
+from datetime import timedelta
 
 import pytest
 
@@ -162,6 +163,27 @@ def test_a_stopping_worker_still_ends_a_job_that_hangs_in_c(site):
         assert worker.end().status == 0
     job = tasks.default.job(guilty)
     assert (job.state.name, job.timeouts) == ("READY", 1)
+
+
+@slow
+def test_a_job_that_holds_the_gil_long_before_its_limit_moves_to_its_own_process(site):
+    site.configure(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1, MAX_TIMEOUTS=5)
+    [innocent] = site.good(after=[site.go])
+    guilty = tasks.crash.enqueue("regex", str(site.bad_log), [str(site.log)], partition_key="bad")
+    with site.worker("--concurrency=2") as worker:
+        until(lambda: len(site.runs(site.bad_log)) == 2, lambda: worker.err)
+        site.go.touch()
+        until(lambda: innocent in site.ended(CompletedJob), lambda: worker.err)
+        expiry = tasks.default.job(guilty).lease_expires_at
+        later = expiry + timedelta(seconds=4)
+        until(lambda: tasks.default.job(guilty).lease_expires_at > later, "renewals")
+        assert tasks.default.job(guilty).timeouts == 1
+        worker.signal(signal.SIGTERM)
+        worker.wait_for("is stopping")
+        worker.signal(signal.SIGTERM)
+        assert worker.end().status == 128 + signal.SIGTERM
+    assert tasks.default.job(guilty).state.name == "READY"
+    site.assert_programs_ended()
 
 
 @slow

@@ -2,11 +2,24 @@
 
 from __future__ import annotations
 
+import math
+import zlib
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob
 
 ALONE = "waiting to run alone"
 """The reason recorded when a suspect is postponed."""
+
+MAX_JOBS = 1000
+QUARANTINE_SECONDS = 600.0
+CLEAN_RUNS = 3
+"""A quarantine ends after this many jobs in a row have run without a crash."""
+
+SPACING, MAX_DELAY = 0.5, 30.0
+"""A group's postponed jobs are spread out, so that a large backlog isn't leased in a busy loop."""
 
 
 def is_suspect(job: LeasedJob, config: QueueConfig) -> bool:
@@ -15,3 +28,62 @@ def is_suspect(job: LeasedJob, config: QueueConfig) -> bool:
     One expired lease is normal after a deployment, unless the next one would fail the job.
     """
     return job.timeouts > 1 or (job.timeouts == 1 and config.max_timeouts == 2)
+
+
+def group_of(job: LeasedJob) -> int:
+    """Return a number for the job's queue, tenant and task."""
+    return zlib.crc32(f"{job.queue}\0{job.partition_key}\0{job.task_name}".encode())
+
+
+@dataclass
+class _Group:
+    crashed: set[str] = field(default_factory=set)
+    crashed_at: float = -math.inf
+    clean_runs: int = 0
+    postponed_until: float = 0.0
+
+
+class Suspects:
+    """A parent process's memory of jobs that may have caused a crash, and of their groups.
+
+    Each job's first crash interrupts other jobs. After two jobs of a group have crashed, it is
+    therefore in quarantine: its other jobs run alone too.
+    """
+
+    def __init__(self) -> None:
+        self._jobs: dict[str, None] = {}
+        self._groups: dict[int, _Group] = {}
+
+    def names(self, now: float) -> frozenset[str | int]:
+        """Return the job ids and groups that must run alone."""
+        self._groups = {
+            key: group
+            for key, group in self._groups.items()
+            if now < max(group.crashed_at + QUARANTINE_SECONDS, group.postponed_until)
+        }
+        quarantined = [key for key, group in self._groups.items() if len(group.crashed) > 1]
+        return frozenset([*self._jobs, *quarantined])
+
+    def crashed(self, jobs: Sequence[tuple[str, int]], now: float) -> None:
+        """Record that one of these jobs, given as ids and groups, has ended its process."""
+        self._jobs = dict.fromkeys([*self._jobs, *(job_id for job_id, _ in jobs)][-MAX_JOBS:])
+        if len(jobs) == 1:
+            [(job_id, key)] = jobs
+            group = self._groups.setdefault(key, _Group())
+            group.crashed = {job_id, *sorted(group.crashed)[:2]}
+            group.crashed_at, group.clean_runs = now, 0
+
+    def survived(self, job_id: str, key: int) -> None:
+        """Record that a job ran alone without a crash."""
+        self._jobs.pop(job_id, None)
+        if group := self._groups.get(key):
+            group.crashed.discard(job_id)
+            group.clean_runs += 1
+            if group.clean_runs >= CLEAN_RUNS:
+                group.crashed.clear()
+
+    def postpone(self, key: int, now: float) -> float:
+        """Return the seconds until a job that got no process should be leased again."""
+        group = self._groups.setdefault(key, _Group())
+        group.postponed_until = min(max(now, group.postponed_until) + SPACING, now + MAX_DELAY)
+        return group.postponed_until - now

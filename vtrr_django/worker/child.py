@@ -14,17 +14,18 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
 from types import FunctionType
-from typing import Any
+from typing import Any, Protocol
 
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
-from vtrr_django.domain.suspects import ALONE, is_suspect
+from vtrr_django.domain.suspects import ALONE, group_of, is_suspect
 from vtrr_django.domain.tokens import new_prefix
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner, make_outcome
+from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.channel import Assignment, Channel, Death
@@ -36,20 +37,26 @@ from vtrr_django.worker.process import (
     kill_descendants,
     memory_used,
 )
-from vtrr_django.worker.recovery import HandedOver, end_leases
-from vtrr_django.worker.suspects import group_of
+from vtrr_django.worker.shutdown import join_all
 from vtrr_django.worker.watched import SLOT_FRAME
 from vtrr_django.worker.worker import Worker
 
 BEAT_INTERVAL = 0.2
+_RECOVERY_THREAD = "vtrr-recovery"
 RECOVERY_SECONDS = 2.0
 """How long a start or an exit waits for the leases of a dead process to be ended."""
 
-STARTUP_SECONDS = 60.0
-"""The extra lease time of a job that waits for its own process to load the project."""
-
 EXIT_SECONDS = 10.0
 """How long a process that will be replaced waits for threads that its jobs left running."""
+
+
+class Recovery(Protocol):
+    """Operations on the leases of other processes. ``QueueRecovery`` describes them."""
+
+    def end_leases(self, death: Death) -> None: ...
+    def renew(self, renewal: Renewal) -> None: ...
+    def hand_over(self, job: LeasedJob, prefix: str) -> None: ...
+    def adopt(self, job: LeasedJob, prefix: str) -> JobSource: ...
 
 
 class ParentLink:
@@ -63,7 +70,6 @@ class ParentLink:
         self._sending, self._asking = threading.Lock(), threading.Lock()
         self._replies: queue.SimpleQueue[float] = queue.SimpleQueue()
         self._trackers: Sequence[LeaseTracker] = ()
-        self._recoveries: list[threading.Thread] = []
         self._max_memory: int | None = None
         self._too_large = False
         self.ledger = Ledger(threads, ledger)
@@ -76,13 +82,13 @@ class ParentLink:
         self.assignment: Assignment = self._unread.pop(0)[1]
         self.prefix = self.assignment.prefix
 
-    def run(self, worker: Worker, max_memory: int | None) -> None:
+    def run(self, worker: Worker, recovery: Recovery, max_memory: int | None) -> None:
         """Run the worker, or the assigned job. Return only if no job is still running."""
-        self._worker, self._queues, self._max_memory = worker, worker.sources, max_memory
-        worker.parent, assignment = self, self.assignment
+        self._worker, self._recovery, self._max_memory = worker, recovery, max_memory
+        worker.parent, worker.replace, assignment = self, None, self.assignment
         if assignment.job is not None:
             job, worker.worker_id = pickle.loads(assignment.job)  # noqa: S301 - from a sibling
-            worker.sources = (HandedOver.among(worker.sources, job, self.prefix),)
+            worker.sources = (recovery.adopt(job, self.prefix),)
             worker.concurrency, worker.burst, worker.max_jobs = 1, True, 1
         if assignment.job is not None or assignment.stopped:
             worker.heartbeat_file = None
@@ -94,9 +100,9 @@ class ParentLink:
         at_fork(after_in_child=faulthandler.disable)
         self._handle([*self._unread, *self._receive(0.0)])
         threading.Thread(target=self._listen, name="vtrr-parent", daemon=True).start()
-        self._wait_for_recoveries()  # A reclaim would count a timeout for every job.
+        _wait_for_recoveries()  # A reclaim would count a timeout for every job.
         summary = worker.run()
-        self._wait_for_recoveries()
+        _wait_for_recoveries()
         abandoned = bool(summary.stuck or summary.aborted)
         self._send("counts", self._counts())
         self._send("done", abandoned, self._too_large)
@@ -111,7 +117,7 @@ class ParentLink:
     def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner:
         self._trackers = trackers
         self.ledger.beat()
-        self._send("ready")
+        self._send("ready", min(tracker.config.lease_seconds for tracker in trackers))
         return _RecordingRunner(self, watchdog)
 
     def on_overdue(self, lease: Lease) -> None:
@@ -136,16 +142,7 @@ class ParentLink:
             return
         logger.info("Job %s will run alone in a new process.", label(job), extra=lease.log_extra)
         tracker.drop(lease, None)
-        # The new process makes the same renewal, so it doesn't matter which one comes first.
-        renewal = Renewal(job_id=job.id, token=job.token, new_token=HandedOver.token(job, prefix))
-        source: Any = tracker.source
-        try:
-            tracker.hooks.before_store()
-            source.renew_many([renewal], tracker.config.lease_seconds + STARTUP_SECONDS)
-        except Exception as error:  # noqa: BLE001 - the lease may last long enough anyway
-            tracker.outage.failed(error)
-        finally:
-            call_hook(tracker.hooks.after_job, tracker.worker_id, job)
+        self._in_thread(self._recovery.hand_over, job, prefix)
 
     def _send(self, *message: Any) -> None:
         with self._sending:
@@ -184,23 +181,31 @@ class ParentLink:
                 case ("abort",):
                     self._worker.abort()
                 case ("recover", death):
-                    thread = threading.Thread(target=self._recover, args=[death], daemon=True)
-                    thread.start()
-                    self._recoveries = [
-                        thread,
-                        *filter(threading.Thread.is_alive, self._recoveries),
-                    ]
+                    self._in_thread(self._recover, death)
+                case ("renew", renewal):
+                    self._in_thread(self._recovery.renew, renewal)
 
     def _recover(self, death: Death) -> None:
-        end_leases(self._queues, death)
-        call_hook(self._worker.hooks.thread_exit, self._worker.worker_id or "")
+        self._recovery.end_leases(death)
         self._send("recovered", death.prefix)
         self._worker.wake()
 
-    def _wait_for_recoveries(self) -> None:
-        deadline = time.monotonic() + RECOVERY_SECONDS
-        for thread in self._recoveries:
-            thread.join(max(0.0, deadline - time.monotonic()))
+    def _in_thread(self, function: Callable[..., None], *arguments: Any) -> None:
+        """Use a store, which may be blocked, in a thread with its own connections."""
+        hooks = self._worker.hooks
+
+        def call() -> None:
+            call_hook(hooks.before_store, "")
+            function(*arguments)
+            call_hook(hooks.thread_exit, "")
+
+        threading.Thread(target=call, name=_RECOVERY_THREAD, daemon=True).start()
+
+
+def _wait_for_recoveries() -> None:
+    join_all(
+        [one for one in threading.enumerate() if one.name == _RECOVERY_THREAD], RECOVERY_SECONDS
+    )
 
 
 class _RecordingRunner(Runner):

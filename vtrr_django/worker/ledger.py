@@ -12,8 +12,8 @@ import time
 from typing import NamedTuple
 
 from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.suspects import group_of
 from vtrr_django.execution.leases import Lease
-from vtrr_django.worker.suspects import group_of
 
 _RUNNING = struct.Struct("64s256sIQ")
 _ENDED = struct.Struct("64sd")

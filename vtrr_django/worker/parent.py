@@ -18,6 +18,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
+from vtrr_django.domain.suspects import Suspects
 from vtrr_django.domain.tokens import new_prefix
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.logs import logger
@@ -26,7 +27,6 @@ from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.channel import Assignment, Death
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.process import SIGNALS, handle_signals
-from vtrr_django.worker.suspects import Suspects
 from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
 
 CHECK_INTERVAL = 0.1
@@ -145,7 +145,8 @@ class Parent:
                 if place.process is None:
                     self._on_crash(place)
         will_start = any(place.start_at < math.inf for place in self._places)
-        self._tell_processes(will_start=will_start)
+        self._tell_processes()
+        self._assign_leases(will_start=will_start)
         if self._processes or will_start:
             return True
         # Jobs that ran alone may have become ready after the burst's other processes ended.
@@ -176,7 +177,7 @@ class Parent:
         process.channel.send("assignment", assignment)
         return process
 
-    def _tell_processes(self, *, will_start: bool) -> None:
+    def _tell_processes(self) -> None:
         suspects = self._suspects.names(time.monotonic())
         for process in self._processes.values():
             process.channel.flush()
@@ -187,12 +188,16 @@ class Parent:
             if process.stop_level < level:
                 process.stop_level = level
                 process.channel.send("stop" if level == 1 else "abort")
-            if level == 2 and process.is_frozen and not process.done:
-                process.kill()
-        if not self._deaths:
-            return
+
+    def _assign_leases(self, *, will_start: bool) -> None:
+        """Have a working process renew the leases of frozen ones, and end those of dead ones."""
         able = [p.process for p in self._places if p.process and not p.process.is_frozen]
         helper = max(able, key=lambda process: process.ready, default=None)
+        if helper is not None:
+            for renewal in [one for p in self._processes.values() for one in p.renewals()]:
+                helper.channel.send("renew", renewal)
+        if not self._deaths:
+            return
         if helper is None and not will_start:
             helper = self._start(stopped=True)
         if helper is not None:
@@ -205,8 +210,8 @@ class Parent:
         for name, *arguments in process.channel.receive():
             getattr(self, f"_on_{name}")(process, *arguments)
 
-    def _on_ready(self, process: WatchedProcess) -> None:
-        process.ready = True
+    def _on_ready(self, process: WatchedProcess, lease_seconds: float) -> None:
+        process.ready, process.lease_seconds = True, lease_seconds
         if not self._loaded:
             self._loaded = True
             for place in self._places[1:]:

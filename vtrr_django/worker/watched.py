@@ -12,12 +12,16 @@ import time
 from collections.abc import Callable
 from typing import NoReturn
 
+from vtrr_django.domain.job import Renewal
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger, Running
 from vtrr_django.worker.process import SIGNALS, is_computing, kill_descendants
 
 FROZEN_SECONDS = 1.0
 """A process that runs no Python code for this long cannot enforce a time limit itself."""
+
+MIN_FREEZE = 5.0
+"""A job may block other threads for half a lease, or for this long if leases are short."""
 
 EXIT_SECONDS = 2.0
 """How long a process that has abandoned jobs gets to flush its logs."""
@@ -37,6 +41,7 @@ class WatchedProcess:
         done: Its worker has stopped in an orderly way.
         abandoned_at: When it stopped without waiting for all of its jobs, or infinity.
         stop_level: 1 if it was told to stop, and 2 if it was told to abort.
+        lease_seconds: The shortest lease of its queues.
         stuck: The tokens of jobs that it has reported as past their hard time limit.
         deaths: Those that it was sent and has not confirmed.
         alone: The id and group of the job that it runs alone.
@@ -47,12 +52,16 @@ class WatchedProcess:
         self.ready = self.done = False
         self.abandoned_at = math.inf
         self.stop_level = 0
+        self.lease_seconds = math.inf
+        self._is_shared = threads > 1 and assignment.job is None
+        self._renewed_at = 0.0
         self.counts: dict[str, int] = {}
         self.stuck: set[str] = set()
         self.deaths: list[Death] = []
         self.alone: tuple[str, int] | None = None
         self.suspects: frozenset[str | int] = frozenset()
         self._frozen: list[Running] = []
+        self._frozen_too_long = False
         self.ledger = Ledger(threads)
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
@@ -98,18 +107,33 @@ class WatchedProcess:
         return self.ready and time.monotonic() > self.ledger.times[-1] + FROZEN_SECONDS
 
     def enforce_deadlines(self) -> None:
-        """Kill the process if it should have ended itself but cannot."""
+        """Kill the process if it should have ended itself but cannot, or if a job blocks others."""
         now = time.monotonic()
+        if self.stop_level == 2 and (self.done or self.is_frozen):
+            self.abandoned_at = min(self.abandoned_at, now)
         if now > self.abandoned_at + EXIT_SECONDS:
             self.kill()
         elif self.is_frozen and not self._frozen:
             running = self.ledger.running()
             # The margin is for a job that has only just released the GIL.
-            if late := [job for job in running if 0 < job.deadline < now - FROZEN_SECONDS / 2]:
+            late = [job for job in running if 0 < job.deadline < now - FROZEN_SECONDS / 2]
+            longest = max(MIN_FREEZE, self.lease_seconds / 2) if self._is_shared else math.inf
+            if late or now > self.ledger.times[-1] + longest:
                 # A job can be late because another one holds the GIL.
-                busy = [job for job in running if is_computing(self.pid, job.thread)]
-                self._frozen = busy or late
+                self._frozen = [
+                    job for job in running if is_computing(self.pid, job.thread)
+                ] or late
+                self._frozen_too_long = not late
+            if self._frozen:
                 self.kill()
+
+    def renewals(self) -> list[Renewal]:
+        """Return the renewals that are due for a job that has frozen a process of its own."""
+        now = time.monotonic()
+        if self._is_shared or not self.is_frozen or now < self._renewed_at + self.lease_seconds / 3:
+            return []
+        self._renewed_at = now
+        return [Renewal(job_id=job.job_id, token=job.token) for job in self.ledger.running()]
 
     def post_mortem(self, status: int, *, aborted: bool) -> tuple[Death, list[Running]]:
         """Return what to do with the leases, and the jobs that may have ended the process.
@@ -125,6 +149,9 @@ class WatchedProcess:
             reason += " It may have used too much memory."
         if self.done or aborted:
             running, suspects, message = [], [job for job in running if job.token in self.stuck], ""
+        elif self._frozen and self._frozen_too_long:
+            suspects, reason = self._frozen, ""
+            message = f"Worker process {self.pid} was killed because a job blocked all its threads."
         elif self._frozen:
             suspects, reason = self._frozen, overdue.replace("stopped", "killed with SIGKILL")
             message = f"Worker process {self.pid} did not respond after a job's hard time limit."
@@ -132,7 +159,7 @@ class WatchedProcess:
             suspects = [job for job in running if job.slot == int(slot[1])]
         interrupted = {job.token: reason if len(running) == 1 else "" for job in running}
         interrupted |= dict.fromkeys(self.stuck, overdue)
-        prefix = self.assignment.prefix
+        prefix, message = self.assignment.prefix, message if self.ready else ""
         return Death(prefix, message, traceback, interrupted, self.ledger.ended()), suspects
 
 

@@ -31,6 +31,7 @@ from vtrr_django.management.commands._base import (
 )
 from vtrr_django.management.commands._logging import log_to_stderr
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.recovery import QueueRecovery
 from vtrr_django.queues.registry import known_queues
 from vtrr_django.worker import Worker, launch, replace_process
 from vtrr_django.worker.child import EXIT_SECONDS, ParentLink
@@ -264,8 +265,7 @@ def _parent_options(options: dict[str, Any]) -> ParentOptions:
 
 def _work_for(link: ParentLink, queues: Sequence[Queue], options: dict[str, Any]) -> None:
     worker = _worker(queues, options, link.assignment.number)
-    worker.replace = None
-    link.run(worker, options["max_memory"])
+    link.run(worker, QueueRecovery(queues), options["max_memory"])
 
 
 def _work_in_fork(

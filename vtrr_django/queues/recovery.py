@@ -1,0 +1,121 @@
+"""Take over leases from another process of the same worker."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, cast
+
+from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.execution.logs import job_label, logger
+from vtrr_django.execution.source import JobSource
+from vtrr_django.queues.queue import Queue
+from vtrr_django.worker.channel import Death
+
+STARTUP_SECONDS = 60.0
+"""The extra lease time of a job that waits for its own process to load the project."""
+
+
+class QueueRecovery:
+    """Works on other processes' leases. If a store is unavailable, they expire as usual."""
+
+    def __init__(self, queues: Sequence[Queue]) -> None:
+        self._queues = {queue.name: queue for queue in queues}
+
+    def end_leases(self, death: Death) -> None:
+        """Save, release or reclaim the jobs of a dead process."""
+        if death.message:
+            logger.error("%s", f"{death.message}\n{death.traceback}".strip())
+        for queue in self._queues.values():
+            try:
+                _end_leases(queue, death)
+            except Exception:  # noqa: BLE001 - the other queues may be available
+                logger.exception(
+                    "Could not release the jobs of a worker process that died. They will be "
+                    "reclaimed when their leases expire.",
+                    extra={"queue": queue.name},
+                )
+
+    def renew(self, renewal: Renewal) -> None:
+        """Renew a lease for a frozen process. Only the job's own queue accepts the token."""
+        for queue in self._queues.values():
+            if queue.config.heartbeat:
+                _try_to_renew(queue, renewal, queue.config.lease_seconds)
+
+    def hand_over(self, job: LeasedJob, prefix: str) -> None:
+        """Give a lease to the process with this token prefix, which has not started yet."""
+        queue = self._queues[job.queue]
+        _try_to_renew(queue, _transfer(job, prefix), queue.config.lease_seconds + STARTUP_SECONDS)
+
+    def adopt(self, job: LeasedJob, prefix: str) -> JobSource:
+        """Return a source that has only the job from :meth:`hand_over`."""
+        return cast("JobSource", _OneJob(self._queues[job.queue], job, prefix))
+
+
+def _try_to_renew(queue: Queue, renewal: Renewal, seconds: float) -> None:
+    try:
+        queue.renew_many([renewal], seconds)
+    except Exception as error:  # noqa: BLE001 - the lease may last long enough anyway
+        message = "Could not renew the lease of job %s: %s"
+        logger.warning(message, renewal.job_id, error, extra={"queue": queue.name})
+
+
+def _transfer(job: LeasedJob, prefix: str) -> Renewal:
+    """Return the renewal that both processes make. It doesn't matter which one comes first."""
+    token = prefix + hashlib.sha256(job.token.encode()).hexdigest()[:32]
+    return Renewal(job_id=job.id, token=job.token, new_token=token, runtime=0.0)
+
+
+def _end_leases(queue: Queue, death: Death) -> None:
+    outcomes, expiries = [], []
+    # The store has the complete list. The process may have died while it was leasing.
+    for token, job_id in queue.engine.leases_with_prefix(death.prefix).items():
+        reason, runtime = death.interrupted.get(token), death.ended.get(token)
+        if reason and queue.config.max_timeouts is None:
+            continue  # It can never fail, so its lease must slow down its crashes.
+        if reason is not None or (runtime is not None and runtime < 0):
+            expiries.append(
+                Expiry(job_id=job_id, token=token, reason=reason or "", traceback=death.traceback)
+            )
+        else:
+            kind = OutcomeKind.RELEASE if runtime is None else OutcomeKind.ACK
+            outcomes.append(Outcome(kind=kind, job_id=job_id, token=token, runtime=runtime))
+    if outcomes:
+        queue.finish(outcomes)
+    reasons = {expiry.job_id: expiry.reason for expiry in expiries}
+    for job in queue.engine.expire(expiries) if expiries else ():
+        (logger.error if job.dead else logger.warning)(
+            "Job %s %s: %s",
+            job_label(job.job_id, job.task_name, job.partition_key),
+            "failed" if job.dead else "will run again",
+            reasons[job.job_id] or "Its process ended, and the cause may have been another job.",
+            extra={
+                "queue": queue.name,
+                "job_id": job.job_id,
+                "task_name": job.task_name,
+                "partition_key": job.partition_key,
+            },
+        )
+
+
+class _OneJob:
+    """A queue from which a worker can lease only one job, which another process has leased."""
+
+    def __init__(self, queue: Queue, job: LeasedJob, prefix: str) -> None:
+        self._queue, self._jobs, self._renewal = queue, [job], _transfer(job, prefix)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._queue, name)
+
+    def finish_and_lease(
+        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
+    ) -> tuple[list[bool], list[LeasedJob]]:
+        if outcomes or not self._jobs:
+            return self._queue.finish_and_lease(outcomes, 0, worker_id=worker_id)
+        [renewed] = self._queue.renew_many([self._renewal])
+        job = replace(self._jobs.pop(), token=self._renewal.new_token or "")
+        if not renewed:
+            return [], []
+        self._queue.recorder.adopt_lease(job, worker_id, self._queue.config.lease_seconds)
+        return [], [job]
