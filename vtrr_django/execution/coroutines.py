@@ -11,15 +11,19 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures.thread
 import ctypes
+import gc
+import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from operator import itemgetter
 from typing import Any
 
 from asgiref.sync import async_to_sync
 
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.execution.interruptions import can_raise
 
 JUMPS = 10
 """Iterations of an empty loop that lets Python deliver a pending exception. One would do."""
@@ -115,19 +119,36 @@ def depth() -> int:
     return 0 if thread is None else len(thread.stack)
 
 
-def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> None:
+def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> bool:
     """Raise an exception in another thread, or in the coroutine that it is waiting for.
 
-    ``outer`` is the thread's :func:`depth` when the job started.
+    ``outer`` is the thread's :func:`depth` when the job started. Return False if it isn't safe now.
     """
     thread = _threads.setdefault(ident, _ThreadState())
     with _interrupting:
         thread.being_interrupted = True
         try:
-            if not _interrupt_coroutine(thread, exception, outer):
-                _set_async_exc(ident, ctypes.py_object(exception))
+            return _interrupt_coroutine(thread, exception, outer) or _raise_in(ident, exception)
         finally:
             thread.being_interrupted = False
+
+
+def _raise_in(ident: int, exception: type[BaseException]) -> bool:
+    checked, argument = None, ctypes.py_object(exception)
+    if pause_gc := sys.version_info < (3, 12) and gc.isenabled():
+        gc.disable()  # A collection inside _current_frames() can deadlock (CPython gh-106883).
+    try:
+        # Python switches threads only at a call or a backward jump. There is none between this
+        # loop reading the frame and the exception being set, so the thread cannot have moved.
+        for frame in map(itemgetter(ident), iter(sys._current_frames, None)):
+            if frame is checked:
+                return bool(_set_async_exc(ident, argument))
+            if not can_raise(checked := frame):
+                break
+        return False
+    finally:
+        if pause_gc:
+            gc.enable()
 
 
 def interrupt_own(exception: type[BaseException]) -> bool:

@@ -1,8 +1,8 @@
 """Enforce soft and hard time limits on jobs that run in threads.
 
 A soft limit raises ``SoftTimeLimitExceeded`` in the job's thread between two bytecodes. It cannot
-interrupt a C call such as ``time.sleep()`` or a socket read, and it is lost if it arrives in a
-finalizer. A coroutine is cancelled at its next ``await`` instead.
+interrupt a C call such as ``time.sleep()`` or a socket read, and it waits for log handlers and
+finalizers. A coroutine is cancelled at its next ``await`` instead.
 
 A hard limit cannot stop a thread. The lease is left to expire, and the process has to restart.
 """
@@ -18,11 +18,12 @@ from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
+from vtrr_django.execution.interruptions import Interruption
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.threads import MAX_SLEEP
 
 RECHECK_SECONDS = 0.01
-"""How soon to check again if a job's soft limit passes before the job has started."""
+"""How often to check whether a soft limit that has passed still has to be delivered."""
 
 
 class Guard:
@@ -41,7 +42,7 @@ class Guard:
         "_closed",
         "_depth",
         "_exception",
-        "_fired",
+        "_interruption",
         "_lock",
         "_open",
         "_thread",
@@ -65,7 +66,8 @@ class Guard:
         self._thread = threading.get_ident()
         self._depth = coroutines.depth()
         self._lock = threading.RLock()
-        self._open = self._closed = self._fired = False
+        self._open = self._closed = False
+        self._interruption: Interruption | None = None
 
     @property
     def due(self) -> float:
@@ -99,20 +101,22 @@ class Guard:
     def _close(self) -> None:
         with self._lock:
             self._closed = True
-        if self._fired:
+        if self._interruption is not None:
             for _ in range(coroutines.JUMPS):
                 pass
+            self._interruption.end()
 
     def fire_soft(self, now: float) -> None:
-        """Raise ``SoftTimeLimitExceeded`` in the job, unless it ended."""
+        """Raise ``SoftTimeLimitExceeded`` in the job, unless it has ended or received it."""
         with self._lock:
-            if not self._open:
-                self.soft_at = now + RECHECK_SECONDS
+            self.soft_at = now - now % RECHECK_SECONDS + RECHECK_SECONDS  # One wakeup for all jobs.
+            if self._closed or not self._open:
                 return
-            self.soft_at = math.inf
-            if not self._closed:
-                self._fired = True
-                coroutines.interrupt(self._thread, self._exception, self._depth)
+            self._interruption = self._interruption or Interruption(self._thread, self._exception)
+            if self._interruption.delivered.acquire(blocking=False) and not coroutines.interrupt(
+                self._thread, self._exception, self._depth
+            ):
+                self._interruption.delivered.release()
 
     def mark_overdue(self) -> bool:
         """Mark the job as overdue. Return False if it has already finished."""

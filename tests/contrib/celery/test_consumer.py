@@ -118,6 +118,7 @@ def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one():
         with pytest.raises(SoftTimeLimitExceeded):
             signal.raise_signal(signal.SIGUSR1)
     finally:
+        limit.close()
         signal.signal(signal.SIGUSR1, handler)
 
 

@@ -15,6 +15,8 @@ from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
 from vtrr_django.execution import coroutines
+from vtrr_django.execution.interruptions import Interruption, can_raise
+from vtrr_django.execution.time_limits import RECHECK_SECONDS
 
 
 class SoftTimeLimitExceeded(
@@ -60,16 +62,40 @@ def is_green() -> bool:
     return bool(detect_environment() != "default")  # type: ignore[no-untyped-call]
 
 
+class _Repeater(threading.Thread):
+    """Repeats the signal while the exception is undelivered. Only a signal ends a blocking call."""
+
+    def __init__(self) -> None:
+        super().__init__(name="vtrr-soft-limit", daemon=True)
+        self.interruption = Interruption(threading.get_ident(), SoftTimeLimitExceeded)
+        self._stopping = threading.Event()
+
+    def run(self) -> None:
+        while not self._stopping.wait(RECHECK_SECONDS):
+            if not self.interruption.delivered.locked():
+                signal.pthread_kill(self.interruption.thread, signal.SIGUSR1)
+
+    def stop(self) -> None:
+        """Wait for the thread to exit, so that no signal reaches the next task."""
+        self.interruption.end()
+        self._stopping.set()
+        self.join()
+
+
+_State = tuple[bool, bool, _Repeater | None]
+
+
 class SoftLimit:
     """Handles Celery's soft time limit signal, and ignores it between the jobs of a trigger.
 
     An exception while an outcome is being saved would leave the job in an unknown state. Unlike
-    Celery's handler, this one also interrupts coroutines.
+    Celery's handler, this one also interrupts coroutines, and it avoids logging and finalizers.
     """
 
     def __init__(self) -> None:
         self._in_trigger = False
         self._open = False
+        self._repeater: _Repeater | None = None
 
     def install(self) -> None:
         """Replace the handler that Celery installs after it forks."""
@@ -78,15 +104,16 @@ class SoftLimit:
         if signal.getsignal(signal.SIGUSR1) != self._handle:
             signal.signal(signal.SIGUSR1, self._handle)
 
-    def enter(self) -> tuple[bool, bool]:
+    def enter(self) -> _State:
         """Start a trigger. Return the previous state, because eager triggers can be nested."""
-        previous = self._in_trigger, self._open
-        self._in_trigger, self._open = True, False
+        previous = self._in_trigger, self._open, self._repeater
+        self._in_trigger, self._open, self._repeater = True, False, None
         return previous
 
-    def leave(self, previous: tuple[bool, bool]) -> None:
+    def leave(self, previous: _State) -> None:
         """Restore the state from before :meth:`enter`."""
-        self._in_trigger, self._open = previous
+        self.close()  # The exception may have interrupted the job's own call.
+        self._in_trigger, self._open, self._repeater = previous
 
     def open(self) -> None:
         """Allow the signal while a job runs."""
@@ -95,12 +122,28 @@ class SoftLimit:
     def close(self) -> None:
         """Ignore the signal again."""
         self._open = False
+        repeater, self._repeater = self._repeater, None
+        if repeater is not None:
+            repeater.stop()
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
-        if self._open or not self._in_trigger:
-            self._open = False
-            if not coroutines.interrupt_own(SoftTimeLimitExceeded):
-                raise SoftTimeLimitExceeded
+        if self._in_trigger and not (self._open and self._claim(frame)):
+            return
+        if not coroutines.interrupt_own(SoftTimeLimitExceeded):
+            raise SoftTimeLimitExceeded
+
+    def _claim(self, frame: FrameType | None) -> bool:
+        """Return whether to raise the exception in the job now."""
+        self._open = False  # A repeated signal must not interrupt this handler.
+        try:
+            if self._repeater is None:
+                repeater = _Repeater()
+                repeater.start()
+                self._repeater = repeater
+            delivered = self._repeater.interruption.delivered
+            return can_raise(frame) and delivered.acquire(blocking=False)
+        finally:
+            self._open = True
 
 
 soft_limit: Final = SoftLimit()

@@ -1,0 +1,70 @@
+"""Keep a soft time limit out of logging and finalizers, which would swallow it or deadlock.
+
+An exception that the job catches is never repeated, so the job can clean up. One that Python
+discards is passed to ``sys.unraisablehook``, and only that makes it pending again.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from collections.abc import Callable
+from functools import partial
+from types import FrameType
+from typing import Any
+
+from vtrr_django.domain.forks import at_fork
+
+_SAFE_IN_LOGGING = {"debug", "info", "warning", "error", "exception", "critical", "log", "_log"}
+_SAFE_IN_LOGGING |= {"warn", "fatal", "makeRecord"}  # None of these locks or catches anything.
+
+_active: set[Interruption] = set()
+at_fork(after_in_child=_active.clear)
+
+
+class Interruption:
+    """A soft limit that has passed. Acquire ``delivered``, without blocking, before raising it."""
+
+    def __init__(self, thread: int, exception: type[BaseException]) -> None:
+        self.thread, self.exception, self.delivered = thread, exception, threading.Lock()
+        _active.add(self)
+        if getattr(factory := logging.getLogRecordFactory(), "func", None) is not _create_record:
+            logging.setLogRecordFactory(partial(_create_record, factory))
+        if getattr(sys.unraisablehook, "func", None) is not _on_unraisable:
+            sys.unraisablehook = partial(_on_unraisable, sys.unraisablehook)
+
+    def end(self) -> None:
+        """Stop delivering the exception, because the job has ended."""
+        _active.discard(self)
+
+
+def can_raise(frame: FrameType | None) -> bool:
+    """Return whether a thread at this frame is outside log handlers and finalizers."""
+    while frame is not None:
+        module, function = frame.f_globals.get("__name__"), frame.f_code.co_name
+        if function in ("__del__", "_on_unraisable") or (
+            module in ("logging", "logging.handlers") and function not in _SAFE_IN_LOGGING
+        ):
+            return False
+        frame = frame.f_back
+    return True
+
+
+def _own() -> list[Interruption]:
+    return [one for one in _active.copy() if one.thread == threading.get_ident()]
+
+
+def _create_record(factory: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Interrupt a job that logs so much that polling always finds it in a handler."""
+    for one in _own() if _active else ():
+        if can_raise(sys._getframe()) and one.delivered.acquire(blocking=False):
+            raise one.exception
+    return factory(*args, **kwargs)
+
+
+def _on_unraisable(hook: Callable[[Any], object], unraisable: Any) -> None:
+    for one in _own():
+        if unraisable.exc_type is one.exception and one.delivered.locked():
+            one.delivered.release()
+    hook(unraisable)
