@@ -13,6 +13,7 @@ from vtrr_django.exceptions import Snooze, ValidationError
 from vtrr_django.execution.leases import Lease
 from vtrr_django.queues import events
 from vtrr_django.queues.base import BaseQueue
+from vtrr_django.queues.session import WorkerSession
 
 if TYPE_CHECKING:
     from vtrr_django.engines.sql.engine import SQLEngine
@@ -37,12 +38,15 @@ class AtomicJob:
 
     ``lease.outcome`` is only set after the commit. Otherwise, a worker that is shutting down could
     save it from another thread, without the writes.
+
+    Create it outside ``TENANT_SCOPE``. ``scoped`` specifies whether it will run inside.
     """
 
-    def __init__(self, queue: BaseQueue, lease: Lease, call: Call) -> None:
+    def __init__(self, queue: BaseQueue, lease: Lease, call: Call, *, scoped: bool) -> None:
         self._queue, self._lease, self._call = queue, lease, call
         self._engine = require_database(queue)
         self._in_callers_transaction = self._engine.store.in_transaction  # As in eager mode.
+        self._session = WorkerSession(self._engine.store, scoped=scoped)
         self._outcome: Outcome | None = None
 
     def run(self) -> Outcome | None:
@@ -54,9 +58,11 @@ class AtomicJob:
                 started = True
                 # This precedes the job's own callbacks, because one of them may raise an exception.
                 transaction.on_commit(lambda: self._settle(True), using=store.alias, robust=True)
+                # This isn't robust, so the job's callbacks never run with the worker's role.
+                transaction.on_commit(self._session.switch_back, using=store.alias)
                 self._outcome = outcome = self._call()
                 self._lease.committing = True
-                if outcome is None or not self._engine.finish_in_transaction(outcome):
+                if outcome is None or not self._finish(outcome):
                     transaction.set_rollback(True, using=store.alias)
                     self._settle(False)
         except OperationalError as error:
@@ -65,10 +71,17 @@ class AtomicJob:
             raise Snooze from error  # Waiting for SQLite's lock must not use up a retry.
         return outcome
 
+    def _finish(self, outcome: Outcome) -> bool:
+        self._session.switch_to_worker()
+        accepted = self._engine.finish_in_transaction(outcome)
+        self._session.switch_back()  # Deferred triggers run with the role that commits.
+        return accepted
+
     def confirm(self) -> None:
         """Raise an exception unless the transaction has ended. Call this outside all scopes."""
         if self._in_callers_transaction:
             self._settle(True)
+            self._session.switch_back()
         elif self._outcome is not None and not self._lease.saved:
             raise transaction.TransactionManagementError(
                 "The job's transaction was not committed. The task left an atomic() block open, "
@@ -84,5 +97,6 @@ class AtomicJob:
         tracker.settle([lease], outcomes, [accepted])
         names = queue.recorder.finished(outcomes, [accepted])
         if accepted:
+            self._session.switch_to_worker()
             self._engine.after_commit(lease.job.partition_key)
             events.finished(queue, outcomes, [True], names, worker_id=tracker.worker_id)

@@ -21,7 +21,8 @@ def call_in_scope(queue: BaseQueue, lease: Lease, call: Call, *, atomic: bool) -
     if not atomic:
         return _call_as_tenant(lease.job.partition_key, call)
     # The scope is outermost so that it also covers the job's on_commit() callbacks.
-    job = AtomicJob(queue, lease, call)
+    scoped = get_settings().tenant_scope is not None and bool(lease.job.partition_key)
+    job = AtomicJob(queue, lease, call, scoped=scoped)
     outcome = _call_as_tenant(lease.job.partition_key, job.run)
     job.confirm()
     return outcome
