@@ -2,7 +2,7 @@
 
 The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
 queue instead if the tenant has a concurrency limit, the delay approaches the broker's visibility
-timeout, or the broker is unavailable.
+timeout, the broker is unavailable, or the job is a suspect that shares its process.
 """
 
 from __future__ import annotations
@@ -22,10 +22,11 @@ from celery.exceptions import Retry as CeleryRetry
 from vtrr_django.contrib.celery.broker import RETRIED, visibility_timeout
 from vtrr_django.contrib.celery.consumer import get_consumer
 from vtrr_django.contrib.celery.failures import short_exception
-from vtrr_django.contrib.celery.pool import get_time_limits
+from vtrr_django.contrib.celery.pool import get_time_limits, is_prefork
 from vtrr_django.contrib.celery.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.runner import RUNNING, Attempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, StoreUnavailable
 from vtrr_django.execution import error_text
@@ -153,7 +154,11 @@ def _send(
     options: dict[str, Any],
 ) -> BaseException:
     """Extend the lease and send the retry message, or fall back to our ``Retry``."""
-    attempt.retry_in_queue = not any(map(options.get, _MESSAGE_OPTIONS)) and _has_limit(attempt)
+    attempt.retry_in_queue = not any(map(options.get, _MESSAGE_OPTIONS)) and (
+        # The worker holds a delayed message in memory, so another job's crash would lose it.
+        (is_suspect(attempt.job, attempt.lease.tracker.config) and not is_prefork())
+        or _has_limit(attempt)
+    )
     if not attempt.retry_in_queue:
         _extend_lease(attempt, delay)
     message = {RETRIED: dump_job(attempt.original_job())}
@@ -189,12 +194,16 @@ def _has_limit(attempt: Attempt) -> bool:
         return False  # A retry message doesn't need the store. _extend_lease() logs the outage.
 
 
+def _grace(task: Any) -> float:
+    """Return how long a lease outlasts the delay of its retry message."""
+    lease_seconds: float = task.vtrr_queue.config.lease_seconds
+    return max(GRACE_LEASES * lease_seconds, lease_seconds + (get_time_limits(task)[0] or 0.0))
+
+
 def _extend_lease(attempt: Attempt, delay: float) -> None:
     """Stop renewing the lease and make it outlast the delay. Raise ``Ignore`` if it was lost."""
     queue, lease, job = attempt.task.vtrr_queue, attempt.lease, attempt.job
-    lease_seconds = queue.config.lease_seconds
-    hard_limit = get_time_limits(attempt.task)[0] or 0.0
-    grace = max(GRACE_LEASES * lease_seconds, lease_seconds + hard_limit)
+    grace = _grace(attempt.task)
     lease.tracker.drop(lease, "retried")
     try:
         lease.tracker.hooks.before_store()
@@ -258,6 +267,24 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
     job = replace(job, token=token, delivery_count=retries)
     queue.recorder.adopt_lease(job, tracker.worker_id, tracker.config.lease_seconds)
     return tracker.adopt(job)
+
+
+def postpone_message(
+    task: Any, tracker: LeaseTracker, message: Mapping[str, Any], delay: float
+) -> None:
+    """Send a retry message again with all of its options, and extend its lease."""
+    job = load_job(message)
+    try:
+        tracker.hooks.before_store()
+        task.vtrr_queue.renew_many([Renewal(job_id=job.id, token=job.token)], delay + _grace(task))
+    except StoreUnavailable as error:
+        tracker.outage.failed(error)
+    task.signature_from_request(
+        kwargs={RETRIED: message},
+        countdown=delay,
+        retries=task.request.retries,
+        **_hide_arguments(job),
+    ).apply_async()
 
 
 def _hide_arguments(job: LeasedJob) -> dict[str, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from contextlib import nullcontext
-from typing import Any
+from typing import Any, Final
 
 from celery.exceptions import Ignore
 from celery.exceptions import Retry as CeleryRetry
@@ -16,12 +16,16 @@ from vtrr_django.contrib.celery.consumer import Consumer, get_consumer
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.failures import JobFailed as JobFailed  # noqa: PLC0414 - released
 from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
-from vtrr_django.contrib.celery.retry import resume_lease
+from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Slot, gate
+from vtrr_django.contrib.celery.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.runner import RUNNING, TASK, Attempt
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
+
+GATE_SECONDS: Final = 1.0
+"""How long a message waits for a suspect before it goes back to the broker."""
 
 
 def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
@@ -30,42 +34,43 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
     consumer = get_consumer(task.vtrr_queue)
     if not eager:  # An eager trigger runs in its caller's thread and leaves no threads behind.
         consumer.start()
-    if pool.is_prefork():
+    if prefork := pool.is_prefork():
         pool.soft_limit.install()
+    slot = None if eager or prefork else Slot()
     signal_state = pool.soft_limit.enter()
     tokens = TASK.set(task), RUNNING.set(None)
     try:
         with borrowed_connections() if eager else nullcontext():
-            _Trigger(consumer, task, eager).run(retried)
+            _Trigger(consumer, task, eager, slot).run(retried)
     finally:
+        if slot is not None:
+            gate.leave(slot)
         TASK.reset(tokens[0])
         RUNNING.reset(tokens[1])
         pool.soft_limit.leave(signal_state)
 
 
 class _Trigger:
-    def __init__(self, consumer: Consumer, task: Any, eager: bool) -> None:
+    def __init__(self, consumer: Consumer, task: Any, eager: bool, slot: Slot | None) -> None:
         self._consumer = consumer
         self._tracker = consumer.tracker
         self._sender: TriggerSender = task.vtrr_queue.dispatcher
         self._task = task
         self._eager = eager
+        self._slot = slot  # None unless jobs share this process.
         drain = self._tracker.config.options.get("DRAIN_SECONDS") or 0.0
         self._clean_request = _copy_request(vars(task.request)) if eager or drain else None
         self._drain_until = time.monotonic() + drain
 
     def run(self, retried: Mapping[str, Any] | None) -> None:
-        if retried is None:
-            lease = self._lease()
-        else:
-            self._drain_until = 0.0  # Other jobs must not see this message's headers.
-            lease = resume_lease(self._task, self._tracker, retried)
+        lease = self._first_lease(retried)
         if lease is None:
             raise Ignore
         queue_is_empty = False
         try:
             while lease is not None:
-                self._consumer.runner.run(lease)
+                if self._slot is None or gate.admit(self._slot, lease, self._max_wait):
+                    self._consumer.runner.run(lease)
                 attempt, outcome = RUNNING.get(), lease.outcome
                 wants_more = self._can_continue(outcome)
                 finished, lease = lease, None
@@ -82,9 +87,41 @@ class _Trigger:
             raise
         finally:
             # Other jobs may be waiting, whatever happened to this one.
-            if not (queue_is_empty or self._eager or self._sender.send_next()):
-                self._consumer.maintenance.resend_trigger()
+            if not (queue_is_empty or self._eager):
+                self._send_next()
         _report_to_celery(attempt, outcome)
+
+    def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
+        if self._slot is not None and not gate.enter(self._slot):
+            self._pass_on(retried)
+            return None
+        if retried is None:
+            return self._lease()
+        self._drain_until = 0.0  # Other jobs must not see this message's headers.
+        return resume_lease(self._task, self._tracker, retried)
+
+    def _send_next(self) -> None:
+        if not self._sender.send_next():
+            self._consumer.maintenance.resend_trigger()
+
+    def _pass_on(self, retried: Mapping[str, Any] | None) -> None:
+        """Return this message to the broker, because a suspect has the process to itself.
+
+        Waiting until it ends would keep the trigger from other workers, and this thread from other
+        Celery tasks. In a greenlet pool, it would also use up the next job's time limit.
+        """
+        if retried is not None:
+            postpone_message(self._task, self._tracker, retried, GATE_SECONDS)
+            return
+        try:
+            gate.wait_until_open(GATE_SECONDS)
+        finally:
+            self._send_next()
+
+    def _max_wait(self) -> float:
+        """Return how long a suspect may wait. A greenlet's time limit is already running."""
+        limit = pool.get_time_limits(self._task)[0] if pool.is_green() else None
+        return LONG_JOB_SECONDS if limit is None else min(LONG_JOB_SECONDS, limit / 10)
 
     def _lease(self) -> Lease | None:
         try:
@@ -121,6 +158,7 @@ class _Trigger:
             outcome.kind is OutcomeKind.ACK
             and time.monotonic() < self._drain_until
             and not pool.is_shutting_down()
+            and not gate.is_closed
         )
 
     def _finish(self, lease: Lease, attempt: Attempt | None, count: int) -> Lease | None:
