@@ -155,12 +155,17 @@ def test_the_projects_own_signal_handlers_run_and_other_signals_end_the_worker(t
 
 
 @slow
-def test_killing_the_command_kills_its_job(tmp_path):
-    tasks.wait.enqueue(str(tmp_path / "began"), str(tmp_path / "go"), partition_key="acme")
-    with manage(tmp_path, "vtrr_worker") as worker:
-        pid = int(worker.wait_for_file(tmp_path / "began"))
+@pytest.mark.parametrize("processes", [1, 2])
+def test_killing_the_command_ends_a_job_that_hangs_in_c(tmp_path, processes):
+    tasks.crash.enqueue("regex", str(tmp_path / "pids"), partition_key="acme")
+    with manage(tmp_path, "vtrr_worker", f"--processes={processes}") as worker:
+        pids = [int(pid) for pid in worker.wait_for_file(tmp_path / "pids").split()]
         worker.signal(signal.SIGKILL)
-        until(lambda: not is_running(pid), "the process to end", 30)
+        try:
+            until(lambda: not is_running(pids[0]), "the process to end", 60)
+        finally:
+            for pid in filter(is_running, pids):
+                os.kill(pid, signal.SIGKILL)
 
 
 def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):

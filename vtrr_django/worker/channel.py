@@ -33,6 +33,7 @@ class Assignment:
 
     Attributes:
         number: The suffix of its worker id and heartbeat file, or 0.
+        is_only: Whether ``--processes`` is 1. Killing the command then kills its jobs at once.
         first: Whether it should report on the project's configuration.
         job: The only job that it runs, pickled by the process that leased it.
         stopped: It only ends the leases of dead processes.
@@ -40,6 +41,7 @@ class Assignment:
 
     prefix: str
     number: int = 0
+    is_only: bool = False
     first: bool = False
     job: bytes | None = None
     stopped: bool = False

@@ -32,6 +32,7 @@ from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger
 from vtrr_django.worker.process import (
     SIGNALS,
+    die_with_parent,
     exit_hard,
     handle_signals,
     kill_descendants,
@@ -96,6 +97,7 @@ class ParentLink:
             worker.stop()
         handle_signals(lambda number: worker.stop())
         signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
+        die_with_parent(at_once=assignment.is_only)
         faulthandler.enable(self.ledger.file, all_threads=False)
         at_fork(after_in_child=faulthandler.disable)
         self._handle([*self._unread, *self._receive(0.0)])

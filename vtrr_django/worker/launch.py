@@ -6,14 +6,12 @@ with many libraries. The parent doesn't load the project, so it adds little memo
 
 from __future__ import annotations
 
-import ctypes
 import json
 import logging
 import os
 import signal
 import sys
 from dataclasses import asdict
-from functools import partial
 from typing import NoReturn
 
 from vtrr_django.exceptions import VTRRError
@@ -22,7 +20,6 @@ from vtrr_django.worker.parent import Parent, ParentOptions
 from vtrr_django.worker.process import SIGNALS, command_line, flush_output
 
 _CHILD, _PARENT = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT"
-_PR_SET_PDEATHSIG = 1
 
 
 def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
@@ -46,8 +43,7 @@ def main() -> None:
     """Run the parent."""
     _, options, verbose = json.loads(os.environ.pop(_PARENT))
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
-    launch = partial(_launch, only=options["processes"] == 1)
-    parent = Parent(ParentOptions(**options), launch, dedicated=True)
+    parent = Parent(ParentOptions(**options), _launch, dedicated=True)
     for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2):
         if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
             signal.signal(number, parent.forward)
@@ -61,9 +57,7 @@ def main() -> None:
         sys.stdout.write(format_summary(summary) + "\n")
 
 
-def _launch(channel: int, ledger: int, *, only: bool) -> NoReturn:
-    if only and sys.platform == "linux":  # Killing the command must kill its job.
-        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+def _launch(channel: int, ledger: int) -> NoReturn:
     for file in (channel, ledger):
         os.set_inheritable(file, True)
     os.environ[_CHILD] = f"{channel} {ledger}"

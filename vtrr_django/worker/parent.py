@@ -167,7 +167,9 @@ class Parent:
         poller.poll(1000 * CHECK_INTERVAL / (20 if exiting else 1))
 
     def _start(self, **details: Any) -> WatchedProcess | None:
-        assignment = Assignment(**{"prefix": new_prefix(), **details})
+        assignment = Assignment(
+            **{"prefix": new_prefix(), **details}, is_only=len(self._places) == 1
+        )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)
         except OSError as error:  # The other processes can continue.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import logging
 import mmap
 import os
@@ -19,6 +20,8 @@ from vtrr_django.domain.forks import at_fork
 from vtrr_django.exceptions import WorkerError
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
+
+_PR_SET_PDEATHSIG = 1
 
 _handlers: set[object] = set()
 _directory = os.curdir
@@ -73,6 +76,16 @@ def flush_output() -> None:
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.flush()
+
+
+def die_with_parent(*, at_once: bool) -> None:
+    """Have Linux end this process if its parent dies, even while C code holds the GIL."""
+    if sys.platform == "linux":
+        libc, number = ctypes.CDLL(None), signal.SIGKILL if at_once else 16
+        if not at_once:
+            # Signal 16 is unused. Its handler calls alarm(16), which leaves time to release jobs.
+            libc.signal(number, libc.alarm)
+        libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(number))
 
 
 def kill_descendants(pid: int) -> None:
