@@ -130,7 +130,7 @@ def test_the_size_of_a_pool(pool, size):
 def test_a_pooled_connection_goes_back_before_a_job_runs(store, monkeypatch, size, kept):
     connection = connections[store.databases[-1]]
     connection.ensure_connection()
-    monkeypatch.setattr("vtrr_django.connections.pool_size", lambda _: size)
+    monkeypatch.setattr("vtrr_django.connections.hooks.pool_size", lambda _: size)
     with transaction.atomic(using=connection.alias):
         DjangoHooks().before_job()
         assert not connection.closed_in_transaction, "it is whose the transaction is"

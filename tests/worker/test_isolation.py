@@ -16,8 +16,8 @@ from django.utils import timezone, translation
 
 from tests.docs.pages import example
 from tests.worker.fakes import MemorySource, burst
-from vtrr_django import connections, get_queue
-from vtrr_django.connections import DjangoHooks
+from vtrr_django import get_queue
+from vtrr_django.connections import DjangoHooks, hooks
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.signals import job_started
 from vtrr_django.tasks.task import synchronous
@@ -130,7 +130,7 @@ def test_what_a_job_raises_is_logged_in_its_context(caplog):
 
 def test_caches_are_kept_from_one_job_to_the_next(monkeypatch):
     """They are kept in a context variable, and have connections of their own."""
-    monkeypatch.setattr(connections, "_thread", connections._ThreadState())  # of all threads anew
+    monkeypatch.setattr(hooks, "_thread", hooks._ThreadState())  # of all threads anew
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
     source.task(lambda context: seen.append(caches["default"]))
     for _ in range(3):

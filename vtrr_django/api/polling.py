@@ -14,6 +14,7 @@ from django.http import HttpRequest
 from vtrr_django.api.wakeups import Wakeups
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.pools import return_pooled_connections
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.queues.queue import Queue
@@ -75,7 +76,7 @@ class LongPolls:
         try:
             hooks, interval = DjangoHooks(), _MIN_INTERVAL
             while not jobs and (remaining := deadline - time.monotonic()) > 0:
-                hooks.before_job()  # Return pooled connections while sleeping.
+                return_pooled_connections()
                 self._wakeups.wait(queue.name, min(interval, remaining))
                 if self._stopping or _is_disconnected(request):
                     break

@@ -5,7 +5,8 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from itertools import islice
 
@@ -81,6 +82,9 @@ class LeaseTracker:
 
     If the store rejects an outcome, or it keeps failing while its lease can be renewed, its
     :func:`fallback_outcome` is saved instead. If that fails too, the lease is left to expire.
+
+    Attributes:
+        store_connections: Lends a job's thread the connections for :meth:`save_now`.
     """
 
     def __init__(
@@ -92,6 +96,7 @@ class LeaseTracker:
         self.worker_id = worker_id
         self.hooks = hooks
         self._prefix = prefix
+        self.store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self._lock = threading.Lock()
@@ -178,7 +183,8 @@ class LeaseTracker:
         lease.outcome = outcome
         try:
             self.hooks.after_job()  # The job may have left a transaction open.
-            self._save([lease])
+            with self.store_connections():
+                self._save([lease])
         except Exception as error:  # noqa: BLE001 - the caller's next call tries again
             self.outage.failed(error)
         else:

@@ -15,7 +15,11 @@ MAX_SLEEP = 3600.0
 RETRY_SECONDS = 1.0
 
 
-class BackgroundThread(threading.Thread, ABC):
+class StoreThread(threading.Thread):
+    """A thread that uses the store and runs no jobs. It must never wait for a job's connection."""
+
+
+class BackgroundThread(StoreThread, ABC):
     """Calls :meth:`tick` whenever work is due, until it is stopped.
 
     Attributes:

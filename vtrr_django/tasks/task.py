@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, get_type_hints
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.connections.async_jobs import closing_connections
 from vtrr_django.domain.batches import check_total_size, enumerate_limited
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.current_tenant import CURRENT, task_tenant
@@ -371,7 +372,7 @@ def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
             f"{name} is a generator function, so its body would never run. Remove the yield."
         )
     if inspect.iscoroutinefunction(function):
-        return functools.partial(coroutines.run, function)
+        return functools.partial(coroutines.run, closing_connections(function))
     return function
 
 

@@ -6,7 +6,7 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from vtrr_django.domain.suspects import is_suspect
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
@@ -14,6 +14,7 @@ from vtrr_django.execution.leases import Lease, LeaseTracker, count_released, dr
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
 from vtrr_django.worker.fetcher import ExecutorState, Fetcher, Turn
+from vtrr_django.worker.shared_store import SharedStore
 
 BATCH_SECONDS = 0.05
 
@@ -39,6 +40,7 @@ class Executor(threading.Thread):
         number: int,
         *,
         fetcher: Fetcher,
+        shared_stores: Mapping[LeaseTracker, SharedStore],
         runner: Runner,
         isolate: bool,
         hooks: WorkerHooks,
@@ -48,6 +50,7 @@ class Executor(threading.Thread):
     ) -> None:
         super().__init__(name=f"vtrr-executor-{number}", daemon=True)
         self._fetcher = fetcher
+        self._shared_stores = shared_stores
         self._runner = runner
         self._isolate = isolate
         self._hooks = hooks
@@ -81,9 +84,11 @@ class Executor(threading.Thread):
             return
         self.busy_since = time.monotonic()
         try:
-            leases = turn.queue.tracker.finish_and_lease(
-                finished, turn.count, stale=turn.stale or self._stale
-            )
+            tracker, stale = turn.queue.tracker, turn.stale or self._stale
+            if shared := self._shared_stores.get(tracker):
+                leases = shared.finish_and_lease(tracker, finished, turn.count)
+            else:
+                leases = tracker.finish_and_lease(finished, turn.count, stale=stale)
         except BaseException as exc:  # noqa: BLE001 - the fetcher logs the outage
             self._stale = True
             self._fetcher.failed(turn, exc)

@@ -255,9 +255,11 @@ class Fetcher:
         quiet_until = queue.empty_at + self._poll_interval
         # If the queue is nearly empty, wake no other executor until the next poll. That poll is
         # still needed, because this executor's jobs may take hours.
+        was_active = queue.active
         queue.active = not (drained and time.monotonic() < quiet_until)
         if queue.active:
-            self._changed.notify()  # Another executor checks for more jobs.
+            # Another executor checks for more jobs. With a backlog, their number keeps doubling.
+            self._changed.notify(2 if was_active else 1)
         else:
             queue.poll_at = quiet_until
             if self._timer_at > queue.due_at:

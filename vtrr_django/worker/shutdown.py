@@ -13,7 +13,7 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import FIRST_PAUSE, LONGEST_PAUSE, logger
-from vtrr_django.execution.threads import BackgroundThread
+from vtrr_django.execution.threads import BackgroundThread, StoreThread
 
 ABORT_SECONDS = 10.0
 
@@ -44,7 +44,7 @@ class Flusher(BackgroundThread):
 def release_leases(stores: Sequence[Sequence[LeaseTracker]]) -> None:
     """Release every lease that is still held. Wait for at most ``ABORT_SECONDS``."""
     threads = [
-        threading.Thread(target=_release, args=[trackers], name="vtrr-abort", daemon=True)
+        StoreThread(target=_release, args=[trackers], name="vtrr-abort", daemon=True)
         for trackers in stores
     ]
     for thread in threads:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Protocol
 
 from vtrr_django.exceptions import WorkerError
+from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.listening import ListenerThread, Watchable
 from vtrr_django.execution.logs import label, logger
@@ -24,6 +25,7 @@ from vtrr_django.worker.executor import Executor
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
 from vtrr_django.worker.lease_renewer import LeaseRenewer
+from vtrr_django.worker.shared_store import share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
 
 PROGRESS_INTERVAL = 10.0
@@ -81,10 +83,13 @@ class Supervisor:
         hooks = trackers[0].hooks
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
+        self._stores = _group_by_store(trackers)
+        self._shared_stores = share_stores(self._stores)
         self._executors = [
             Executor(
                 number,
                 fetcher=fetcher,
+                shared_stores=self._shared_stores,
                 runner=runner,
                 isolate=parent is None,
                 hooks=hooks,
@@ -94,7 +99,6 @@ class Supervisor:
             )
             for number in range(concurrency)
         ]
-        self._stores = _group_by_store(trackers)
         self._renewers = [LeaseRenewer(store, fetcher, self._executors) for store in self._stores]
         self._maintenance = [self._maintenance_thread(store, burst) for store in self._stores]
         self._background: list[BackgroundThread | Watchdog] = [
@@ -341,6 +345,8 @@ class Supervisor:
         flushed = [flusher for flusher in self._flushers if flusher.done]
         join_all([*self._exited, *self._background, *flushed], timeout)
         join_all(self._listeners, JOIN_ABORTED_SECONDS)  # One may be waiting to connect.
+        for shared in self._shared_stores.values():
+            call_hook(shared.close, self._worker_id)
 
 
 def _listeners(trackers: Iterable[LeaseTracker], fetcher: Fetcher) -> list[ListenerThread]:

@@ -10,6 +10,7 @@ import time
 from typing import cast
 
 from celery import signals
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery.dispatch import TriggerSender
@@ -17,7 +18,6 @@ from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.contrib.celery.pool import SoftTimeLimitExceeded, is_prefork
 from vtrr_django.contrib.celery.runner import CeleryRunner
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.threads import RETRY_SECONDS
@@ -52,15 +52,19 @@ class CeleryMaintenanceThread(MaintenanceThread):
             while self._unsent and cast("TriggerSender", self._queue.dispatcher).send_next():
                 self._unsent -= 1
         due = super().tick()
-        call_hook(self.hooks.before_job, self.worker_id)  # Return pooled connections.
         return min(due, self._resend_at) if self._unsent else due
+
+
+class _CeleryHooks(DjangoHooks):
+    def _keeps(self, connection: BaseDatabaseWrapper) -> bool:
+        return True  # The trigger saves the outcome with it, and Celery decides when to close it.
 
 
 class Consumer:
     """The state that all triggers of one queue share in a process."""
 
     def __init__(self, queue: Queue) -> None:
-        worker_id, hooks = new_worker_id(), DjangoHooks()
+        worker_id, hooks = new_worker_id(), _CeleryHooks()
         self.tracker = LeaseTracker(queue, worker_id, hooks)
         self.runner = CeleryRunner(Watchdog(_on_overdue, hooks, worker_id, SoftTimeLimitExceeded))
         self.renewer = LeaseRenewer(self.tracker)

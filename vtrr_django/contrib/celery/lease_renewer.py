@@ -8,7 +8,6 @@ from __future__ import annotations
 import threading
 import time
 
-from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.renewal import RenewalSchedule
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
@@ -30,5 +29,4 @@ class LeaseRenewer(BackgroundThread):
         if self._tracker.has_pending and self._flush_at <= time.monotonic():
             self._flush_at = time.monotonic() + RETRY_SECONDS
             self._tracker.flush()
-        call_hook(self.hooks.before_job, self.worker_id)  # Return pooled connections.
         return min(due, self._flush_at) if self._tracker.has_pending else due

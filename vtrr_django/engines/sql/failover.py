@@ -6,6 +6,7 @@ They pass Django's health checks, so Django would keep using them.
 from __future__ import annotations
 
 import math
+import time
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
@@ -14,6 +15,8 @@ _POSTGRESQL_READ_ONLY = "25006"
 _MYSQL_READ_ONLY = (1290, 1792, 1836)
 
 _EXPIRED = -math.inf
+
+_last_expiries: dict[str, float] = {}
 
 
 def error_code(error: Exception) -> object:
@@ -35,9 +38,20 @@ def expire(connection: BaseDatabaseWrapper) -> None:
     if is_expired(connection):
         return
     connection.close_at = _EXPIRED
+    _last_expiries[connection.alias] = time.monotonic()
+    drain(getattr(connection, "pool", None))
+
+
+def drain(pool: object) -> None:
+    """Replace all connections of a pool."""
     # psycopg-pool 3.3 added drain(). Older pools replace one discarded connection at a time.
-    if drain := getattr(getattr(connection, "pool", None), "drain", None):
-        drain()
+    if method := getattr(pool, "drain", None):
+        method()
+
+
+def last_expiry(alias: str) -> float:
+    """Return the ``time.monotonic()`` when a connection to this database last expired, or 0."""
+    return _last_expiries.get(alias, 0.0)
 
 
 def is_expired(connection: BaseDatabaseWrapper) -> bool:

@@ -20,7 +20,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config, get_settings
 from vtrr_django.conf.numbers import parse_number
-from vtrr_django.connections import DjangoHooks, close_before_fork, pool_size
+from vtrr_django.connections import DjangoHooks, close_before_fork
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import (
@@ -186,7 +186,6 @@ class Command(QueueCommand):
             self.check()
         require_tables(queues)
         _log_registered_tasks(queues)
-        _warn_about_small_pools(queues, options["concurrency"])
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
                 connection.close()  # the worker's threads have their own
@@ -311,22 +310,6 @@ def _queues(names: Sequence[str] | None) -> list[Queue]:
             "with --queue to run it here."
         )
     return queues
-
-
-def _warn_about_small_pools(queues: Sequence[Queue], concurrency: int) -> None:
-    """Warn if a lease could expire while its renewal waits for a pooled connection."""
-    stores = {(queue.config.place, queue.config.database) for queue in queues}
-    for alias in sorted({alias for _, alias in stores}):
-        # One per job, one for each store's maintenance, and two for renewals and outcomes.
-        needed = concurrency + 2 + [history for _, history in stores].count(alias)
-        size = pool_size(connections[alias])
-        if size is not None and size < needed:
-            logger.warning(
-                "The connection pool of database %s has size %d, but a worker with concurrency %d "
-                "needs %d connections. Leases may expire while jobs are running. Set "
-                "OPTIONS['pool'] to {'max_size': %d} or more.",
-                *(alias, size, concurrency, needed, needed),
-            )
 
 
 def _log_registered_tasks(queues: Sequence[Queue]) -> None:

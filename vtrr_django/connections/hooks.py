@@ -1,48 +1,51 @@
-"""Manage the database connections of workers and the HTTP server.
+"""Keep the connections of a worker's threads usable, and limit how many stay open.
 
 With Django's default ``CONN_MAX_AGE = 0``, ``close_old_connections()`` would reconnect for every
-job, which more than doubles the cost of a short one. Workers keep their connections open instead,
-and check them after an idle period.
+job, which more than doubles the cost of a short one. A few threads keep their connections open
+instead, and check them when a job first uses them.
 """
 
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final, TypeVar
+from contextvars import ContextVar
+from typing import Any, Final
+from weakref import WeakSet
 
 from django.core.cache import caches
-from django.db import DatabaseError, connections, transaction
+from django.db import DatabaseError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
+from vtrr_django.connections.pools import (
+    create_unpooled,
+    pool_size,
+    queue_for_pools,
+    return_pooled_connections,
+)
 from vtrr_django.engines.sql import failover
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.threads import StoreThread
 
-SERVER_CONN_MAX_AGE: Final = 60
-"""The HTTP server's default ``CONN_MAX_AGE``."""
+MAX_KEEPING_THREADS: Final = 8
+"""How many threads of a process keep their connections between jobs."""
 
-View = TypeVar("View", bound=Callable[..., Any])
-
-
-def outside_transactions(view: View) -> View:
-    """Exempt a view from ``ATOMIC_REQUESTS`` on every database.
-
-    Queues manage their own transactions, and the view must work while a database is unavailable.
-    """
-    for alias in connections:
-        view = transaction.non_atomic_requests(using=alias)(view)
-    return view
+in_worker_job: ContextVar[bool] = ContextVar("vtrr_in_worker_job", default=False)
+"""Whether the current job's connections belong to a worker, and not to the job's caller."""
 
 
 class _ThreadState(threading.local):
     borrowed = 0
     prepared = False
+    last_job_at = 0.0
 
 
 _thread = _ThreadState()
+_keeping_threads: WeakSet[threading.Thread] = WeakSet()
 
 
 @contextmanager
@@ -74,36 +77,64 @@ class DjangoHooks(NoHooks):
                 )
 
     def before_job(self) -> None:
-        """Return pooled connections, because lease renewals need one during a long job."""
-        for connection in _own_connections():
+        """Make sure that the job's first query gets a working connection, however late it is."""
+        if _thread.borrowed:
+            return
+        in_worker_job.set(True)
+        queue_for_pools()
+        last_job_at, _thread.last_job_at = _thread.last_job_at, time.monotonic()
+        for connection in connections.all(initialized_only=True):
             if connection.connection is None or connection.in_atomic_block:
                 continue
-            if pool_size(connection) is not None:
+            may_be_read_only = 0 < last_job_at < failover.last_expiry(connection.alias)
+            if may_be_read_only or pool_size(connection) is not None:
                 connection.close()
+            else:
+                _refresh(connection)
 
     def after_job(self) -> None:
-        """Clean up an open transaction, or a broken or read-only connection."""
+        """Clean up the job's connections, and close those that this thread may not keep."""
         for connection in _own_connections():
-            if connection.connection is not None:
-                _clean_up(connection)
+            clean_up(connection)
+            if connection.connection is not None and not self._keeps(connection):
+                connection.close()
+
+    def _keeps(self, connection: BaseDatabaseWrapper) -> bool:
+        if pool_size(connection) is not None:
+            return False
+        thread = threading.current_thread()
+        if len(_keeping_threads) < MAX_KEEPING_THREADS:
+            _keeping_threads.add(thread)
+        return thread in _keeping_threads
 
     def before_store(self) -> None:
         """Replace connections that are broken or older than ``CONN_MAX_AGE``."""
-        if not (_thread.prepared or _thread.borrowed):
-            _thread.prepared = True
-            _create_caches()
-            for connection in _own_connections():
-                _watch_for_failover(connection)
+        prepare_thread()
+        is_store_thread = isinstance(threading.current_thread(), StoreThread)
         for connection in _own_connections():
-            if connection.connection is None or connection.in_atomic_block:
-                continue
-            _schedule_health_check(connection)
-            if connection.settings_dict["CONN_MAX_AGE"] != 0:
-                connection.close_if_unusable_or_obsolete()
+            if is_store_thread:
+                connection.queries_log.clear()
+            if connection.connection is not None and not connection.in_atomic_block:
+                _refresh(connection)
 
     def thread_exit(self) -> None:
         """Close the thread's connections."""
+        _keeping_threads.discard(threading.current_thread())
         connections.close_all()
+
+
+def prepare_thread() -> None:
+    """Set up this thread's caches and connections, once. Call this outside a job's context."""
+    if _thread.prepared or _thread.borrowed:
+        return
+    _thread.prepared = True
+    _create_caches()
+    if isinstance(threading.current_thread(), StoreThread):
+        return_pooled_connections()  # A log handler or another hook may have taken one.
+        for alias, unpooled in create_unpooled().items():
+            connections[alias] = unpooled
+    for connection in connections.all(initialized_only=True):
+        _watch_for_failover(connection)
 
 
 def _watch_for_failover(connection: BaseDatabaseWrapper, **_: Any) -> None:
@@ -134,53 +165,11 @@ def _create_caches() -> None:
             caches[alias]
 
 
-class PersistentConnections:
-    """Keeps the HTTP server's connections open between requests, with health checks."""
-
-    def __init__(self) -> None:
-        self._known: set[BaseDatabaseWrapper] = set()
-
-    def begin(self) -> None:
-        """Enable persistence, unless a ``CONN_MAX_AGE`` or a pool is configured.
-
-        Call this before any connection is opened.
-        """
-        for settings in connections.settings.values():
-            if settings["CONN_MAX_AGE"] == 0 and not settings["OPTIONS"].get("pool"):
-                settings |= {"CONN_MAX_AGE": SERVER_CONN_MAX_AGE, "CONN_HEALTH_CHECKS": True}
-        connection_created.connect(self._track)
-
-    def _track(self, connection: BaseDatabaseWrapper, **_: Any) -> None:
-        self._known.add(connection)  # Reconnecting reuses the same wrapper.
-
-    def close(self) -> None:
-        """Close all connections after their threads have exited."""
-        for connection in self._known:
-            connection.inc_thread_sharing()
-            connection.close()
-
-
-def close_before_fork() -> None:
-    """Close the connections and pools that child processes would otherwise share."""
-    connections.close_all()
-    caches.close_all()
-    for connection in connections.all(initialized_only=True):
-        if pool_size(connection) is not None:
-            connection.close_pool()  # type: ignore[attr-defined]
-
-
-def pool_size(connection: BaseDatabaseWrapper) -> int | None:
-    """Return the maximum size of a psycopg connection pool, or None if there is no pool."""
-    pool = connection.settings_dict.get("OPTIONS", {}).get("pool")
-    if not pool:
-        return None
-    options = pool if isinstance(pool, dict) else {}
-    min_size = int(options.get("min_size", 4))
-    max_size = options.get("max_size")
-    return min_size if max_size is None else int(max_size)
-
-
-def _clean_up(connection: BaseDatabaseWrapper) -> None:
+def clean_up(connection: BaseDatabaseWrapper) -> None:
+    """Clear the query log, and handle an open transaction or a broken or read-only connection."""
+    connection.queries_log.clear()
+    if connection.connection is None:
+        return
     if connection.in_atomic_block or not connection.get_autocommit():
         # The job left a transaction open. Closing rolls it back.
         connection.needs_rollback = False
@@ -192,6 +181,12 @@ def _clean_up(connection: BaseDatabaseWrapper) -> None:
         failover.discard(connection)
     elif connection.errors_occurred:
         _schedule_health_check(connection)
+
+
+def _refresh(connection: BaseDatabaseWrapper) -> None:
+    _schedule_health_check(connection)
+    if connection.settings_dict["CONN_MAX_AGE"] != 0:
+        connection.close_if_unusable_or_obsolete()
 
 
 def _schedule_health_check(connection: BaseDatabaseWrapper) -> None:

@@ -1,0 +1,16 @@
+"""Register the jobs in a worker process."""
+
+import os
+
+from django.conf import settings
+
+from tests.connections import jobs
+from vtrr_django import get_queue
+from vtrr_django.signals import job_finished
+
+for name, config in settings.VTRR["QUEUES"].items():
+    for function in [jobs.sleep_then_query] if config.get("CELERY_QUEUE") else jobs.ALL:
+        get_queue(name).task(max_retries=0)(function)
+
+if os.environ.get("VTRR_TEST_RECEIVER"):
+    job_finished.connect(lambda **_: jobs.query(), weak=False)

@@ -1,0 +1,92 @@
+"""The connections that executors share, in this process."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from django.contrib.auth.models import Group
+from django.db import connections
+from django.db.backends.signals import connection_created
+
+from tests.races.waiting import until
+from tests.worker.fakes import MemorySource
+from vtrr_django.connections import DjangoHooks
+from vtrr_django.engines.sql import failover
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.signals import job_finished
+from vtrr_django.worker import shared_store
+
+
+@pytest.mark.parametrize("error", [None, StoreUnavailable("down")])
+def test_waiting_executors_make_one_call(monkeypatch, error):
+    source, counts = MemorySource(), []
+    for _ in range(4):
+        source.put()
+    original = source.finish_and_lease
+
+    def finish_and_lease(outcomes, n, *, worker_id):
+        counts.append(n)
+        if error:
+            raise error
+        return original(outcomes, n, worker_id=worker_id)
+
+    monkeypatch.setattr(source, "finish_and_lease", finish_and_lease)
+    monkeypatch.setattr(shared_store, "CONNECTIONS", 1)
+    tracker, shared = LeaseTracker(source, "w", DjangoHooks()), shared_store.SharedStore()
+    with ThreadPoolExecutor(3) as pool:
+        held = shared._free.pop()
+        calls = [pool.submit(shared.finish_and_lease, tracker, [], 8) for _ in range(3)]
+        until(lambda: len(shared._waiting) == 3, "the executors to wait")
+        shared._release(held)
+    assert counts == [24]
+    assert [call.exception() for call in calls] == [error] * 3
+    if not error:
+        assert sorted(len(call.result()) for call in calls) == [1, 1, 2]
+
+
+@pytest.mark.stores("sqlite")
+def test_jobs_never_see_the_workers_connections_and_all_are_closed(make_queue, settings, request):
+    settings.DEBUG = True
+    queue, opened, of_jobs, of_receivers = make_queue(), set(), set(), set()
+
+    def on_connect(connection, **_):
+        if not threading.current_thread().name.startswith("vtrr-listener"):
+            opened.add(connection)
+
+    def on_finish(**_):
+        Group.objects.count()
+        of_receivers.add(connections["default"])
+
+    @queue.task
+    def work(self):
+        Group.objects.count()
+        of_jobs.add(connections["default"])
+
+    work.queue("a", [{}] * 40)
+    connection_created.connect(on_connect)
+    job_finished.connect(on_finish)
+    request.addfinalizer(lambda: connection_created.disconnect(on_connect))
+    request.addfinalizer(lambda: job_finished.disconnect(on_finish))
+    assert queue.worker(concurrency=12).run_burst().succeeded == 40
+    assert of_receivers
+    assert not of_jobs & of_receivers
+    assert of_jobs | of_receivers <= opened
+    assert not [one for one in opened if one.connection is not None]
+    assert not [one for one in of_jobs if one.queries_log]
+
+
+@pytest.mark.stores("sqlite")
+def test_a_kept_connection_is_replaced_after_another_one_sees_a_failover(make_queue):
+    queue, used = make_queue(), []
+
+    @queue.task
+    def work(self):
+        Group.objects.count()
+        used.append(connections["default"].connection)
+        if len(used) == 2:
+            failover.expire(connections["default"].copy())
+
+    work.queue("a", [{}] * 3)
+    assert queue.worker().run_burst().succeeded == 3
+    assert used[0] is used[1] is not used[2]

@@ -1,0 +1,58 @@
+"""Database connections that a worker's threads take turns using."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from vtrr_django.connections.hooks import clean_up
+from vtrr_django.connections.pools import create_unpooled
+
+STALE_SECONDS: Final = 0.05
+
+
+class SharedConnections:
+    """One connection to each database. Each opens on its first use, outside any pool."""
+
+    def __init__(self) -> None:
+        self._wrappers = create_unpooled()
+        self._used_at = -math.inf
+        for wrapper in self._wrappers.values():
+            wrapper.inc_thread_sharing()
+
+    @contextmanager
+    def installed(self) -> Iterator[bool]:
+        """Use these in place of the thread's own connections. Yield whether they need a check."""
+        stale = time.monotonic() - self._used_at > STALE_SECONDS
+        self._used_at = -math.inf  # They also need a check after an exception.
+        own = _replace_connections(self._wrappers)
+        try:
+            yield stale
+            self._used_at = time.monotonic()
+        finally:
+            self._wrappers = _replace_connections(own)
+            for wrapper in self._wrappers.values():
+                if not wrapper.allow_thread_sharing:
+                    wrapper.inc_thread_sharing()
+                clean_up(wrapper)
+
+    def close(self) -> None:
+        """Close the connections. No thread may be using them."""
+        for wrapper in self._wrappers.values():
+            wrapper.close()
+
+
+def _replace_connections(new: dict[str, BaseDatabaseWrapper]) -> dict[str, BaseDatabaseWrapper]:
+    """Make ``new`` this thread's only connections, and return the previous ones."""
+    previous = {wrapper.alias: wrapper for wrapper in connections.all(initialized_only=True)}
+    for alias in previous.keys() - new.keys():
+        del connections[alias]
+    for alias, wrapper in new.items():
+        connections[alias] = wrapper
+    return previous

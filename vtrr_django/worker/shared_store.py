@@ -1,0 +1,139 @@
+"""Let any number of executors use a store through a few connections.
+
+An executor makes its own call if connections are free. Otherwise it waits, and the next executor
+to get connections makes one call for all that are waiting on its queue.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from queue import SimpleQueue
+from typing import cast
+
+from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
+from vtrr_django.connections.shared import SharedConnections
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.listening import Watchable
+
+CONNECTIONS = 3
+MAX_JOBS_PER_CALL = 1000
+
+
+@dataclass(slots=True, eq=False)
+class _Request:
+    """An executor's call. ``reply`` gets connections, or None if another executor made the call."""
+
+    tracker: LeaseTracker | None = None
+    finished: Sequence[Lease] = ()
+    count: int = 0
+    leases: list[Lease] = field(default_factory=list)
+    error: BaseException | None = None
+    reply: SimpleQueue[SharedConnections | None] = field(default_factory=SimpleQueue)
+
+
+class SharedStore:
+    """The executors' connections to one store. Jobs never use them."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._free = [SharedConnections() for _ in range(CONNECTIONS)]
+        self._waiting: list[_Request] = []
+        self._closed = False
+
+    def finish_and_lease(
+        self, tracker: LeaseTracker, finished: list[Lease], count: int
+    ) -> list[Lease]:
+        """Call :meth:`LeaseTracker.finish_and_lease`, possibly together with other executors."""
+        prepare_thread()
+        request = _Request(tracker, finished, count)
+        if shared := self._acquire(request):
+            requests = self._combine(request)
+            try:
+                with shared.installed() as stale:
+                    outcomes = [lease for one in requests for lease in one.finished]
+                    total = sum(one.count for one in requests)
+                    _distribute(tracker.finish_and_lease(outcomes, total, stale=stale), requests)
+            except BaseException as error:  # noqa: BLE001 - each executor raises it below
+                for one in requests:
+                    one.error = error
+            for one in requests[1:]:
+                one.reply.put(None)
+            self._release(shared)
+        if request.error is not None and not request.leases:
+            raise request.error
+        return request.leases
+
+    @contextmanager
+    def borrow(self, tracker: LeaseTracker) -> Iterator[None]:
+        """Use the shared connections for a call that cannot be combined with others."""
+        shared = cast("SharedConnections", self._acquire(_Request()))
+        try:
+            with shared.installed() as stale:
+                if stale:
+                    tracker.hooks.before_store()
+                yield
+        finally:
+            self._release(shared)
+
+    def close(self) -> None:
+        """Close the connections. Those in use are closed after their call."""
+        with self._lock:
+            self._closed = True
+            for shared in self._free:
+                shared.close()
+
+    def _acquire(self, request: _Request) -> SharedConnections | None:
+        with self._lock:
+            if self._free:
+                return self._free.pop()  # The most recently used, so the others may never connect.
+            self._waiting.append(request)
+        return request.reply.get()
+
+    def _combine(self, first: _Request) -> list[_Request]:
+        requests, size = [first], max(first.count, len(first.finished))
+        with self._lock:
+            waiting, self._waiting = self._waiting, []
+            for one in waiting:
+                more = max(one.count, len(one.finished))
+                if one.tracker is first.tracker and size + more <= MAX_JOBS_PER_CALL:
+                    requests.append(one)
+                    size += more
+                else:
+                    self._waiting.append(one)
+        return requests
+
+    def _release(self, shared: SharedConnections) -> None:
+        with self._lock:
+            if self._waiting:
+                self._waiting.pop(0).reply.put(shared)
+                return
+            self._free.append(shared)
+            if self._closed:
+                shared.close()
+
+
+def _distribute(leases: list[Lease], requests: Sequence[_Request]) -> None:
+    """Give each executor one job at a time, so that a few jobs run in parallel."""
+    unfilled = deque(request for request in requests if request.count)
+    for lease in leases:
+        request = unfilled.popleft()
+        request.leases.append(lease)
+        if len(request.leases) < request.count:
+            unfilled.append(request)
+
+
+def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker, SharedStore]:
+    """Return the shared store of each local queue. A remote queue's long polls would block it."""
+    found = {}
+    for trackers in stores:
+        if isinstance(trackers[0].hooks, DjangoHooks) and isinstance(trackers[0].source, Watchable):
+            shared = SharedStore()
+            for tracker in trackers:
+                found[tracker] = shared
+                tracker.store_connections = partial(shared.borrow, tracker)
+    return found
