@@ -5,6 +5,7 @@ These run real workers beside those of Huey, Procrastinate, django-ox and Celery
   throughput      single enqueues, no-op jobs and worker memory
   pickup          how soon an idle worker starts a job, and its CPU use
   waits           a small tenant's wait behind 1,000, 10,000 and 100,000 jobs
+  slots           500 one-second jobs at once in one process: rate, connections and memory
 
 "neighbors" measures a small tenant's wait alone, and beside tenants that flood the queue in
 different ways.
@@ -52,6 +53,7 @@ from benchmarks import (
     pages,
     peers,
     redis_engine,
+    slots,
     tasks_backend,
     worker,
 )
@@ -64,6 +66,7 @@ MEASUREMENTS: dict[str, Measurement] = {
     "throughput": comparison.measure_throughput,
     "pickup": comparison.measure_pickup,
     "waits": comparison.measure_waits,
+    "slots": slots.measure,
     "neighbors": neighbors.measure,
     "processes": comparison.measure_processes,
     "memory": comparison.measure_memory,
@@ -84,7 +87,7 @@ MEASUREMENTS: dict[str, Measurement] = {
 }
 SQL_ONLY = {"enqueue", "lease", "backlog"}
 REDIS_ONLY = {name for name in MEASUREMENTS if name.startswith("redis-")} | {"celery"}
-NEED_PEER = {"throughput", "pickup", "waits", "work", "fairness", "tasks"}
+NEED_PEER = {"throughput", "pickup", "waits", "slots", "work", "fairness", "tasks"}
 
 PROFILES = {
     "profile_enqueue": 500,

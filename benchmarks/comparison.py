@@ -30,7 +30,7 @@ BACKLOGS, JOB_SECONDS, SMALL_JOBS, CAP_SECONDS = (1000, 10_000, 100_000), 0.001,
 Runs = dict[Library, list[dict[str, float]]]
 
 
-def _alternate(
+def alternate(
     bench: Bench, libraries: list[Library], run: Callable[[Deployment], dict[str, float]]
 ) -> Runs:
     """Measure each library once per round, and reverse their order in every other round."""
@@ -91,7 +91,7 @@ def measure_throughput(bench: Bench) -> Iterator[Result]:
                 "worker memory": worker.megabytes(),
             }
 
-    runs = _alternate(bench, [VTRR, TUNED, *peers], run)
+    runs = alternate(bench, [VTRR, TUNED, *peers], run)
     for peer in peers:
         enqueue_target = Target(bound=0.7) if peer == HUEY else None
         run_target = RUN_TARGETS[bench.kind] if peer == HUEY or bench.kind == "postgres" else None
@@ -118,7 +118,7 @@ def measure_pickup(bench: Bench) -> Iterator[Result]:
             used = worker.cpu_seconds() - before
         return {"idle pickup": median(waits), "cpu": 100 * used / idle_seconds}
 
-    runs = _alternate(bench, [VTRR, *peers], run)
+    runs = alternate(bench, [VTRR, *peers], run)
     for peer in peers:
         target = Target(bound=1, at="most") if peer == PROCRASTINATE else None
         yield _compare(bench, runs, (VTRR, peer), "idle pickup", _milliseconds, target=target)
@@ -201,7 +201,7 @@ def measure_memory(bench: Bench) -> Iterator[Result]:
                 sizes[name] = worker.megabytes()
         return sizes
 
-    runs = _alternate(bench, [VTRR], run)[VTRR]
+    runs = alternate(bench, [VTRR], run)[VTRR]
     yield Result(
         database=bench.kind,
         what=f"worker memory after {total:,} jobs",

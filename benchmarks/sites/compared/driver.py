@@ -7,6 +7,7 @@ import random
 import time
 
 from django.conf import settings
+from django.db import connection
 
 from benchmarks.sites import common
 from benchmarks.sites.common import gather_statistics, prepare
@@ -22,6 +23,23 @@ def clear() -> None:
     """Delete all jobs and their history."""
     common.empty_tables()
     library.clear()
+
+
+def count_connections() -> int:
+    """Return the number of connections to the library's Redis server or database. SQLite has 0."""
+    if url := settings.MORE["redis"]:
+        import redis  # noqa: PLC0415 - it is optional
+
+        with redis.Redis.from_url(url) as client:
+            return len(client.client_list())
+    sql = {
+        "postgresql": "SELECT count(*) FROM pg_stat_activity "
+        "WHERE datname = current_database() AND backend_type = 'client backend'",
+        "mysql": "SELECT count(*) FROM information_schema.processlist WHERE db = DATABASE()",
+    }
+    with connection.cursor() as cursor:
+        cursor.execute(sql.get(connection.vendor, "SELECT 0"))
+        return int(cursor.fetchone()[0])
 
 
 def enqueue(n: int) -> float:

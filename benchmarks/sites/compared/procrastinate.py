@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 
 from django.core.management import call_command
@@ -20,6 +21,13 @@ async def timed(tenant: str, sent_at: float, seconds: float) -> None:
     jobs.timed(tenant, sent_at, seconds)
 
 
+@app.task
+async def wait(seconds: float) -> None:
+    jobs.report(time.time(), "starts")
+    await asyncio.sleep(seconds)
+    jobs.report(time.time(), "ends")
+
+
 def clear() -> None:
     """Do nothing, because its jobs are in Django's tables."""
 
@@ -36,5 +44,10 @@ def flood(n: int, seconds: float) -> None:
     timed.batch_defer(*[{"tenant": "large", "sent_at": 0, "seconds": seconds}] * n)
 
 
-def work() -> None:
-    call_command("procrastinate", "worker", "--concurrency", "16", "--delete-jobs", "always")
+def send_waits(n: int, seconds: float) -> None:
+    wait.batch_defer(*[{"seconds": seconds}] * n)
+
+
+def work(concurrency: int = 16) -> None:
+    options = ["--concurrency", str(concurrency), "--delete-jobs", "always"]
+    call_command("procrastinate", "worker", *options)

@@ -28,6 +28,13 @@ def compute(self: Any, steps: int) -> None:
     jobs.compute(steps)
 
 
+@queue.task
+def wait(self: Any, seconds: float) -> None:
+    jobs.report(time.time(), "starts")
+    time.sleep(seconds)
+    jobs.report(time.time(), "ends")
+
+
 def clear() -> None:
     if queue.config.engine == "redis":
         queue.engine.commands.call("FLUSHDB")  # type: ignore[attr-defined]
@@ -48,6 +55,11 @@ def flood(n: int, seconds: float) -> None:
 def send_no_ops(n: int) -> None:
     for tenant in range(10):
         no_op.queue(f"tenant {tenant}", [{}] * (n // 10))
+
+
+def send_waits(n: int, seconds: float) -> None:
+    for tenant in range(10):
+        wait.queue(f"tenant {tenant}", [{"args": [seconds]}] * (n // 10))
 
 
 def send_computations(n: int, steps: int) -> None:
