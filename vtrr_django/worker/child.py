@@ -27,6 +27,7 @@ from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner, make_outcome
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
+from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger
@@ -201,7 +202,7 @@ class ParentLink:
             function(*arguments)
             call_hook(hooks.thread_exit, "")
 
-        threading.Thread(target=call, name=_RECOVERY_THREAD, daemon=True).start()
+        StoreThread(target=call, name=_RECOVERY_THREAD, daemon=True).start()
 
 
 def _wait_for_recoveries() -> None:

@@ -141,7 +141,8 @@ class Executor(threading.Thread):
     def _run_alone(self, lease: Lease) -> None:
         batch = self.take_batch()
         lease.tracker.defer(batch)
-        lease.tracker.flush()
+        with lease.tracker.store_connections():
+            lease.tracker.flush()
         with self._fetcher.alone(released=count_released(batch)) as may_run:
             if may_run:
                 self._runner.run(lease)
