@@ -8,7 +8,7 @@ These run real workers beside those of Huey, Procrastinate, django-ox and Celery
   slots           500 one-second jobs at once in one process: rate, connections and memory
 
 "neighbors" measures a small tenant's wait alone, and beside tenants that flood the queue in
-different ways.
+different ways. It also runs 1,000 jobs beside a tenant whose jobs crash, exhaust memory or hang.
 
 --database selects where jobs are stored. "redis" starts a temporary Redis server, keeps the
 history in SQLite, and has its own benchmarks:

@@ -34,6 +34,12 @@ def cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def megabytes(pid: int) -> float:
+    """Return a process's resident memory. This needs Linux."""
+    pages = Path(f"/proc/{pid}/statm").read_text().split()[1]
+    return int(pages) * os.sysconf("SC_PAGE_SIZE") / 2**20
+
+
 class Agent:
     """A Django process that calls the functions of one module in ``benchmarks.sites``.
 
@@ -83,8 +89,7 @@ class Agent:
 
     def megabytes(self) -> float:
         """Return the process's resident memory. This needs Linux."""
-        pages = Path(f"/proc/{self._process.pid}/statm").read_text().split()[1]
-        return int(pages) * os.sysconf("SC_PAGE_SIZE") / 2**20
+        return megabytes(self._process.pid)
 
     def cpu_seconds(self) -> float:
         """Return the CPU time that the process has used."""

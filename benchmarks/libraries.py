@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import subprocess
 import sys
 import tempfile
 import time
@@ -11,7 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from benchmarks.agents import Agent, AgentFailed
+from benchmarks.agents import Agent, AgentFailed, environment
+from benchmarks.peers import ROOT
 from benchmarks.results import Bench
 
 
@@ -31,7 +33,7 @@ PROCRASTINATE = Library("Procrastinate", "procrastinate")
 OX = Library("django-ox", "ox")
 CELERY = Library("Celery", "celery")
 
-_INSTALLED = ("vtrr", "neighbors", "celery")
+_INSTALLED = ("vtrr", "neighbors", "tasks", "celery")
 """The modules that don't need the peers' environment."""
 
 
@@ -47,7 +49,7 @@ class Deployment:
     """One library on its own database. ``number`` selects its Redis database."""
 
     def __init__(self, bench: Bench, library: Library, number: int, logs: Path) -> None:
-        self._logs = logs
+        self.logs = logs
         logs.mkdir()
         self._databases = {"default": bench.databases.new(bench.kind)}
         url = bench.redis and f"{bench.redis.rpartition('/')[0]}/{number}"
@@ -65,7 +67,7 @@ class Deployment:
     @contextlib.contextmanager
     def worker(self, **options: Any) -> Iterator[Agent]:
         """Run a new worker process. Delete all jobs after it has stopped."""
-        for log in self._logs.iterdir():
+        for log in self.logs.iterdir():
             log.unlink()
         with self._process() as worker:
             worker.call("gather_statistics")
@@ -73,9 +75,21 @@ class Deployment:
             yield worker
         self.producer.call("clear")
 
+    def command(self, line: str) -> subprocess.Popen[bytes]:
+        """Start ``python -m`` with these arguments. Its output goes to a file in ``logs``."""
+        env = environment("compared.driver", self._databases, **self._options)
+        with (self.logs / "output").open("ab") as output:
+            return subprocess.Popen(  # noqa: S603 - our own interpreter and arguments
+                [sys.executable, "-m", *line.split()],
+                cwd=ROOT,
+                env=env,
+                stdout=output,
+                stderr=output,
+            )
+
     def reports(self, count: int, seconds: float, name: str = "times") -> list[float]:
         """Wait up to ``seconds`` for ``count`` reports from jobs. Return those that arrived."""
-        deadline, log = time.monotonic() + seconds, self._logs / name
+        deadline, log = time.monotonic() + seconds, self.logs / name
         log.touch()
         while len(lines := log.read_text().split()) < count and time.monotonic() < deadline:
             time.sleep(0.1)

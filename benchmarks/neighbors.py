@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from statistics import quantiles
 
+from benchmarks import crashes
 from benchmarks.comparison import REPORT_EVERY, per_second
 from benchmarks.libraries import Deployment, Library, deployed
 from benchmarks.results import Bench, Result, Target, rate
@@ -157,3 +158,6 @@ def measure(bench: Bench) -> Iterator[Result]:
         if bench.only in name:
             with deployed(bench, [LIBRARY]) as deployments:
                 yield from neighbor(Run(bench, deployments[LIBRARY]))
+    for fault in crashes.FAULTS:
+        if bench.only in fault:
+            yield from crashes.measure(bench, fault)

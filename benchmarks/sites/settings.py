@@ -29,6 +29,8 @@ _PEER_APPS = {
     "celery": [],
 }
 INSTALLED_APPS = _PEER_APPS.get(MORE.get("library", SITE), ["vtrr_django"])
+if MORE.get("library") == "tasks":
+    INSTALLED_APPS += ["benchmarks.sites.compared"]
 globals().update({f"CELERY_{name.upper()}": value for name, value in _config["celery"].items()})
 if SITE == "tasks_db":
     TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}

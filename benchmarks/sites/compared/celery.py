@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import time
+from pathlib import Path
+from typing import Any
 
-from celery import Celery
+from celery import Celery, signals
 from django.conf import settings
 
 from benchmarks.sites.compared import jobs
@@ -13,6 +16,16 @@ app = Celery("benchmark", broker=settings.MORE["redis"])
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
 
 no_op, timed = app.task(jobs.no_op), app.task(jobs.timed)
+short, bad = app.task(jobs.short), app.task(jobs.bad)
+
+_FAILURES = Path(settings.MORE["logs"], "failures")
+
+
+@signals.task_failure.connect
+def record_failure(sender: Any, task_id: str, exception: BaseException, **kwargs: Any) -> None:
+    tenant = "bad" if sender.name == bad.name else "other"
+    with _FAILURES.open("a") as log:
+        log.write(json.dumps([task_id, [tenant, repr(exception)]]) + "\n")
 
 
 def clear() -> None:
@@ -31,6 +44,24 @@ def flood(n: int, seconds: float) -> None:
     with app.producer_or_acquire() as producer:
         for _ in range(n):
             timed.apply_async(("large", 0, seconds), producer=producer)
+
+
+def send_short(tenant: str, number: int) -> None:
+    short.delay(number)
+
+
+def send_bad(fault: str) -> None:
+    bad.apply_async([fault], time_limit=1 if fault == "hang" else None)
+
+
+def live_jobs() -> int:
+    return 0  # A job that has started is never delivered again.
+
+
+def failures() -> list[list[str]]:
+    _FAILURES.touch()
+    by_id = dict(map(json.loads, _FAILURES.read_text().splitlines()))  # A time limit is sent twice.
+    return list(by_id.values())
 
 
 def work() -> None:

@@ -59,5 +59,14 @@ def trickle(n: int, pause: float, seconds: float) -> None:
         library.send_timed("small", seconds)
 
 
+def enqueue_in_turns(n: int, fault: str, bad_jobs: int) -> None:
+    """Enqueue short and bad jobs in fair order, so that every library starts with that order."""
+    for number in range(n):
+        turn, tenant = divmod(number, TENANTS)
+        library.send_short(f"tenant {tenant}", number)
+        if tenant == TENANTS - 1 and turn < bad_jobs:
+            library.send_bad(fault)
+
+
 def __getattr__(name: str) -> object:
     return getattr(library, name)

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import ctypes
 import functools
 import itertools
+import json
 import os
+import re
+import resource
+import subprocess
 import time
 from pathlib import Path
 
@@ -42,3 +47,31 @@ def compute(steps: int) -> None:
     """Keep a core busy, then report the time."""
     sum(number * number for number in range(steps))
     report(time.time())
+
+
+def record(event: str, value: int = 0) -> None:
+    """Append an event for ``benchmarks.crashes``."""
+    os.write(_log("events"), f"{json.dumps([event, time.time(), os.getpid(), value])}\n".encode())
+
+
+def short(number: int) -> None:
+    """Wait for 10 ms."""
+    record("start", number)
+    time.sleep(0.01)
+    record("end", number)
+
+
+def bad(fault: str) -> None:
+    """Crash, allocate memory until the benchmark kills the process, or hang in C."""
+    record("bad")
+    if fault == "crash":
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        ctypes.string_at(0)
+    elif fault == "memory":
+        blocks = []
+        for _ in range(100):  # Stop at 1 GB, in case the benchmark is no longer watching.
+            blocks.append(b"x" * 10_000_000)
+            time.sleep(0.05)
+    else:
+        record("program", subprocess.Popen(["/bin/sleep", "180"]).pid)
+        re.match(r"(a+)+$", "a" * 60 + "!")
