@@ -26,7 +26,7 @@ class QueueRecovery:
     def end_leases(self, death: Death) -> None:
         """Save, release or reclaim the jobs of a dead process."""
         if death.message:
-            logger.error("%s", f"{death.message}\n{death.traceback}".strip())
+            logger.error("%s", death.message)
         for queue in self._queues.values():
             try:
                 _end_leases(queue, death)
@@ -89,7 +89,7 @@ def _end_leases(queue: Queue, death: Death) -> None:
             "Job %s %s: %s",
             job_label(job.job_id, job.task_name, job.partition_key),
             "failed" if job.dead else "will run again",
-            reasons[job.job_id] or "Its process ended, and the cause may have been another job.",
+            reasons[job.job_id] or "Its process ended before an outcome was saved.",
             extra={
                 "queue": queue.name,
                 "job_id": job.job_id,

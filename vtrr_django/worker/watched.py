@@ -159,7 +159,9 @@ class WatchedProcess:
             suspects = [job for job in running if job.slot == int(slot[1])]
         interrupted = {job.token: reason if len(running) == 1 else "" for job in running}
         interrupted |= dict.fromkeys(self.stuck, overdue)
-        prefix, message = self.assignment.prefix, message if self.ready else ""
+        message = f"{message}\n{traceback}".strip() if self.ready else ""
+        traceback = "" if self.stuck else traceback  # A stuck job must not get another job's stack.
+        prefix = self.assignment.prefix
         return Death(prefix, message, traceback, interrupted, self.ledger.ended()), suspects
 
 
