@@ -188,6 +188,7 @@ def serve(part):
     part.queue.worker(poll_interval=0.02, backoff_interval=0.02, concurrency=2).run()
 
 
+@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize(
     ("jobs", "kills"), [(150, 4), pytest.param(5000, 100, marks=pytest.mark.slow)]
 )

@@ -80,6 +80,7 @@ def test_a_mistyped_engine_is_reported_without_a_traceback():
     assert "Traceback" not in result.stderr
 
 
+@pytest.mark.slow
 def test_the_site_processes_uploads_until_it_is_stopped(tmp_path):
     with serve(tmp_path) as site:
         for account in ACCOUNTS:

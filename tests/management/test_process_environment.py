@@ -168,6 +168,7 @@ def test_killing_the_command_ends_a_job_that_hangs_in_c(tmp_path, processes):
                 os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
     task = """
         leaked = []

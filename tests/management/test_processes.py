@@ -50,7 +50,9 @@ def test_a_signal_to_every_process_lets_every_job_finish(tmp_path):
     assert not list(tmp_path.glob("beat*"))
 
 
-@pytest.mark.parametrize("last", [signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.parametrize(
+    "last", [pytest.param(signal.SIGTERM, marks=pytest.mark.slow), signal.SIGKILL]
+)
 def test_a_second_signal_or_the_parents_death_releases_the_jobs(tmp_path, last):
     with manage(tmp_path, *WORKER) as worker:
         pids = occupy(worker, tmp_path, "a", "b")
@@ -62,6 +64,7 @@ def test_a_second_signal_or_the_parents_death_releases_the_jobs(tmp_path, last):
     assert counts("ready", "claimed") == [2, 0]
 
 
+@pytest.mark.slow
 def test_a_killed_process_is_replaced(tmp_path):
     with manage(tmp_path, *WORKER) as worker:
         killed, survivor = occupy(worker, tmp_path, "a", "b")
@@ -71,7 +74,7 @@ def test_a_killed_process_is_replaced(tmp_path):
         worker.wait_for(f"process {killed} was killed by signal 9")
 
 
-@pytest.mark.parametrize("processes", [1, 2])
+@pytest.mark.parametrize("processes", [1, pytest.param(2, marks=pytest.mark.slow)])
 def test_a_job_can_terminate_a_process_that_it_forked(tmp_path, processes):
     tasks.terminate_a_fork.enqueue(str(tmp_path / "code"), partition_key="acme")
     ended = run(tmp_path, "vtrr_worker", "--burst", f"--processes={processes}")
@@ -83,12 +86,14 @@ def write(folder, count):
     tasks.write.queue("acme", items)
 
 
+@pytest.mark.slow
 def test_a_burst_reports_the_jobs_of_all_processes(tmp_path):
     write(tmp_path, 30)
     ended = run(tmp_path, *WORKER, "--burst")
     assert (ended.status, numbers(ended.out)) == (0, [30, 30]), ended.err
 
 
+@pytest.mark.slow
 def test_max_jobs_replaces_each_process(tmp_path):
     write(tmp_path, 3)
     with manage(tmp_path, *WORKER, "--max-jobs=1"):

@@ -300,6 +300,7 @@ def test_a_database_that_does_not_answer(tmp_path, files):
 
 
 @pytest.mark.service("postgres")
+@pytest.mark.slow
 def test_a_worker_waits_for_a_database_that_does_not_answer(tmp_path, files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}
     with manage(

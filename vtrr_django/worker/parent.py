@@ -117,7 +117,8 @@ class Parent:
         """Pass on a signal that the project may handle. If it doesn't, the worker exits."""
         self._forwarded.add(number)
         for process in list(self._processes.values()):
-            process.signal(number)
+            if process.ready or not self._loaded:  # The others have no handlers yet.
+                process.signal(number)
 
     def _on_signal(self, number: int) -> None:
         self._received.append(number)
