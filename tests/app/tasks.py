@@ -102,6 +102,13 @@ def hang(self, how, path, after=()):
     _misbehave(how, path, after)
 
 
+@default.task(time_limit=0.5, atomic=True)
+def hang_in_transaction(self, after):
+    """Never release SQLite's write lock."""
+    Path(after).touch()
+    time.sleep(LONGEST * 10)
+
+
 @default.task
 def terminate_a_fork(self: Any, path: str) -> None:
     """Write the exit code of a forked process that was terminated."""

@@ -4,7 +4,9 @@ Leases last an hour here, so a job that waited for one to expire would fail its 
 """
 
 import signal
+from contextvars import copy_context
 from datetime import timedelta
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,7 +15,11 @@ from tests.management.manage import is_running, manage
 from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django.domain.job import LEASE_TIMEOUT
+from vtrr_django.domain.tokens import PREFIX
+from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues import recovery
+from vtrr_django.worker.channel import Death
 
 # The queue's name is fixed, so Redis needs a server that no other test process uses.
 pytestmark = [pytest.mark.disrupts_store, pytest.mark.stores("sqlite")]
@@ -155,6 +161,33 @@ def test_other_jobs_start_and_finish_while_a_job_is_stuck(site):
 
 
 @slow
+def test_a_stuck_job_does_not_keep_sqlite_locked(site):
+    site.configure(MAX_TIMEOUTS=1)
+    [running] = site.good(after=[site.go])
+    with site.worker("--concurrency=2") as worker:
+        until(site.runs, lambda: worker.err)
+        tasks.hang_in_transaction.enqueue(str(site.go), partition_key="bad")
+        until(lambda: running in site.ended(CompletedJob), lambda: worker.err, 30)
+    assert len(site.runs()) == 1
+
+
+@slow
+def test_stuck_jobs_leave_a_limited_number_of_processes_behind(site):
+    site.configure(MAX_TIMEOUTS=1)
+    with site.worker("--concurrency=2") as worker:
+        for count in range(1, 4):
+            site.good(after=[site.go])
+            until(lambda count=count: len(site.runs()) == count, lambda: worker.err)
+            site.bad("block", tenant=f"bad{count}")
+            until(lambda count=count: worker.err.count("cannot be stopped") == count, "the limit")
+        pids = [int(pid) for _, pid, _ in site.runs()[:3]]
+        until(lambda: list(map(is_running, pids)) == [False, True, True], lambda: worker.err, 30)
+        site.go.touch()
+        until(lambda: len(site.ended(CompletedJob)) == 3, lambda: worker.err)
+    assert {timeouts for _, _, timeouts in site.runs()} == {"0"}
+
+
+@slow
 def test_a_stopping_worker_still_ends_a_job_that_hangs_in_c(site):
     guilty = site.bad("regex")
     with site.worker() as worker:
@@ -205,6 +238,18 @@ def test_a_tenant_whose_jobs_all_crash_stops_interrupting_others(site):
         until(lambda: innocent in site.ended(CompletedJob), lambda: worker.err)
     pids = {job: pid for job, pid, _ in site.runs()}
     assert pids[later] == pids[last]
+
+
+def test_the_jobs_of_a_dead_process_are_released_after_an_outage(site, monkeypatch):
+    [job] = site.good()
+    queue, context = tasks.default, copy_context()
+    context.run(PREFIX.set, "dead")
+    context.run(queue.lease)
+    answers = [StoreUnavailable("down"), queue.engine.leases_with_prefix("dead")]
+    monkeypatch.setattr(queue.engine, "leases_with_prefix", Mock(side_effect=answers))
+    monkeypatch.setattr(recovery, "RETRY_SECONDS", 0)
+    recovery.QueueRecovery([queue]).end_leases(Death("dead", "", "", {}, {}))
+    assert queue.job(job).state.name == "READY"
 
 
 @slow

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.app import tasks
-from tests.management.manage import Process, is_running, manage, run
+from tests.management.manage import ROOT, Process, is_running, manage, run
 from tests.races.waiting import until
 from vtrr_django import get_queue
-from vtrr_django.models import CompletedJob
+from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = pytest.mark.usefixtures("transactional_db")
 slow = pytest.mark.slow
@@ -168,7 +168,43 @@ def test_killing_the_command_ends_a_job_that_hangs_in_c(tmp_path, processes):
                 os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.slow
+@slow
+def test_killing_the_command_kills_its_job_and_programs(tmp_path):
+    tasks.crash.enqueue("block", str(tmp_path / "pids"), partition_key="acme")
+    with manage(tmp_path, "vtrr_worker") as worker:
+        pids = [int(pid) for pid in worker.wait_for_file(tmp_path / "pids").split()]
+        os.killpg(worker.pid, signal.SIGKILL)
+        until(lambda: not any(map(is_running, pids)), "the processes to end", 30)
+    assert get_queue().stats()["claimed"] == 1
+
+
+@slow
+def test_a_suspect_runs_in_place_if_the_project_can_only_load_once(tmp_path):
+    lock = """
+        import fcntl, os
+        fcntl.flock(os.open(os.environ["FOLDER"], os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    """
+    tasks.crash.enqueue("segfault", str(tmp_path / "pids"), partition_key="acme")
+    options = {"vtrr": {"QUEUES": {"default": {"MAX_TIMEOUTS": 2}}}}
+    with manage(tmp_path, "vtrr_worker", env=install(tmp_path, tasks=lock), **options) as worker:
+        until(FailedJob.objects.exists, lambda: worker.err, 60)
+    assert "SIGSEGV" in FailedJob.objects.get().reason
+
+
+@slow
+def test_a_script_can_change_to_a_relative_directory(tmp_path):
+    (tmp_path / "src").mkdir()
+    (tmp_path / "start.py").write_text(
+        "import os; os.chdir('src')\n"
+        "from django.core.management import execute_from_command_line as main; main()\n"
+    )
+    tasks.write.enqueue("written", partition_key="acme")
+    arguments, env = ["start.py", "vtrr_worker", "--burst"], {"PYTHONPATH": str(ROOT)}
+    ended = Process(tmp_path, arguments, env, cwd=tmp_path).end()
+    assert (tmp_path / "src" / "written").exists(), ended.err
+
+
+@slow
 def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
     task = """
         leaked = []

@@ -34,15 +34,17 @@ def test_a_group_is_in_quarantine_after_two_of_its_jobs_have_crashed():
     memory = Suspects()
     memory.crashed([("a", 1)], 0)
     memory.crashed([("a", 1)], 0)
-    memory.crashed([("b", 1), ("c", 2)], 0)  # Either one may be innocent.
-    assert memory.names(0) == {"a", "b", "c"}
-    memory.crashed([("d", 1)], 0)
-    assert memory.names(1) == {"a", "b", "c", "d", 1}
-    for job_id in "bx":
-        memory.survived(job_id, 1)
-    assert 1 in memory.names(2)
-    memory.survived("y", 1)
-    assert memory.names(3) == {"a", "c", "d"}
+    memory.crashed([("b", 2), ("c", 3)], 0)  # Either one may be innocent.
+    memory.crashed([("d", 2), ("e", 3)], 0)
+    assert memory.names(0) == set("abcde")
+    memory.crashed([("b", 2)], 0)
+    assert memory.names(1) == {*"abcde", 2}
+    for job_id in "xy":
+        memory.survived(job_id, 2)
+    assert 2 in memory.names(2)
+    memory.survived("z", 2)
+    memory.survived("c", 3)
+    assert memory.names(3) == set("abde")
 
 
 def test_a_quarantine_ends_without_further_crashes():

@@ -51,7 +51,7 @@ class Suspects:
     """
 
     def __init__(self) -> None:
-        self._jobs: dict[str, None] = {}
+        self._jobs: dict[str, int] = {}
         self._groups: dict[int, _Group] = {}
 
     def names(self, now: float) -> frozenset[str | int]:
@@ -66,11 +66,13 @@ class Suspects:
 
     def crashed(self, jobs: Sequence[tuple[str, int]], now: float) -> None:
         """Record that one of these jobs, given as ids and groups, has ended its process."""
-        self._jobs = dict.fromkeys([*self._jobs, *(job_id for job_id, _ in jobs)][-MAX_JOBS:])
+        self._jobs = dict([*self._jobs.items(), *jobs][-MAX_JOBS:])
         if len(jobs) == 1:
             [(job_id, key)] = jobs
             group = self._groups.setdefault(key, _Group())
-            group.crashed = {job_id, *sorted(group.crashed)[:2]}
+            # The group's other suspects now seem guilty too.
+            others = group.crashed | {one for one in self._jobs if self._jobs[one] == key}
+            group.crashed = {job_id, *sorted(others)[:2]}
             group.crashed_at, group.clean_runs = now, 0
 
     def survived(self, job_id: str, key: int) -> None:

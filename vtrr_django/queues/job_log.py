@@ -121,19 +121,19 @@ def on_reclaimed(
     dead: bool,
     **more: Any,
 ) -> None:
-    """Log an expired lease."""
+    """Log a timeout: an expired lease, or one that was ended because its process died."""
     extra = _extra(queue, job_id, task_name, partition_key)
     if dead:
         logger.error(
-            "Job %s failed: Its lease expired and it reached MAX_TIMEOUTS (%d). Check whether it "
-            "crashes its worker or exceeds its hard time limit.",
+            "Job %s failed: It reached MAX_TIMEOUTS (%d). Check whether it crashes its worker or "
+            "exceeds its hard time limit.",
             job_label(job_id, task_name, partition_key),
             timeouts,
             extra=extra,
         )
     else:
         logger.warning(
-            "Job %s will run again because its lease expired (timeouts so far: %d).",
+            "Job %s will run again because it was reclaimed (timeouts so far: %d).",
             job_label(job_id, task_name, partition_key),
             timeouts,
             extra=extra,

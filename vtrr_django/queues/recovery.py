@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import hashlib
+import time
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, cast
 
 from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.execution.logs import job_label, logger
+from vtrr_django.execution.logs import Outage, job_label, logger
 from vtrr_django.execution.source import JobSource
+from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.worker.channel import Death
 
 STARTUP_SECONDS = 60.0
 """The extra lease time of a job that waits for its own process to load the project."""
+
+_ENDING = "releasing the jobs of a worker process that died"
 
 
 class QueueRecovery:
@@ -27,15 +31,17 @@ class QueueRecovery:
         """Save, release or reclaim the jobs of a dead process."""
         if death.message:
             logger.error("%s", death.message)
-        for queue in self._queues.values():
+        pending, since = list(self._queues.values()), time.monotonic()
+        outages = {queue: Outage(_ENDING, {"queue": queue.name}) for queue in pending}
+        while pending:
+            queue, pause = pending.pop(0), 0.0
             try:
                 _end_leases(queue, death)
-            except Exception:  # noqa: BLE001 - the other queues may be available
-                logger.exception(
-                    "Could not release the jobs of a worker process that died. They will be "
-                    "reclaimed when their leases expire.",
-                    extra={"queue": queue.name},
-                )
+            except Exception as error:  # noqa: BLE001 - it is repeated until the leases expire
+                pause = outages[queue].failed(error)
+                if time.monotonic() < since + queue.config.lease_seconds:
+                    pending.append(queue)
+            time.sleep(min(pause, RETRY_SECONDS))
 
     def renew(self, renewal: Renewal) -> None:
         """Renew a lease for a frozen process. Only the job's own queue accepts the token."""
@@ -85,18 +91,11 @@ def _end_leases(queue: Queue, death: Death) -> None:
         queue.finish(outcomes)
     reasons = {expiry.job_id: expiry.reason for expiry in expiries}
     for job in queue.engine.expire(expiries) if expiries else ():
-        (logger.error if job.dead else logger.warning)(
-            "Job %s %s: %s",
-            job_label(job.job_id, job.task_name, job.partition_key),
-            "failed" if job.dead else "will run again",
-            reasons[job.job_id] or "Its process ended before an outcome was saved.",
-            extra={
-                "queue": queue.name,
-                "job_id": job.job_id,
-                "task_name": job.task_name,
-                "partition_key": job.partition_key,
-            },
-        )
+        if reason := reasons[job.job_id]:
+            label = job_label(job.job_id, job.task_name, job.partition_key)
+            extra = {"queue": queue.name, "job_id": job.job_id, "task_name": job.task_name}
+            extra["partition_key"] = job.partition_key
+            logger.error("Job %s was interrupted: %s", label, reason, extra=extra)
 
 
 class _OneJob:

@@ -16,6 +16,7 @@ from dataclasses import asdict
 from types import FunctionType
 from typing import Any, Protocol
 
+from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
 from vtrr_django.domain.suspects import ALONE, group_of, is_suspect
@@ -70,7 +71,7 @@ class ParentLink:
         self._channel = Channel(socket.socket(fileno=channel))
         self._parent = os.getppid()
         self._sending, self._asking = threading.Lock(), threading.Lock()
-        self._replies: queue.SimpleQueue[float] = queue.SimpleQueue()
+        self._replies: queue.SimpleQueue[float | None] = queue.SimpleQueue()
         self._trackers: Sequence[LeaseTracker] = ()
         self._max_memory: int | None = None
         self._too_large = False
@@ -98,7 +99,7 @@ class ParentLink:
             worker.stop()
         handle_signals(lambda number: worker.stop())
         signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
-        die_with_parent(at_once=assignment.is_only)
+        die_with_parent()
         faulthandler.enable(self.ledger.file, all_threads=False)
         at_fork(after_in_child=faulthandler.disable)
         self._handle([*self._unread, *self._receive(0.0)])
@@ -133,19 +134,26 @@ class ParentLink:
             logger.warning(message, os.getpid(), used >> 20)
             self._worker.stop()
 
-    def hand_over(self, lease: Lease) -> None:
-        """Give a job to a new process. Postpone it if the parent cannot start one now."""
+    def is_suspect(self, job: LeasedJob, config: QueueConfig) -> bool:
+        known = self.suspects and (job.id in self.suspects or group_of(job) in self.suspects)
+        return bool(known or is_suspect(job, config)) and self.assignment.job is None
+
+    def hand_over(self, lease: Lease) -> bool:
+        """Give a job to a new process, or postpone it. Return False if processes cannot start."""
         job, tracker, prefix = lease.job, lease.tracker, new_prefix()
         pickled = pickle.dumps((job, tracker.worker_id))
         with self._asking:
             self._send("isolate", pickled, (job.id, group_of(job)), prefix)
             delay = self._replies.get()
+        if delay is None:
+            return False
         if delay:
             lease.outcome = make_outcome(OutcomeKind.SNOOZE, lease, delay=delay, reason=ALONE)
-            return
+            return True
         logger.info("Job %s will run alone in a new process.", label(job), extra=lease.log_extra)
         tracker.drop(lease, None)
         self._in_thread(self._recovery.hand_over, job, prefix)
+        return True
 
     def _send(self, *message: Any) -> None:
         with self._sending:
@@ -169,6 +177,9 @@ class ParentLink:
             self._handle(self._receive())
             if (counts := self._counts()) != sent:  # A crash would lose them.
                 self._send("counts", sent := counts)
+        if self.assignment.is_only:
+            kill_descendants(os.getpid())
+            os.killpg(0, signal.SIGKILL)
         self._worker.abort()
         logger.error("The parent process has died. Worker process %s is stopping.", os.getpid())
 
@@ -212,7 +223,7 @@ def _wait_for_recoveries() -> None:
 
 
 class _RecordingRunner(Runner):
-    """Keeps the ledger up to date, and hands suspects over."""
+    """Keeps the ledger up to date."""
 
     def __init__(self, link: ParentLink, watchdog: Watchdog) -> None:
         super().__init__(watchdog)
@@ -220,22 +231,13 @@ class _RecordingRunner(Runner):
         self._slots: dict[int, tuple[int, Callable[..., None]]] = {}
 
     def run(self, lease: Lease) -> None:
-        link = self._link
-        if link.assignment.job is None and self._is_suspect(lease.job, lease.tracker):
-            link.hand_over(lease)
-            return
         slot, run = self._slots.get(threading.get_ident()) or self._new_slot()
         self._ledger.start(slot, lease)
         try:
             run(self, lease)
         finally:
             self._ledger.end(slot, lease)
-        link.check_memory()
-
-    def _is_suspect(self, job: LeasedJob, tracker: LeaseTracker) -> bool:
-        if (suspects := self._link.suspects) and (job.id in suspects or group_of(job) in suspects):
-            return True
-        return is_suspect(job, tracker.config)
+        self._link.check_memory()
 
     def _new_slot(self) -> tuple[int, Callable[..., None]]:
         """Give this thread a copy of ``Runner.run`` whose name identifies it in a crash's stack."""

@@ -6,17 +6,32 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
 
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.suspects import is_suspect
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker, count_released, drain
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
+from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.fetcher import ExecutorState, Fetcher, Turn
 from vtrr_django.worker.shared_store import SharedStore
 
 BATCH_SECONDS = 0.05
+
+
+class Parent(Protocol):
+    """The link to a process that watches this one. ``prefix`` starts this one's lease tokens."""
+
+    prefix: str
+
+    def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner: ...
+    def is_suspect(self, job: LeasedJob, config: QueueConfig) -> bool: ...
+    def hand_over(self, lease: Lease) -> bool: ...
+    def on_overdue(self, lease: Lease) -> None: ...
 
 
 class Executor(threading.Thread):
@@ -27,7 +42,7 @@ class Executor(threading.Thread):
     are released, and the size returns to one. The lease renewer does this if a job is still
     running, so a slow job delays the rest of its batch only briefly.
 
-    With ``isolate``, a job that may have crashed a worker runs while the other executors wait.
+    A job that may have crashed a worker gets its own process, or else the other executors wait.
 
     Attributes:
         tracker: The source of the current batch.
@@ -42,7 +57,7 @@ class Executor(threading.Thread):
         fetcher: Fetcher,
         shared_stores: Mapping[LeaseTracker, SharedStore],
         runner: Runner,
-        isolate: bool,
+        parent: Parent | None,
         hooks: WorkerHooks,
         on_batch: Callable[[LeaseTracker], None],
         on_exit: Callable[[Executor, BaseException | None], None],
@@ -52,7 +67,8 @@ class Executor(threading.Thread):
         self._fetcher = fetcher
         self._shared_stores = shared_stores
         self._runner = runner
-        self._isolate = isolate
+        self._parent = parent
+        self._is_suspect = is_suspect if parent is None else parent.is_suspect
         self._hooks = hooks
         self._on_batch = on_batch
         self._on_exit = on_exit
@@ -123,10 +139,10 @@ class Executor(threading.Thread):
 
     def _run_job(self, lease: Lease) -> None:
         try:
-            if self._isolate and lease.job.timeouts and is_suspect(lease.job, lease.tracker.config):
-                self._run_alone(lease)
-            else:
+            if not self._is_suspect(lease.job, lease.tracker.config):
                 self._runner.run(lease)
+            elif self._parent is None or not self._parent.hand_over(lease):
+                self._run_alone(lease)
         except BaseException:  # noqa: BLE001 - not even MemoryError may stop the executor
             logger.critical(
                 "Job %s was interrupted by an internal worker error. It will be reclaimed when "

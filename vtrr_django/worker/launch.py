@@ -6,6 +6,7 @@ with many libraries. The parent doesn't load the project, so it adds little memo
 
 from __future__ import annotations
 
+import contextlib
 import json
 import logging
 import os
@@ -17,7 +18,7 @@ from typing import NoReturn
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.worker.parent import Parent, ParentOptions
-from vtrr_django.worker.process import SIGNALS, command_line, flush_output
+from vtrr_django.worker.process import SIGNALS, flush_output, repeat_command
 
 _CHILD, _PARENT = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT"
 
@@ -25,13 +26,15 @@ _CHILD, _PARENT = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT"
 def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
     """Replace this interpreter with the parent. Signals wait until it has started."""
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
-    os.environ[_PARENT] = json.dumps([sys.path, asdict(options), verbose])
+    os.environ[_PARENT] = json.dumps(
+        [list(map(os.path.abspath, sys.path)), asdict(options), verbose]
+    )
     code = (
         f"import json,os,sys; sys.path[:] = json.loads(os.environ['{_PARENT}'])[0]; "
         f"from {__name__} import main; main()"
     )
     flush_output()
-    os.execv(sys.executable, [sys.executable, "-P", "-c", code, *command_line()[1:]])  # noqa: S606
+    repeat_command(["-P", "-c", code, *sys.orig_argv[1:]])
 
 
 def inherited_files() -> list[int]:
@@ -54,7 +57,8 @@ def main() -> None:
     except VTRRError as error:
         sys.exit(f"CommandError: {error}")
     if verbose:
-        sys.stdout.write(format_summary(summary) + "\n")
+        with contextlib.suppress(BrokenPipeError):  # The reader has exited.
+            os.write(1, f"{format_summary(summary)}\n".encode())
 
 
 def _launch(channel: int, ledger: int) -> NoReturn:

@@ -39,6 +39,9 @@ MAX_HEARTBEAT_AGE = 30.0
 MAX_CRASHES = 5
 """After this many such crashes in a row, each before ``MAX_HEARTBEAT_AGE``, it is unhealthy."""
 
+IN_PLACE_SECONDS = 600.0
+"""After a process has failed to start, suspects run without one of their own for this long."""
+
 _CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the log for the cause."
 
 
@@ -232,6 +235,9 @@ class Parent:
         self._suspects.crashed(stuck, time.monotonic())
         if place := self._vacate(process):
             place.start_at = 0.0
+            ending = [one for one in self._processes.values() if one.stuck and not one.alone]
+            for oldest in ending[: -len(self._places) - 1]:  # They must not use up the memory.
+                oldest.channel.send("abort")
 
     def _on_done(self, process: WatchedProcess, abandoned: bool, replace: bool) -> None:
         process.done = True
@@ -248,7 +254,10 @@ class Parent:
         now, delay, started = time.monotonic(), 0.0, None
         groups = [other.alone[1] for other in self._processes.values() if other.alone]
         has_room = alone[1] not in groups and len(groups) <= len(self._places)
-        if has_room and now >= self._alone_from and not self._stopping:
+        if now < self._alone_from:
+            process.channel.send("reply", None)
+            return
+        if has_room and not self._stopping:
             started = self._start(prefix=prefix, job=job)
         if started is None:
             delay = self._suspects.postpone(alone[1], now)
@@ -298,10 +307,12 @@ class Parent:
         self._counts.update(jobs=running, died=running)
         if not process.ready and self._loaded and not self._stopping:
             logger.error("Worker process %s %s while starting.", process.pid, describe_exit(status))
-            self._alone_from = time.monotonic() + MAX_CRASHES * MIN_RESTART_INTERVAL
+            self._alone_from = time.monotonic() + IN_PLACE_SECONDS
         if self._stopping or (place is None and -status not in self._forwarded):
             return
-        is_fatal = not self._loaded or (len(self._places) == 1 and status >= 0 and not running)
+        # Another process may hold something that it needs, such as a port.
+        is_last = len(self._places) == 1 and not self._processes
+        is_fatal = not self._loaded or (is_last and status >= 0 and not running)
         if is_fatal or -status in self._forwarded:
             self._status = status if status >= 0 else 128 - status
             self._stop()

@@ -11,7 +11,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import FrameType
 from typing import NoReturn
@@ -49,17 +49,16 @@ def replace_process() -> NoReturn:
             "embedded interpreter. Pass a different function as the replace argument."
         )
     flush_output()
-    os.chdir(_directory)  # A job may have changed it.
-    os.execv(sys.executable, command_line())  # noqa: S606 - our own argv
+    repeat_command(sys.orig_argv[1:])
 
 
-def command_line() -> list[str]:
-    """Return this process's command. The script is absolute, in case it has changed directory."""
-    command, main = [sys.executable, *sys.orig_argv[1:]], sys.modules["__main__"]
-    script = len(command) - len(sys.argv)
-    if script > 0 and command[script] == sys.argv[0] and main.__spec__ is None:
-        command[script] = getattr(main, "__file__", sys.argv[0])
-    return command
+def repeat_command(arguments: Sequence[str]) -> NoReturn:
+    """Start a new interpreter in this process, in the directory where this one started."""
+    script, path = sys.argv[0], getattr(sys.modules["__main__"], "__file__", "")
+    # The script or a job may have changed directory. Python recorded its absolute path before.
+    is_relative = not os.path.isabs(script) and path.endswith(os.sep + script)
+    os.chdir(path.removesuffix(script) if is_relative else _directory)
+    os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - our own command
 
 
 def exit_hard(status: int) -> NoReturn:
@@ -78,14 +77,13 @@ def flush_output() -> None:
             stream.flush()
 
 
-def die_with_parent(*, at_once: bool) -> None:
-    """Have Linux end this process if its parent dies, even while C code holds the GIL."""
+def die_with_parent() -> None:
+    """Have Linux end this process soon after its parent, even while C code holds the GIL."""
     if sys.platform == "linux":
-        libc, number = ctypes.CDLL(None), signal.SIGKILL if at_once else 16
-        if not at_once:
-            # Signal 16 is unused. Its handler calls alarm(16), which leaves time to release jobs.
-            libc.signal(number, libc.alarm)
-        libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(number))
+        # Signal 16 is unused. Its handler calls alarm(16), which leaves time to release jobs.
+        libc = ctypes.CDLL(None)
+        libc.signal(16, libc.alarm)
+        libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(16))
 
 
 def kill_descendants(pid: int) -> None:

@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Hashable, Iterable, Sequence
 from functools import partial
-from typing import Protocol
 
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import call_hook
@@ -21,7 +20,7 @@ from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.maintenance import MaintenanceThread, log_reclaimed
-from vtrr_django.worker.executor import Executor
+from vtrr_django.worker.executor import Executor, Parent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
 from vtrr_django.worker.lease_renewer import LeaseRenewer
@@ -41,15 +40,6 @@ class Message(enum.Enum):
     ABORT = "abort"
     STUCK = "stuck"
     EXITED = "exited"
-
-
-class Parent(Protocol):
-    """The link to a process that watches this one. ``prefix`` starts this one's lease tokens."""
-
-    prefix: str
-
-    def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner: ...
-    def on_overdue(self, lease: Lease) -> None: ...
 
 
 class Supervisor:
@@ -91,7 +81,7 @@ class Supervisor:
                 fetcher=fetcher,
                 shared_stores=self._shared_stores,
                 runner=runner,
-                isolate=parent is None,
+                parent=parent,
                 hooks=hooks,
                 on_batch=self._on_batch,
                 on_exit=self._on_exit,

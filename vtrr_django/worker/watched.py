@@ -54,7 +54,7 @@ class WatchedProcess:
         self.stop_level = 0
         self.lease_seconds = math.inf
         self._is_shared = threads > 1 and assignment.job is None
-        self._renewed_at = 0.0
+        self._renewed_at = self._useful_at = 0.0
         self.counts: dict[str, int] = {}
         self.stuck: set[str] = set()
         self.deaths: list[Death] = []
@@ -111,7 +111,11 @@ class WatchedProcess:
         now = time.monotonic()
         if self.stop_level == 2 and (self.done or self.is_frozen):
             self.abandoned_at = min(self.abandoned_at, now)
-        if now > self.abandoned_at + EXIT_SECONDS:
+        if not self.stuck or any(job.token not in self.stuck for job in self.ledger.running()):
+            self._useful_at = (
+                now  # Otherwise it only waits for a store, which a job may have locked.
+            )
+        if now > min(self.abandoned_at, self._useful_at) + EXIT_SECONDS:
             self.kill()
         elif self.is_frozen and not self._frozen:
             running = self.ledger.running()

@@ -21,10 +21,11 @@ from vtrr_django.execution.logs import logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.worker.executor import Parent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.process import exit_hard, handle_signals
-from vtrr_django.worker.supervisor import Message, Parent, Supervisor
+from vtrr_django.worker.supervisor import Message, Supervisor
 
 
 class Worker:

@@ -258,7 +258,7 @@ def _parent_options(options: dict[str, Any]) -> ParentOptions:
         heartbeat.remove()
     names = ("processes", "concurrency", "burst", "max_jobs", "worker_id")
     return ParentOptions(
-        **{name: options[name] for name in names}, heartbeat_file=path and os.fspath(path)
+        **{name: options[name] for name in names}, heartbeat_file=path and os.path.abspath(path)
     )
 
 
