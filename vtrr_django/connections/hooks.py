@@ -41,6 +41,7 @@ in_worker_job: ContextVar[bool] = ContextVar("vtrr_in_worker_job", default=False
 class _ThreadState(threading.local):
     borrowed = 0
     prepared = False
+    has_connected = False  # Until then, jobs skip the slow lookup of their connections.
     last_job_at = 0.0
 
 
@@ -59,7 +60,9 @@ def borrowed_connections() -> Iterator[None]:
 
 
 def _own_connections() -> Sequence[BaseDatabaseWrapper]:
-    return () if _thread.borrowed else connections.all(initialized_only=True)
+    if _thread.borrowed or not _thread.has_connected:
+        return ()
+    return connections.all(initialized_only=True)
 
 
 class DjangoHooks(NoHooks):
@@ -81,9 +84,10 @@ class DjangoHooks(NoHooks):
         if _thread.borrowed:
             return
         in_worker_job.set(True)
-        queue_for_pools()
         last_job_at, _thread.last_job_at = _thread.last_job_at, time.monotonic()
-        for connection in connections.all(initialized_only=True):
+        if not last_job_at or _thread.has_connected:
+            queue_for_pools()
+        for connection in _own_connections():
             if connection.connection is None or connection.in_atomic_block:
                 continue
             may_be_read_only = 0 < last_job_at < failover.last_expiry(connection.alias)
@@ -128,6 +132,9 @@ def prepare_thread() -> None:
     if _thread.prepared or _thread.borrowed:
         return
     _thread.prepared = True
+    _thread.has_connected |= bool(
+        connections.all(initialized_only=True)
+    )  # Before this was imported.
     _create_caches()
     if isinstance(threading.current_thread(), StoreThread):
         return_pooled_connections()  # A log handler or another hook may have taken one.
@@ -137,14 +144,19 @@ def prepare_thread() -> None:
         _watch_for_failover(connection)
 
 
-def _watch_for_failover(connection: BaseDatabaseWrapper, **_: Any) -> None:
+def _watch_for_failover(connection: BaseDatabaseWrapper) -> None:
     """Detect read-only errors in a job's own queries, even if the job catches them."""
     wrappers = connection.execute_wrappers
     if _thread.prepared and connection.vendor != "sqlite" and _expire_if_read_only not in wrappers:
         wrappers.insert(0, _expire_if_read_only)  # execute_wrapper() removes the last one on exit.
 
 
-connection_created.connect(_watch_for_failover)
+def _on_connection_created(connection: BaseDatabaseWrapper, **_: Any) -> None:
+    _thread.has_connected = True
+    _watch_for_failover(connection)
+
+
+connection_created.connect(_on_connection_created)
 
 
 def _expire_if_read_only(

@@ -228,23 +228,23 @@ class _RecordingRunner(Runner):
     def __init__(self, link: ParentLink, watchdog: Watchdog) -> None:
         super().__init__(watchdog)
         self._link, self._ledger = link, link.ledger
-        self._slots: dict[int, tuple[int, Callable[..., None]]] = {}
+        self._slots: dict[int, tuple[int, int, Callable[..., None]]] = {}
 
     def run(self, lease: Lease) -> None:
-        slot, run = self._slots.get(threading.get_ident()) or self._new_slot()
-        self._ledger.start(slot, lease)
+        slot, thread, run = self._slots.get(threading.get_ident()) or self._new_slot()
+        self._ledger.start(slot, thread, lease)
         try:
             run(self, lease)
         finally:
             self._ledger.end(slot, lease)
         self._link.check_memory()
 
-    def _new_slot(self) -> tuple[int, Callable[..., None]]:
+    def _new_slot(self) -> tuple[int, int, Callable[..., None]]:
         """Give this thread a copy of ``Runner.run`` whose name identifies it in a crash's stack."""
         with self._lock:
             slot = len(self._slots)
             code = Runner.run.__code__.replace(co_name=f"{SLOT_FRAME}{slot}")
-            found = slot, FunctionType(code, Runner.run.__globals__)
+            found = slot, threading.get_native_id(), FunctionType(code, Runner.run.__globals__)
             return self._slots.setdefault(threading.get_ident(), found)
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:

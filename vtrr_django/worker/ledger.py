@@ -7,7 +7,6 @@ import mmap
 import os
 import struct
 import tempfile
-import threading
 import time
 from typing import NamedTuple
 
@@ -54,9 +53,9 @@ class Ledger:
         self.times = memoryview(self._memory)[: self._running_at].cast("d")
         self._count = itertools.count()
 
-    def start(self, slot: int, lease: Lease) -> None:
+    def start(self, slot: int, thread: int, lease: Lease) -> None:
         job = lease.job
-        record = job.token.encode(), job.id.encode(), group_of(job), threading.get_native_id()
+        record = job.token.encode(), job.id.encode(), group_of(job), thread
         _RUNNING.pack_into(self._memory, self._running_at + slot * _RUNNING.size, *record)
 
     def end(self, slot: int, lease: Lease) -> None:
