@@ -232,15 +232,15 @@ def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
 @slow
 @pytest.mark.parametrize("processes", [1, 2])
 def test_call_command_in_a_script_survives_a_stuck_job(tmp_path, processes):
-    script = (
+    (tmp_path / "work.py").write_text(
         "import django; django.setup(); from django.core.management import call_command\n"
         f"call_command('vtrr_worker', burst=True, processes={processes})"
     )
     tasks.hang.enqueue("block", str(tmp_path / "pids"), partition_key="acme")
     tasks.write.enqueue(str(tmp_path / "later"), partition_key="acme")
     vtrr = {"QUEUES": {"default": {"MAX_TIMEOUTS": 1}}}
-    env = {"VTRR_TEST_SETTINGS": json.dumps(vtrr)}
-    process = Process(tmp_path, ["-c", script], env)
+    env = {"VTRR_TEST_SETTINGS": json.dumps(vtrr), "PYTHONPATH": str(ROOT)}
+    process = Process(tmp_path, ["work.py"], env, cwd=tmp_path)
     ended = process.end()
     for pid in map(int, (tmp_path / "pids").read_text().split()):
         if is_running(pid):
