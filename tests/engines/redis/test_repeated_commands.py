@@ -104,13 +104,17 @@ def test_a_decision_that_is_sent_again_when_others_have_stored_all(store, jobs, 
 
 
 class Cutter:
-    """Stands before Redis and, told to, hangs up instead of passing on one answer."""
+    """A proxy that closes the connection instead of replying to the next command with ``mark``.
+
+    With an ``error``, it sends that reply instead of running the command, and closes a little late.
+    """
 
     def __init__(self, host: str, port: int) -> None:
         self._upstream = (host, port)
         self._server = socket.create_server(("127.0.0.1", 0))
         self.port = self._server.getsockname()[1]
         self.mark: bytes | None = None
+        self.error = b""
         self.cut = 0
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -139,6 +143,10 @@ class Cutter:
                 if not back and self.mark is not None and self.mark in tail:
                     self.mark = None
                     doomed.set()
+                    if self.error:
+                        source.sendall(self.error)
+                        source.recv(1)
+                        break
                 target.sendall(data)
         except OSError:
             pass
@@ -189,3 +197,14 @@ def test_a_client_that_repeats_what_got_no_answer(store, cutter):
     assert engine.depth().ready == len(ids)
     assert sorted(one.id for one in drain(engine, 100)) == sorted(ids)
     client.close()
+
+
+def test_a_connection_is_not_reused_after_a_protocol_error(store, cutter):
+    name = store.new_name()
+    plain, keys = store._client(name)
+    url = f"redis://127.0.0.1:{cutter.port}/{plain.connection_pool.connection_kwargs['db']}"
+    engine = RedisEngine(name, QueueConfig(options={"URL": url}))
+    cutter.mark, cutter.error = b"too large", b"-ERR Protocol error: invalid bulk length\r\n"
+    with pytest.raises(StoreUnavailable, match="invalid bulk length"):
+        put(engine, *["a"] * 32, payload='{"args": ["too large"], "kwargs": {}}')
+    assert not plain.exists(keys["staged"])  # The next command removes the reservation.

@@ -84,7 +84,9 @@ class Router:
             return operation(node)
         except REDIS_ERRORS as error:
             self._node = None
-            if _may_be_old_master(error):
+            # After a protocol error, such as a value that is too large, the server closes the
+            # connection. The next command could otherwise use it before that is noticed.
+            if _may_be_old_master(error) or "Protocol error" in str(error):
                 clients.close_idle_connections(node)
             raise
 
