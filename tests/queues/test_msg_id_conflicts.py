@@ -6,7 +6,7 @@ from django.test.utils import CaptureQueriesContext
 
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.queues.enqueue import store_once
-from vtrr_django.tasks.validation import new_job
+from vtrr_django.tasks.validation import new_jobs
 
 
 @pytest.fixture
@@ -75,8 +75,8 @@ def test_a_conflict_with_rerun_finished_ids(make_queue, warnings):
     queue.put_all([item(id="j")])
     queue.ack(queue.lease()[0])
     assert queue.put_all([item(tenant="globex", id="j")]) == ["j"]
-    celery_message = new_job("a", {"msg_id": "42"}, "initech", fresh_id="k", max_bytes=100)
-    assert store_once(queue, [celery_message], on_commit=False) == ["j"]
+    celery_message = new_jobs([item(tenant="initech")], max_bytes=100)
+    assert store_once(queue, celery_message, on_commit=False) == ["j"]
     assert [warning.partition_key for warning in warnings()] == ["globex", "initech"]
 
 

@@ -33,7 +33,7 @@ from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, Valida
 from vtrr_django.queues.atomic import require_database
 from vtrr_django.queues.enqueue import store
 from vtrr_django.queues.registry import get_queue
-from vtrr_django.tasks.validation import new_job
+from vtrr_django.tasks.validation import new_jobs
 
 
 class FairBackend(BaseTaskBackend):  # type: ignore[misc]
@@ -85,6 +85,8 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, fresh_id, args, kwargs, now)
         item = {
+            "task": task.module_path,
+            "partition_key": key,
             "args": result.args,
             "kwargs": result.kwargs,
             "priority": int(task.priority),
@@ -92,9 +94,9 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
             "weight": getattr(task, "weight", 1),
             "msg_id": getattr(task, "msg_id", None),
         }
-        job = new_job(task.module_path, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
+        [job] = new_jobs([item], max_bytes=max_bytes)
         payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
-        [job_id] = store(queue, [job._replace(payload=payload)], None)
+        [job_id] = store(queue, [job._replace(id=fresh_id, payload=payload)], None)
         if job_id != fresh_id:
             update(result, id=job_id)
             first = queue.find(job_id)  # It may be waiting for a commit, or have expired.

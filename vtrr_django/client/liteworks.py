@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from asgiref.sync import sync_to_async
-
-from vtrr_django.client.messages import message_items
 from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.worker.worker import Worker
@@ -98,10 +95,9 @@ class Liteworks:
     def publish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
         """Enqueue messages or ``(message, options)`` pairs, and return their ids in order.
 
-        This is atomic for a local queue. Otherwise, see :meth:`RemoteQueue.publish_many`.
+        This is atomic for a local queue. See :meth:`Queue.put_all`.
         """
-        items = message_items(messages, options, self.queue.config.max_payload_bytes)
-        return self.queue.put_all(items, path="messages")
+        return self.queue.publish_many(messages, **options)
 
     def stats(self) -> dict[str, Any]:
         """Return the queue's counts and recent jobs. See :meth:`Queue.stats`."""
@@ -113,10 +109,7 @@ class Liteworks:
 
     async def apublish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
         """Asynchronous version of :meth:`publish_many`."""
-        if hasattr(self.queue, "apublish_many"):
-            return await self.queue.apublish_many(messages, **options)
-        # Iterate in Django's sync thread too, because messages may come from a queryset.
-        return await sync_to_async(self.publish_many)(messages, **options)
+        return await self.queue.apublish_many(messages, **options)
 
     async def astats(self) -> dict[str, Any]:
         """Asynchronous version of :meth:`stats`."""

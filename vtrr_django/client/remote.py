@@ -9,7 +9,6 @@ from typing import Any, Self, Unpack
 
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.leases import RemoteLeases
-from vtrr_django.client.messages import message_item, message_items
 from vtrr_django.client.options import check_base_url, check_http_options, check_secret
 from vtrr_django.client.serialization import batches, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
@@ -22,14 +21,14 @@ from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import (
     Duration,
     Key,
-    check_partition_key,
     check_queue_name,
     check_seconds,
     describe,
 )
 from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
-from vtrr_django.tasks.validation import jobs_from_items
+from vtrr_django.tasks.validation import new_jobs
 
 MAX_JOBS_PER_REQUEST = 500
 MAX_PAYLOAD_BYTES = 15 * 1024 * 1024  # The server enforces the queue's own limit.
@@ -145,18 +144,6 @@ class RemoteQueue(RemoteLeases):
         item = message_item(message, options, MAX_PAYLOAD_BYTES)
         return (await self._transport.arun(self._enqueue([item], "")))[0]
 
-    def publish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
-        """Enqueue messages and return their ids in order.
-
-        All messages are validated first, and then sent in atomic batches of up to 500 jobs or
-        900 kB. If a batch fails, the earlier ones stay enqueued.
-
-        Args:
-            messages: Messages, or pairs such as ``(message, {"msg_id": "welcome-17"})``.
-            options: The options for all messages, as for :meth:`publish`.
-        """
-        return self.put_all(message_items(messages, options, MAX_PAYLOAD_BYTES), path="messages")
-
     async def apublish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
         """Asynchronous version of :meth:`publish_many`."""
         items = message_items(messages, options, MAX_PAYLOAD_BYTES)
@@ -187,7 +174,6 @@ class RemoteQueue(RemoteLeases):
         return await self._transport.arun(flow)
 
     def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
-        """Like :meth:`Queue.put_all`, but in the batches of :meth:`publish_many`."""
         return self._transport.run(self._enqueue(items, path))
 
     def _put(
@@ -204,18 +190,12 @@ class RemoteQueue(RemoteLeases):
                 "A remote queue does not support on_commit=True. Enqueue from a "
                 "transaction.on_commit() callback instead.",
             )
-        partition_key = check_partition_key(partition_key, "partition_key", required=True)
-        named = [{**item, "task": task.name, "partition_key": partition_key} for item in items]
-        return self._enqueue(named, path, task)
+        return self._enqueue(items, path, task, partition_key)
 
     def _enqueue(
-        self, items: Sequence[Mapping[str, Any]], path: str, task: Task | None = None
+        self, items: Sequence[Mapping[str, Any]], path: str, task: Task | None = None, key: Key = ""
     ) -> Flow[list[str]]:
-        jobs = jobs_from_items(items, max_bytes=self.config.max_payload_bytes, path=path)
-        if task is not None:
-            for index, item in enumerate(items):
-                item_path = f"{path}[{index}]" if path else ""
-                task.check_call(item.get("args", ()), item.get("kwargs", {}), item_path)
+        jobs = new_jobs(items, max_bytes=MAX_PAYLOAD_BYTES, path=path, task=task, partition_key=key)
         ids: list[str] = []
         for batch in batches(map(dump_job, jobs), MAX_JOBS_PER_REQUEST if path else 1):
             content = dump_list("jobs", batch) if path else batch[0]

@@ -1,21 +1,42 @@
-"""Store validated jobs, either immediately or after the caller's transaction commits."""
+"""Validate and store jobs, either immediately or after the caller's transaction commits."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
 from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.values import Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store, in_transaction, is_manual
 from vtrr_django.engines.sql.transactions import allow_on_commit
 from vtrr_django.execution.logs import job_label
 from vtrr_django.queues import events
+from vtrr_django.queues.atomic import require_database
 from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.dispatch import dispatch_on_commit
 from vtrr_django.queues.pending import PendingEnqueue
-from vtrr_django.tasks.validation import declared_shares
+from vtrr_django.tasks.task import Task
+from vtrr_django.tasks.validation import declared_shares, new_jobs
+
+
+def enqueue(
+    queue: BaseQueue,
+    items: Sequence[Mapping[str, Any]],
+    *,
+    path: str = "",
+    task: Task | None = None,
+    partition_key: Key = "",
+    on_commit: bool | None = None,
+) -> list[str]:
+    """Validate items as :func:`new_jobs` describes, store their jobs and return the ids."""
+    if task is not None and task.atomic:
+        require_database(queue)
+    max_bytes = queue.config.max_payload_bytes
+    jobs = new_jobs(items, max_bytes=max_bytes, path=path, task=task, partition_key=partition_key)
+    return store(queue, jobs, on_commit) if jobs else []
 
 
 def store(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:

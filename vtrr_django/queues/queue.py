@@ -12,14 +12,13 @@ from asgiref.sync import sync_to_async
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import batched, enumerate_limited
-from vtrr_django.domain.current_tenant import CURRENT, message_tenant
-from vtrr_django.domain.ids import new_job_id, new_job_ids
+from vtrr_django.domain.current_tenant import CURRENT
+from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import (
     LeasedJob,
     Outcome,
     Renewal,
 )
-from vtrr_django.domain.messages import encode, message_name
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.engines.sql.transactions import after_commit
@@ -30,15 +29,16 @@ from vtrr_django.exceptions import (
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues import events, scope
-from vtrr_django.queues.atomic import Call, require_database
+from vtrr_django.queues.atomic import Call
 from vtrr_django.queues.base import logger
-from vtrr_django.queues.enqueue import lock_for_writing, store, store_once
+from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store, store_once
 from vtrr_django.queues.inspect import InspectableQueue, checked_key
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
 from vtrr_django.stats.unblocking import is_blocked, is_unblocked
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
+from vtrr_django.tasks.messages import message_item
 from vtrr_django.tasks.task import Task
-from vtrr_django.tasks.validation import jobs_from_items, new_job
+from vtrr_django.tasks.validation import new_jobs
 from vtrr_django.worker.worker import Worker
 
 MAX_PER_LEASE = 1000
@@ -75,9 +75,8 @@ class Queue(InspectableQueue, FinishMixin):
         Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
         See :meth:`Task.enqueue` for the other arguments and the exceptions.
         """
-        max_bytes = self.config.max_payload_bytes
-        item = {
-            "kwargs": encode(message, max_bytes=max_bytes),
+        options = {
+            "partition_key": partition_key,
             "weight": weight,
             "priority": priority,
             "delay": delay,
@@ -86,11 +85,8 @@ class Queue(InspectableQueue, FinishMixin):
             "parent_id": parent_id,
             "id": id,
         }
-        partition_key = message_tenant(partition_key)
-        partition_key = checks.check_partition_key(partition_key, "partition_key", required=False)
-        name = message_name(type(message))
-        job = new_job(name, item, partition_key, fresh_id=new_job_id(), max_bytes=max_bytes)
-        return store(self, [job], on_commit)[0]
+        item = message_item(message, options, self.config.max_payload_bytes)
+        return enqueue(self, [item], on_commit=on_commit)[0]
 
     async def apublish(self, message: object, **options: Any) -> str:
         """Asynchronous version of :meth:`publish`."""
@@ -105,55 +101,27 @@ class Queue(InspectableQueue, FinishMixin):
         path: str = "",
         on_commit: bool | None = None,
     ) -> list[str]:
-        """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
-        partition_key = checks.check_partition_key(partition_key, "partition_key", required=True)
-        if task.atomic:
-            require_database(self)
-        max_bytes = self.config.max_payload_bytes
-        jobs = []
-        for index, (item, fresh_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
-            where = f"{path}[{index}]" if path else ""
-            job = new_job(
-                task.name, item, partition_key, fresh_id=fresh_id, max_bytes=max_bytes, path=where
-            )
-            task.check_call(item.get("args", ()), item.get("kwargs", {}), where)
-            jobs.append(job)
-        return store(self, jobs, on_commit) if jobs else []
+        return enqueue(
+            self, items, path=path, task=task, partition_key=partition_key, on_commit=on_commit
+        )
 
     def put_each(self, name: str, items: Sequence[tuple[str, Mapping[str, Any]]]) -> list[str]:
         """Validate jobs for many tenants, enqueue them in batches and return their ids.
 
         Args:
             name: The task or message name. Arguments are not checked against its signature.
-            items: Pairs of a validated partition key and a dict as in :meth:`Task.queue`.
+            items: Pairs of a partition key and a dict as in :meth:`Task.queue`.
 
         Raises:
             ValidationError: An item is invalid. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
-        max_bytes = self.config.max_payload_bytes
-        jobs = []
-        payloads: dict[str, str] = {}  # Tenants with the same arguments share one copy.
-        for (key, item), fresh_id in zip(items, new_job_ids(len(items)), strict=True):
-            job = new_job(name, item, key, fresh_id=fresh_id, max_bytes=max_bytes)
-            jobs.append(job._replace(payload=payloads.setdefault(job.payload, job.payload)))
+        named = [{**item, "task": name, "partition_key": key} for key, item in items]
+        jobs = new_jobs(named, max_bytes=self.config.max_payload_bytes)
         return [job_id for batch in batched(jobs, BATCH) for job_id in store(self, batch, None)]
 
     def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
-        """Atomically enqueue jobs for any tasks and tenants, and return their ids.
-
-        Args:
-            items: Dicts as in :meth:`Task.queue`, each with a ``task`` name and an optional
-                ``partition_key``. The task doesn't have to be registered in this process.
-            path: The name of the list in error messages. Leave it empty for a single item.
-
-        Raises:
-            ValidationError: An item is invalid. Nothing was stored.
-            DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
-            StoreUnavailable: The database or Redis is unavailable.
-        """
-        jobs = jobs_from_items(items, max_bytes=self.config.max_payload_bytes, path=path)
-        return store(self, jobs, None) if jobs else []
+        return enqueue(self, items, path=path)
 
     def take_over(self, task_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Import a vtrr-queue job for tenant ``""`` immediately and return its id.
@@ -161,10 +129,8 @@ class Queue(InspectableQueue, FinishMixin):
         Raises:
             ValidationError: The arguments cannot be stored as JSON.
         """
-        item = {"args": args, "kwargs": kwargs}
-        max_bytes = self.config.max_payload_bytes
-        job = new_job(task_name, item, "", fresh_id=new_job_id(), max_bytes=max_bytes)
-        return store(self, [job], on_commit=False)[0]
+        item = {"task": task_name, "args": args, "kwargs": kwargs}
+        return enqueue(self, [item], on_commit=False)[0]
 
     # Leasing
 

@@ -1,9 +1,9 @@
-"""The ``@queue.task`` and ``@queue.handler`` decorators."""
+"""What local and remote queues share: the decorators, and the methods that enqueue."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, overload
 
 from asgiref.sync import sync_to_async
@@ -13,6 +13,7 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import Key, describe
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.messages import message_items
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
 
@@ -53,6 +54,39 @@ class TaskRegistry(ABC):
         """Asynchronous version of :meth:`put`."""
         put = sync_to_async(self.put)
         return await put(task, items, partition_key, path=path, on_commit=on_commit)
+
+    @abstractmethod
+    def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
+        """Enqueue jobs for any tasks and tenants, and return their ids.
+
+        This is atomic on a local queue. A remote queue sends atomic batches of up to 500 jobs or
+        900 kB after validating all items. If a batch fails, the earlier ones stay enqueued.
+
+        Args:
+            items: Dicts as in :meth:`Task.queue`, each with a ``task`` name and an optional
+                ``partition_key``. The task doesn't have to be registered in this process.
+            path: The name of the list in error messages. Leave it empty for a single item.
+
+        Raises:
+            ValidationError: An item is invalid. Nothing was stored.
+            DuplicateJobError: An ``id`` belongs to a different job.
+            StoreUnavailable: The database or Redis is unavailable.
+        """
+
+    def publish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
+        """Enqueue messages as :meth:`put_all` does, and return their ids in order.
+
+        Args:
+            messages: Messages, or pairs such as ``(message, {"msg_id": "welcome-17"})``.
+            options: The options for all messages, as for ``publish()``.
+        """
+        items = message_items(messages, options, self.config.max_payload_bytes)
+        return self.put_all(items, path="messages")
+
+    async def apublish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
+        """Asynchronous version of :meth:`publish_many`."""
+        # Iterate in Django's sync thread too, because messages may come from a queryset.
+        return await sync_to_async(self.publish_many)(messages, **options)
 
     @property
     def runnables(self) -> Mapping[str, Runnable]:

@@ -14,26 +14,64 @@ from vtrr_django.domain.config import Shares
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payload import dump_payload
+from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.tasks.task import Task
 
-_COMMON_KEYS = frozenset(("args", "kwargs", "weight", "priority"))
+_COMMON_KEYS = frozenset(("task", "partition_key", "args", "kwargs", "weight", "priority"))
 """Most items have only these keys, and skip the slower checks."""
 
 
-def new_job(
-    task_name: str,
-    item: Mapping[str, Any],
-    partition_key: str,
+def new_jobs(
+    items: Sequence[Mapping[str, Any]],
     *,
-    fresh_id: str,
     max_bytes: int,
     path: str = "",
+    task: Task | None = None,
+    partition_key: Key = "",
+) -> list[NewJob]:
+    """Validate items and build their jobs. Every way to enqueue, local or remote, calls this.
+
+    Args:
+        items: Dicts as in :meth:`Task.queue`. Without ``task``, each also has a ``task`` name and
+            an optional ``partition_key``.
+        max_bytes: The largest payload.
+        path: The name of the list in error messages, or "" for a single item.
+        task: The task of all items. Their arguments must match its signature.
+        partition_key: The tenant of all items, which is required with ``task``.
+    """
+    if task is not None:
+        name = task.name
+        key = checks.check_partition_key(partition_key, "partition_key", required=True)
+    jobs: list[NewJob] = []
+    for index, (item, job_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
+        item_path = f"{path}[{index}]" if path else ""
+        prefix = f"{item_path}." if path else ""
+        if task is None:
+            name = checks.check_task_name(item.get("task"), prefix + "task")
+            key = checks.check_partition_key(
+                item.get("partition_key", ""), prefix + "partition_key", required=False
+            )
+        args, kwargs = item.get("args", []), item.get("kwargs", {})
+        payload = dump_payload(args, kwargs, max_bytes=max_bytes, path=item_path)
+        if jobs and payload == jobs[-1].payload:
+            payload = jobs[-1].payload  # Jobs for many tenants share one copy.
+        jobs.append(_new_job(job_id, name, payload, key, item=item, prefix=prefix))
+        if task is not None:
+            task.check_call(args, kwargs, item_path)
+    return jobs
+
+
+def _new_job(
+    fresh_id: str,
+    task_name: str,
+    payload: str,
+    partition_key: str,
+    *,
+    item: Mapping[str, Any],
+    prefix: str,
 ) -> NewJob:
-    """Build a job from an item of ``.queue(tasks=[...])``. ``path`` prefixes error paths."""
-    prefix = f"{path}." if path else ""
-    payload = dump_payload(
-        item.get("args", []), item.get("kwargs", {}), max_bytes=max_bytes, path=path
-    )
+    """Build a job with an item's options. ``prefix`` starts the paths in error messages."""
     weight, priority = 1, 0
     if "weight" in item:
         weight = checks.check_weight(item["weight"], prefix + "weight")
@@ -64,27 +102,6 @@ def new_job(
         msg_id=optional("msg_id", checks.check_msg_id),
         parent_id=optional("parent_id", checks.check_parent_id),
     )
-
-
-def jobs_from_items(
-    items: Sequence[Mapping[str, Any]], *, max_bytes: int, path: str
-) -> list[NewJob]:
-    """Build jobs from items that also have a ``task`` and an optional ``partition_key``.
-
-    ``path`` is the list's name in error messages, or "" for a single item.
-    """
-    jobs = []
-    for index, (item, fresh_id) in enumerate(zip(items, new_job_ids(len(items)), strict=True)):
-        item_path = f"{path}[{index}]" if path else ""
-        prefix = f"{item_path}." if item_path else ""
-        task_name = checks.check_task_name(item.get("task"), prefix + "task")
-        key = checks.check_partition_key(
-            item.get("partition_key", ""), prefix + "partition_key", required=False
-        )
-        jobs.append(
-            new_job(task_name, item, key, fresh_id=fresh_id, max_bytes=max_bytes, path=item_path)
-        )
-    return jobs
 
 
 def _check_due_at(value: Any, path: str) -> datetime:

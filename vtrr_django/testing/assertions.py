@@ -19,7 +19,7 @@ from vtrr_django.queues.inspect import MAX_PER_PAGE
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.task import Handler, Task
-from vtrr_django.tasks.validation import new_job
+from vtrr_django.tasks.validation import new_jobs
 from vtrr_django.testing.isolation import warn_unless_isolated
 
 # unittest and pytest leave this module out of a failure's traceback.
@@ -67,7 +67,7 @@ def assert_enqueued(
         times = check_integer(times, "times", 0, sys.maxsize)
     more.pop("on_commit", None)  # It is not stored with the job.
     given = {name: more.pop(name) for name in JOB_OPTIONS if name in more}
-    checked = new_job(task.name, given, "", fresh_id="", max_bytes=sys.maxsize)
+    [checked] = new_jobs([{"task": task.name, **given}], max_bytes=sys.maxsize)
     options = {name: _expected_option(checked, name) for name in given}
     if partition_key is not None:
         key = check_partition_key(partition_key, "partition_key", required=False)

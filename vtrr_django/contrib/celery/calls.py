@@ -12,13 +12,12 @@ from celery.exceptions import Ignore
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
 from vtrr_django.contrib.celery.runner import RUNNING
-from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
 from vtrr_django.queues.enqueue import store_once
 from vtrr_django.tasks.task import Task, unqueued_job
-from vtrr_django.tasks.validation import new_job
+from vtrr_django.tasks.validation import new_jobs
 
 UNQUEUED: ContextVar[LeasedJob | None] = ContextVar("vtrr_unqueued", default=None)
 """The call that is running outside the queue."""
@@ -104,8 +103,8 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
 
 def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     queue, request = task.vtrr_queue, task.request
-    item = {"args": args, "kwargs": kwargs, "msg_id": f"celery/{request.id}"}
-    job = new_job(name, item, "", fresh_id=new_job_id(), max_bytes=queue.config.max_payload_bytes)
+    item = {"task": name, "args": args, "kwargs": kwargs, "msg_id": f"celery/{request.id}"}
+    [job] = new_jobs([item], max_bytes=queue.config.max_payload_bytes)
     job = job._replace(delivery_count=request.retries or 0)
     if not request.is_eager:
         DjangoHooks().before_store()
