@@ -69,14 +69,14 @@ def set_in(key: str, value: str) -> Spoil:
     return lambda client, keys, ids: client.hset(keys[key], ids[0], value)
 
 
-def add_to_counts(ready: int, blocked: int) -> Spoil:
+def add_to_counts(ready: int, packed: int) -> Spoil:
     """As an enqueue did that was counted twice."""
 
     def spoil(client: Any, keys: Any, ids: list[str]) -> None:
         record = client.hget(keys["partition"], "b").decode().split(" ", 4)
-        record[1], record[3] = str(int(record[1]) + ready), str(int(record[3]) + blocked)
+        record[1], record[3] = str(int(record[1]) + ready), str(int(record[3]) + packed)
         client.hset(keys["partition"], "b", " ".join(record))
-        client.hincrby(keys["state"], "backlog", blocked)
+        client.hincrby(keys["state"], "backlog", packed)
 
     return spoil
 

@@ -232,10 +232,11 @@ def decode_leased(
     jobs: list[LeasedJob] = []
     failures: list[Outcome] = []
     expires_at = from_microseconds(expires)
-    for values in zip(*[iter(reply)] * 7, strict=True):
-        job_id, _, meta, timeouts, details, attempts, token = map(text, values)
+    for raw_id, task, *fields in zip(*[iter(reply)] * 7, strict=True):
+        job_id = text(raw_id)
+        meta, timeouts, details, attempts, token = map(text, fields)
         try:
-            body = json.loads(values[1].decode())  # Given bytes, json would guess the encoding.
+            body = json.loads(task.decode())  # Given bytes, json would guess the encoding.
             name, args, kwargs = body["task_name"], body["args"], body["kwargs"]
         except _DECODE_ERRORS as error:
             reason = (

@@ -253,7 +253,7 @@ def _send_many(node: Any, commands: Sequence[Command], *, transaction: bool = Fa
 def _rules(config: QueueConfig) -> str:
     """Encode the queue's settings as ``ARGV[1]``. See ``clock.lua``."""
     outbox_size = config.completed_retention and max(config.completed_retention, MIN_OUTBOX_SIZE)
-    rules = (config.partition_limit, config.partition_cap, None, config.max_timeouts, outbox_size)
-    words = ["-" if rule is None else str(rule) for rule in rules]
-    words[2] = "1" if config.cost == "runtime" else "0"
-    return " ".join(words)
+    measured = int(config.cost == "runtime")
+    limit, cap = config.partition_limit, config.partition_cap
+    rules = (limit, cap, measured, config.max_timeouts, outbox_size)
+    return " ".join("-" if rule is None else str(rule) for rule in rules)

@@ -54,15 +54,18 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
     With ``unless_behind``, marked jobs are left out if that many partitions come before them.
     """
     dialect = store.dialect
-    state = (
-        f"SELECT (SELECT paused FROM {QUEUE} WHERE queue = %s), "
-        # PostgreSQL takes twice as long to plan these with MIN().
+    paused = f"(SELECT paused FROM {QUEUE} WHERE queue = %s)"
+    # PostgreSQL takes twice as long to plan these with MIN().
+    due = (
         f"(SELECT scheduled_at FROM {JOB}{dialect.using('vtrr_job_due')} "
-        f"WHERE queue = %s AND state = {SCHEDULED} ORDER BY scheduled_at LIMIT 1), "
-        f"(SELECT lease_expires_at FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
-        f"AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1), "
-        f"{dialect.clock}"
+        f"WHERE queue = %s AND state = {SCHEDULED} ORDER BY scheduled_at LIMIT 1)"
     )
+    expires = (
+        f"(SELECT lease_expires_at FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
+        f"AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1)"
+    )
+    columns = (paused, due, expires, dialect.clock)  # The arguments of _queue_state().
+    state = ", ".join(columns)
     params = [queue, queue, queue, *dialect.clock_params()]
     marked = (
         f"FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
@@ -71,7 +74,7 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
     if unless_behind:
         # A new job's tag is at least the queue's virtual time, and the older id wins a tie.
         [(*values, can_wait)] = store.read(
-            f"{state}, (SELECT virtual_time <= (SELECT leased_tag FROM {PARTITION}"
+            f"SELECT {state}, (SELECT virtual_time <= (SELECT leased_tag FROM {PARTITION}"
             f"{dialect.using('vtrr_partition_tag')} WHERE queue = %s AND period = p.period "
             f"ORDER BY leased_tag DESC LIMIT 1) AND head_id < (SELECT id {marked} 1) "
             f"FROM (SELECT virtual_time, head_id, period FROM {PARTITION}"
@@ -81,15 +84,16 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
         )
         if can_wait:
             return replace(_queue_state(*values), can_wait=True)
+    # One row has the queue's state and no key. The others are marked jobs.
     rows = store.read(
-        f"{state}, NULL UNION ALL "
-        f"SELECT ({_UP_TO_DATE.one(dialect, 'marked.partition_key')}), seq, NULL, NULL, "
-        "partition_key "
+        f"SELECT NULL, {state} UNION ALL "
+        f"SELECT partition_key, ({_UP_TO_DATE.one(dialect, 'marked.partition_key')}), seq"
+        f"{', NULL' * (len(columns) - 2)} "
         f"FROM (SELECT seq, partition_key, precedence {marked} {MAX_ARRIVALS}) marked",
         [*params, queue, queue],
     )
-    [arrivals] = [_queue_state(*row[:-1]) for row in rows if row[-1] is None]
-    for up_to_date, seq, _, _, key in rows:
+    [arrivals] = [_queue_state(*values) for key, *values in rows if key is None]
+    for key, up_to_date, seq, *_ in rows:
         if key is not None:
             arrivals.jobs[seq] = key
             if not up_to_date:

@@ -30,7 +30,7 @@ def delete_waiting(
     else:
         waiting = Lookup(JOB, "id", columns, f" AND state <> {LEASED}", lock=dialect.lock_wait)
         rows = waiting.rows(cursor, queue, ids)
-    delete_jobs(cursor, [row[0] for row in rows])
+    delete_jobs(cursor, [seq for seq, _, _ in rows])
     return {job_id: key for _, job_id, key in rows}
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from vtrr_django.domain.fairness import FIRST_TAG
 from vtrr_django.engines.sql.cursor import Cursor, Row
@@ -25,13 +26,33 @@ _PERIOD = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
 _MAX_LOCK_WAITS = 5
 
 
+class ReadyJob(NamedTuple):
+    """The columns that a lease reads from a job, and the database's time."""
+
+    now: int
+    partition_key: str
+    seq: int
+    id: str
+    precedence: int
+    weight: int
+    task_name: str
+    payload: str
+    delivery_count: int
+    timeouts: int
+    created_at: int
+    msg_id: str | None
+    parent_id: str | None
+    scheduled_at: int
+    attempts: str | None
+
+
 @dataclass(slots=True)
 class Candidate(PartitionRow):
     """A locked partition with its next jobs. If it is ``outdated``, its row must be saved."""
 
     eligible: bool = True
     outdated: bool = False
-    jobs: deque[Row] = field(default_factory=deque)
+    jobs: deque[ReadyJob] = field(default_factory=deque)
     has_more: bool = True
     capacity: float = math.inf
     taken: int = 0
@@ -46,19 +67,21 @@ def lock_candidates(
     """
     by_id: dict[int, Candidate] = {}
     period, current, has_eligible = 0, 0.0, True
-    if outdated and (rows := _lock_outdated(cursor, queue, outdated)):
-        *_, period, tag, has_eligible = rows[0]
+    for row in _lock_outdated(cursor, queue, outdated) if outdated else ():
+        period, tag, has_eligible, eligible, *values = row
         current = max(FIRST_TAG, tag or 0.0)
-        for *values, eligible, _, _, _ in rows:
-            candidate = by_id[values[0]] = Candidate(*values)
-            candidate.eligible, candidate.outdated = eligible, True
+        candidate = Candidate(*values)
+        candidate.eligible, candidate.outdated = eligible, True
+        by_id[candidate.id] = candidate
     rows = _eligible(cursor, queue, n, cursor.dialect.lock_skip) if has_eligible else []
     if not rows and not by_id:
         rows = _wait_for_eligible(cursor, queue, n)
-    for row in rows:
-        by_id.setdefault(row[0], Candidate(*row[:-1]))
     # A new period may have begun while this transaction waited for a lock.
-    latest = max([period, *(row[-1] for row in rows), *(one.period for one in by_id.values())])
+    latest = max([period, *(one.period for one in by_id.values())])
+    for queue_period, *values in rows:
+        candidate = Candidate(*values)
+        by_id.setdefault(candidate.id, candidate)
+        latest = max(latest, queue_period, candidate.period)
     if latest != period:
         period, current = latest, 0.0
     for candidate in by_id.values():
@@ -75,16 +98,17 @@ def lock_candidates(
 def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
     """Lock partitions by key.
 
-    Each row ends with the queue's period, its virtual time, and whether it has an eligible
+    Each row starts with the queue's period, its virtual time, and whether it has an eligible
     partition. That saves two queries between a job's arrival and its start.
     """
     using = cursor.dialect.using
     columns = (
-        f"{_COLUMNS}, eligible, {_PERIOD}, "
+        f"{_PERIOD}, "
         f"(SELECT leased_tag FROM {PARTITION}{using('vtrr_partition_tag')} "
         f"WHERE queue = %s AND period = {_PERIOD} ORDER BY leased_tag DESC LIMIT 1), "
         f"(SELECT 1 FROM {PARTITION}{using('vtrr_partition_next')} "
-        "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1)"
+        "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1), "
+        f"eligible, {_COLUMNS}"
     )
     lookup = Lookup(
         PARTITION, "partition_key", columns, " AND NOT paused", lock=cursor.dialect.lock_skip
@@ -106,7 +130,7 @@ def _wait_for_eligible(cursor: Cursor, queue: str, n: int) -> list[Row]:
 
 def _eligible(cursor: Cursor, queue: str, n: int, lock: str) -> list[Row]:
     return cursor.rows(
-        f"SELECT {_COLUMNS}, {_PERIOD} "
+        f"SELECT {_PERIOD}, {_COLUMNS} "
         f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
         f"WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT %s{lock}",
         [queue, queue, True, n],

@@ -33,10 +33,14 @@ from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.store import Conflict, Store
 from vtrr_django.engines.sql.transactions import after_commit
 
-_COLUMNS = (
+_OWN_COLUMNS = (
     "id, queue, partition_key, task_name, payload, weight, precedence, msg_id, parent_id, "
-    "delivery_count, state, scheduled_at, created_at, timeouts, charged"
+    "delivery_count"
 )
+"""The columns of :meth:`Enqueuer._values`. Building named rows would slow down bulk enqueues."""
+
+_COLUMNS = f"{_OWN_COLUMNS}, state, scheduled_at, created_at, timeouts, charged"
+_OWN_PLACEHOLDERS = ", ".join("%s" for _ in _OWN_COLUMNS.split())
 _ROW = placeholders(_COLUMNS.split())
 
 _ALL_TABLES = (JOB, COMPLETED, FAILED)
@@ -98,7 +102,7 @@ class Enqueuer:
         columns = "partition_key, eligible, at_limit OR paused, head_precedence, declared_share"
         lookup = Lookup(PARTITION, "partition_key", columns)
         rows = self.store.call(lambda cursor: lookup.rows(cursor, self.name, precedences))
-        by_key = {row[0]: row[1:] for row in rows}
+        by_key = {key: values for key, *values in rows}
         outdated = []
         for key, lowest in precedences.items():
             eligible, blocked, precedence, share = by_key.get(key, (False, False, 0, 1.0))
@@ -108,27 +112,22 @@ class Enqueuer:
         return outdated
 
     def _insert_one(self, cursor: Cursor, job: NewJob, *, mark: bool) -> None:
-        values, params = self._values_sql(cursor, [job])
-        expires = NOT_ACTIVATED if mark else "NULL"
-        cursor.run(
-            f"INSERT INTO {JOB} ({_COLUMNS}, lease_expires_at) VALUES {values[:-1]}, {expires})",
-            params,
-            reserve=_HISTORY_BYTES,
-        )
+        target, params = self._values_sql(cursor, [job], mark=mark)
+        cursor.run(f"INSERT INTO {target}", params, reserve=_HISTORY_BYTES)
 
     def _insert_all(self, cursor: Cursor, jobs: Sequence[NewJob], *, new_only: bool = False) -> int:
         """Insert jobs and return how many were stored. ``new_only`` skips conflicting rows."""
         dialect = cursor.dialect
         begin = dialect.insert_new if new_only else "INSERT INTO"
         end = dialect.ignore_conflict if new_only else ""
-        begin = f"{begin} {JOB} ({_COLUMNS}) VALUES "
         if dialect.clock_is_parameter:
             # On SQLite, executemany() with one prepared statement is by far the fastest.
-            return cursor.run_each(begin + _ROW + end, self._rows_at(jobs, cursor.now()))
+            sql = f"{begin} {JOB} ({_COLUMNS}) VALUES {_ROW}{end}"
+            return cursor.run_each(sql, self._rows_at(jobs, cursor.now()))
 
         def statement(chunk: Sequence[NewJob]) -> tuple[str, list[Any]]:
-            values, params = self._values_sql(cursor, chunk)
-            return begin + values + end, params
+            target, params = self._values_sql(cursor, chunk)
+            return f"{begin} {target}{end}", params
 
         return sum(
             cursor.insert(chunk, statement, reserve=_HISTORY_BYTES)
@@ -143,7 +142,11 @@ class Enqueuer:
             rows.append((*self._values(job), state, max(due, now), now, 0, 0.0))
         return rows
 
-    def _values_sql(self, cursor: Cursor, jobs: Sequence[NewJob]) -> tuple[str, list[Any]]:
+    def _values_sql(
+        self, cursor: Cursor, jobs: Sequence[NewJob], *, mark: bool = False
+    ) -> tuple[str, list[Any]]:
+        """Return an INSERT's table, columns and VALUES, and its parameters."""
+        expires = NOT_ACTIVATED if mark else "NULL"
         clock, clock_params = cursor.dialect.clock, cursor.dialect.clock_params()
         values: list[str] = []
         params: list[Any] = []
@@ -158,14 +161,12 @@ class Enqueuer:
             elif after := _delay(job):
                 state = f"{SCHEDULED}"
                 due, due_params = f"{clock} + %s", [*clock_params, after]
-            values.append(
-                f"(%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, {state}, {due}, {clock}, 0, 0.0)"
-            )
+            values.append(f"({_OWN_PLACEHOLDERS}, {state}, {due}, {clock}, 0, 0.0, {expires})")
             params += [*self._values(job), *due_params, *clock_params]
-        return ", ".join(values), params
+        return f"{JOB} ({_COLUMNS}, lease_expires_at) VALUES {', '.join(values)}", params
 
     def _values(self, job: NewJob) -> tuple[Any, ...]:
-        """Return the values of the columns before ``state``."""
+        """Return the values of ``_OWN_COLUMNS``."""
         return (
             *(job.id, self.name, job.partition_key, job.task_name, job.payload, job.weight),
             *(-job.priority, job.msg_id, job.parent_id, job.delivery_count),

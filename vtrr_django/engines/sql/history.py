@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from datetime import datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -29,11 +29,6 @@ from vtrr_django.engines.sql.models import (
 from vtrr_django.engines.sql.store import Store, field_time
 from vtrr_django.exceptions import DataRejected, count_progress
 
-ENDED_COLUMNS = (
-    "id, partition_key, task_name, payload, weight, precedence, delivery_count, timeouts, "
-    "msg_id, parent_id, claimed_by, created_at, scheduled_at, claimed_at, seq, token, charged, "
-    "attempts"
-)
 _HISTORY_COLUMNS = (
     *("id", "queue", "partition_key", "task_name", "payload", "weight", "priority"),
     *("delivery_count", "timeouts", "msg_id", "parent_id", "worker_id", "created_at"),
@@ -46,7 +41,8 @@ _RESULTS = Table(RESULT, [*_COMPLETED.columns, "result", "attempts"], overwrite=
 _FAILED = Table(
     FAILED, [*_HISTORY_COLUMNS, "failed_at", "reason", "error_class", "traceback", "attempts"]
 )
-_NEW_JOB_COLUMNS = "id, task_name, payload, partition_key, weight, priority"
+_COPIED = ("id", "task_name", "payload", "partition_key", "weight", "priority")
+_REQUEUED = (*_COPIED, "msg_id", "parent_id")
 
 _RECENT = 20
 
@@ -67,9 +63,10 @@ class Failure(NamedTuple):
 
 @dataclass(slots=True)
 class EndedJob:
-    """A job at the end of its lease: the ``ENDED_COLUMNS``, the store's time, and the result.
+    """A job at the end of its lease, with the store's time and the result.
 
-    Timestamps are microseconds since the epoch. Redis doesn't set seq, token or charged.
+    The fields before ``ended_at`` are the job's columns. Timestamps are microseconds since the
+    epoch. Redis doesn't set seq, token or charged.
     """
 
     id: str
@@ -94,6 +91,14 @@ class EndedJob:
     runtime: float = 0.0
     failure: Failure | None = None
     result: str | None = None
+
+
+_ENDED_FIELDS = [field.name for field in fields(EndedJob)]
+ENDED_COLUMNS = ", ".join(_ENDED_FIELDS[: _ENDED_FIELDS.index("ended_at")])
+
+
+def _new_job(columns: Sequence[str], row: Sequence[Any], **more: Any) -> NewJob:
+    return NewJob(**dict(zip(columns, row, strict=True)), **more)
 
 
 def timeout_failure(job: EndedJob) -> Failure:
@@ -296,14 +301,11 @@ class History:
         if runnable:
             where += f" AND payload <> '{_OMITTED_PAYLOAD}'"
         rows = cursor.rows(
-            f"SELECT seq, {_NEW_JOB_COLUMNS}, msg_id, parent_id FROM {FAILED} "
+            f"SELECT seq, {', '.join(_REQUEUED)} FROM {FAILED} "
             f"WHERE queue = %s{where} ORDER BY failed_at, seq LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, *(ids or []), limit],
         )
-        return {
-            seq: NewJob(*values)._replace(msg_id=msg_id, parent_id=parent_id, given_id=True)
-            for seq, *values, msg_id, parent_id in rows
-        }
+        return {seq: _new_job(_REQUEUED, row, given_id=True) for seq, *row in rows}
 
     def delete_failed(self, cursor: Cursor, locked: dict[int, NewJob]) -> None:
         _delete(cursor, FAILED, list(locked))
@@ -316,12 +318,12 @@ class History:
 
     def failed_jobs(self, ids: Sequence[str] | None, limit: int) -> list[NewJob]:
         """See :meth:`Engine.dead_letters`."""
-        sql = f"SELECT {_NEW_JOB_COLUMNS} FROM {FAILED} WHERE queue = %s"
+        sql = f"SELECT {', '.join(_COPIED)} FROM {FAILED} WHERE queue = %s"
         if ids is None:
             rows = self.store.read(f"{sql} ORDER BY failed_at, seq LIMIT %s", [self.name, limit])
-            return [NewJob(*row) for row in rows]
+            return [_new_job(_COPIED, row) for row in rows]
         rows = self.store.call(lambda cursor: cursor.rows_in(f"{sql} AND id IN", [self.name], ids))
-        jobs = {row[0]: NewJob(*row) for row in rows}
+        jobs = {job.id: job for job in (_new_job(_COPIED, row) for row in rows)}
         return [jobs[job_id] for job_id in ids if job_id in jobs]
 
     def add_stats(self, stats: QueueStats) -> QueueStats:

@@ -14,7 +14,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from operator import itemgetter
+from operator import attrgetter
 
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.config import QueueConfig
@@ -22,7 +22,7 @@ from vtrr_django.domain.fairness import after_lease, initial_charge
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.tokens import new_token
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
-from vtrr_django.engines.sql.candidates import Candidate, lock_candidates
+from vtrr_django.engines.sql.candidates import Candidate, ReadyJob, lock_candidates
 from vtrr_django.engines.sql.cursor import Cursor, Row
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.heads import first_jobs
@@ -31,13 +31,8 @@ from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, READ
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.store import Conflict
 
-_COLUMNS = (
-    "partition_key, seq, id, precedence, weight, task_name, payload, delivery_count, timeouts, "
-    "created_at, msg_id, parent_id, scheduled_at, attempts"
-)
-_KEY, _SEQ, _ID, _PRECEDENCE, _WEIGHT, _TASK = range(6)
-_SCHEDULED = 12
-_job_order = itemgetter(_PRECEDENCE, _SCHEDULED, _SEQ)
+_COLUMNS = ", ".join(name for name in ReadyJob._fields if name != "now")
+_job_order = attrgetter("precedence", "scheduled_at", "seq")
 
 
 @dataclass(slots=True)
@@ -65,7 +60,7 @@ class Leaser:
         """Lease up to ``n`` jobs, and activate the partitions of the jobs in ``arrivals``."""
         candidates, period = lock_candidates(cursor, self.name, n, arrivals.outdated)
         result = LeaseResult(period=period)
-        picks: list[tuple[Row, float]] = []
+        picks: list[tuple[ReadyJob, float]] = []
         if candidates:
             self._apply_limits(cursor, candidates)
             result.has_limits = any(one.capacity < math.inf for one in candidates)
@@ -76,7 +71,7 @@ class Leaser:
         if arrivals.jobs:
             skipped = arrivals.outdated - {candidate.partition_key for candidate in candidates}
             handled = {seq for seq, key in arrivals.jobs.items() if key not in skipped}
-            clear_marks(cursor, handled - {row[_SEQ] for row, _ in picks})
+            clear_marks(cursor, handled - {job.seq for job, _ in picks})
         return result
 
     def _apply_limits(self, cursor: Cursor, candidates: Sequence[Candidate]) -> None:
@@ -92,52 +87,55 @@ class Leaser:
     def _fetch_jobs(self, cursor: Cursor, candidates: Sequence[Candidate], count: int) -> int:
         """Read the first ``count`` jobs of each partition. Return the database's time."""
         by_key = {candidate.partition_key: candidate for candidate in candidates}
-        columns = f"{_COLUMNS}, {cursor.dialect.clock}"
+        columns = f"{cursor.dialect.clock}, {_COLUMNS}"
         params = [*cursor.dialect.clock_params(), self.name]
         rows = first_jobs(cursor, columns, params, list(by_key), count)
-        for row in sorted(rows, key=_job_order):
-            by_key[row[_KEY]].jobs.append(row)
+        jobs = sorted(map(ReadyJob._make, rows), key=_job_order)
+        for job in jobs:
+            by_key[job.partition_key].jobs.append(job)
         for candidate in candidates:
             candidate.has_more = len(candidate.jobs) >= count
-        return int(rows[0][-1]) if rows else cursor.now()
+        return int(jobs[0].now) if jobs else cursor.now()
 
     def _fetch_more(self, cursor: Cursor, candidate: Candidate, count: int) -> None:
+        params = [self.name, READY, candidate.partition_key, count, candidate.taken]
         rows = cursor.rows(
-            f"SELECT {_COLUMNS} FROM {JOB}{cursor.dialect.using('vtrr_job_line')} "
+            f"SELECT {cursor.dialect.clock}, {_COLUMNS} "
+            f"FROM {JOB}{cursor.dialect.using('vtrr_job_line')} "
             "WHERE queue = %s AND state = %s AND partition_key = %s "
             f"ORDER BY {JOB_ORDER} LIMIT %s OFFSET %s",
-            [self.name, READY, candidate.partition_key, count, candidate.taken],
+            [*cursor.dialect.clock_params(), *params],
         )
-        candidate.jobs.extend(rows)
+        candidate.jobs.extend(map(ReadyJob._make, rows))
         candidate.has_more = len(rows) >= count
 
     def _pick(
         self, cursor: Cursor, candidates: Sequence[Candidate], n: int
-    ) -> list[tuple[Row, float]]:
+    ) -> list[tuple[ReadyJob, float]]:
         """Apply the fairness rule. Return each chosen job with the seconds charged for it."""
         averages = self._averages(cursor, candidates) if self.config.cost == "runtime" else None
         heap = [
-            (candidate.virtual_time, candidate.jobs[0][_ID], index)
+            (candidate.virtual_time, candidate.jobs[0].id, index)
             for index, candidate in enumerate(candidates)
             if candidate.jobs and candidate.capacity > 0
         ]
         heapq.heapify(heap)
-        picks: list[tuple[Row, float]] = []
+        picks: list[tuple[ReadyJob, float]] = []
         while heap and len(picks) < n:
             tag, _, index = heapq.heappop(heap)
             candidate = candidates[index]
-            row = candidate.jobs.popleft()
+            job = candidate.jobs.popleft()
             candidate.taken += 1
-            charged, cost = 0.0, float(row[_WEIGHT])
+            charged, cost = 0.0, float(job.weight)
             if averages is not None:
-                charged = cost = initial_charge(averages.get((row[_KEY], row[_TASK])))
-            picks.append((row, charged))
+                charged = cost = initial_charge(averages.get((job.partition_key, job.task_name)))
+            picks.append((job, charged))
             candidate.leased_tag = max(candidate.leased_tag, tag)
             candidate.virtual_time = after_lease(tag, cost, candidate.effective_share)
             if not candidate.jobs and candidate.has_more:
                 self._fetch_more(cursor, candidate, n - len(picks) + 1)
             if candidate.jobs and candidate.taken < candidate.capacity:
-                heapq.heappush(heap, (candidate.virtual_time, candidate.jobs[0][_ID], index))
+                heapq.heappush(heap, (candidate.virtual_time, candidate.jobs[0].id, index))
         return picks
 
     def _averages(self, cursor: Cursor, candidates: Sequence[Candidate]) -> dict[Row, float]:
@@ -148,7 +146,7 @@ class Leaser:
     def _mark_leased(
         self,
         cursor: Cursor,
-        picks: Sequence[tuple[Row, float]],
+        picks: Sequence[tuple[ReadyJob, float]],
         now: int,
         worker_id: str,
         lease_seconds: float,
@@ -157,7 +155,7 @@ class Leaser:
             return []
         expires = now + round(lease_seconds * 1_000_000)
         prefix = f"{new_token()}-"
-        seqs = [row[_SEQ] for row, _ in picks]
+        seqs = [job.seq for job, _ in picks]
         assignments = (
             f"state = {LEASED}, token = {cursor.dialect.token}, claimed_by = %s, claimed_at = %s, "
             "lease_expires_at = %s"
@@ -166,31 +164,31 @@ class Leaser:
         if update_all(cursor, assignments, params, seqs, f" AND state + 0 = {READY}") != len(seqs):
             raise Conflict("A job was changed while it was being leased.")
         if self.config.cost == "runtime":
-            update_each(cursor, "charged = %s", [(charged, row[_SEQ]) for row, charged in picks])
+            update_each(cursor, "charged = %s", [(charged, job.seq) for job, charged in picks])
         expires_at = from_microseconds(expires)
-        return [self._leased_job(row, prefix, expires_at) for row, _ in picks]
+        return [self._leased_job(job, prefix, expires_at) for job, _ in picks]
 
-    def _leased_job(self, row: Row, prefix: str, expires_at: datetime) -> LeasedJob:
-        payload = json.loads(row[6])
+    def _leased_job(self, job: ReadyJob, prefix: str, expires_at: datetime) -> LeasedJob:
+        payload = json.loads(job.payload)
         return LeasedJob(
-            id=row[_ID],
+            id=job.id,
             queue=self.name,
-            task_name=row[_TASK],
+            task_name=job.task_name,
             args=payload["args"],
             kwargs=payload["kwargs"],
-            partition_key=row[_KEY],
-            weight=row[_WEIGHT],
-            priority=-row[_PRECEDENCE],
-            token=f"{prefix}{row[_SEQ]}",
-            delivery_count=row[7],
-            timeouts=row[8],
-            enqueued_at=from_microseconds(row[9]),
+            partition_key=job.partition_key,
+            weight=job.weight,
+            priority=-job.precedence,
+            token=f"{prefix}{job.seq}",
+            delivery_count=job.delivery_count,
+            timeouts=job.timeouts,
+            enqueued_at=from_microseconds(job.created_at),
             lease_expires_at=expires_at,
-            msg_id=row[10],
-            parent_id=row[11],
-            ready_at=from_microseconds(row[_SCHEDULED]),
+            msg_id=job.msg_id,
+            parent_id=job.parent_id,
+            ready_at=from_microseconds(job.scheduled_at),
             metadata=payload.get("metadata"),
-            earlier_attempts=read_attempts(row[13]),
+            earlier_attempts=read_attempts(job.attempts),
         )
 
     def _save_partitions(
@@ -207,6 +205,6 @@ class Leaser:
                     continue
             elif candidate.eligible or full:  # Otherwise no enqueue has relied on its flags.
                 result.deactivated.append(candidate.partition_key)
-            head = (jobs[0][_ID], jobs[0][_PRECEDENCE]) if jobs else None
-            updates.append(candidate.update_params(head, full, period))
+            head = (jobs[0].id, jobs[0].precedence) if jobs else None
+            updates.append(candidate.update(head, full, period))
         save_partitions(cursor, updates)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
+from operator import attrgetter
+from typing import NamedTuple
 
 from vtrr_django.domain.fairness import FIRST_TAG
 from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
-from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
+from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs
 from vtrr_django.engines.sql.models import (
     JOB,
@@ -17,6 +19,19 @@ from vtrr_django.engines.sql.models import (
     QUEUE,
 )
 from vtrr_django.engines.sql.store import Conflict
+
+
+class PartitionUpdate(NamedTuple):
+    """The columns that scheduling changes, and the row's id."""
+
+    eligible: bool
+    at_limit: bool
+    head_id: str
+    head_precedence: int
+    virtual_time: float
+    leased_tag: float
+    period: int
+    id: int  # It is last, because it is the parameter of the WHERE clause.
 
 
 @dataclass(slots=True)
@@ -38,10 +53,19 @@ class PartitionRow:
     def effective_share(self) -> float:
         return self.declared_share if self.share is None else self.share
 
-    def update_params(self, head: tuple[str, int] | None, full: bool, period: int) -> Row:
-        """Return a row for :func:`save_partitions`, given the next job's id and precedence."""
-        flags = (not full, full, *head) if head else (False, False, "", 0)
-        return (*flags, self.virtual_time, self.leased_tag, period, self.id)
+    def update(self, head: tuple[str, int] | None, full: bool, period: int) -> PartitionUpdate:
+        """Return what :func:`save_partitions` saves, given the next job's id and precedence."""
+        head_id, head_precedence = head or ("", 0)
+        return PartitionUpdate(
+            eligible=head is not None and not full,
+            at_limit=head is not None and full,
+            head_id=head_id,
+            head_precedence=head_precedence,
+            virtual_time=self.virtual_time,
+            leased_tag=self.leased_tag,
+            period=period,
+            id=self.id,
+        )
 
 
 PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow))
@@ -51,10 +75,8 @@ _LEASED_COUNTS = Lookup(
     JOB, "partition_key", "partition_key, COUNT(*)", f" AND state = {LEASED}", group=True
 )
 
-_SAVED = (
-    *("eligible", "at_limit", "head_id", "head_precedence"),
-    *("virtual_time", "leased_tag", "period"),
-)
+_SAVED = [name for name in PartitionUpdate._fields if name != "id"]
+_saved_values = attrgetter(*_SAVED)
 _SAVE_ONE = f"UPDATE {PARTITION} SET {', '.join(f'{name} = %s' for name in _SAVED)} WHERE id = %s"
 _SAVE_JSON = (
     f"UPDATE {PARTITION} p SET {', '.join(f'{name} = new.{name}' for name in _SAVED)} "
@@ -98,22 +120,22 @@ def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[Par
     return [PartitionRow(*row) for row in lookup.rows(cursor, queue, keys)]
 
 
-def save_partitions(cursor: Cursor, rows: Sequence[Row]) -> None:
-    """Update locked partitions with the results of :meth:`PartitionRow.update_params`."""
+def save_partitions(cursor: Cursor, rows: Sequence[PartitionUpdate]) -> None:
+    """Update locked partitions."""
     if len(rows) <= 2 or cursor.dialect.serial:
         cursor.run_each(_SAVE_ONE, rows)
     elif cursor.dialect.json_rows:
-        objects = [dict(zip((*_SAVED, "id"), row, strict=True)) for row in rows]
-        ids = "{" + list_seqs(row[-1] for row in rows) + "}"
+        objects = [row._asdict() for row in rows]
+        ids = "{" + list_seqs(row.id for row in rows) + "}"
         cursor.run(_SAVE_JSON, [json.dumps(objects), ids])
     else:  # MySQL's drivers would send one statement for each row.
-        first = "SELECT " + ", ".join(f"%s AS {name}" for name in (*_SAVED, "id"))
+        first = "SELECT " + ", ".join(f"%s AS {name}" for name in PartitionUpdate._fields)
         others = f" UNION ALL SELECT {placeholders(rows[0])[1:-1]}" * (len(rows) - 1)
         cursor.run(_SAVE_JOINED.format(first + others), [value for row in rows for value in row])
 
 
 def save_or_create(
-    cursor: Cursor, queue: str, rows: Sequence[PartitionRow], updates: Sequence[Row]
+    cursor: Cursor, queue: str, rows: Sequence[PartitionRow], updates: Sequence[PartitionUpdate]
 ) -> None:
     """Like :func:`save_partitions`, but insert the partitions whose id is 0."""
     saved, new = [], []
@@ -121,7 +143,8 @@ def save_or_create(
         if row.id:
             saved.append(update)
         else:
-            new.append((queue, False, row.partition_key, row.declared_share, *update[:-1]))
+            values = _saved_values(update)
+            new.append((queue, False, row.partition_key, row.declared_share, *values))
     save_partitions(cursor, saved)
     if insert_rows(cursor, [_NEW], new) < len(new):
         raise Conflict("Another transaction added the same tenant.")

@@ -110,7 +110,7 @@ class Partitions:
         def work(cursor: Cursor) -> _Changes:
             [row], _ = self._lock(cursor, [key], shares)
             if not row.id:
-                save_or_create(cursor, self.name, [row], [row.update_params(None, False, 0)])
+                save_or_create(cursor, self.name, [row], [row.update(None, False, 0)])
                 [row] = lock_partitions(cursor, self.name, [key])
             if values:
                 assignments = ", ".join(f"{column} = %s" for column in values)
@@ -167,7 +167,7 @@ class Partitions:
             elif not eligible and (row.eligible or full):
                 # A job may have finished since the count, without seeing at_limit set.
                 changes.deactivated.append(key)
-            updates.append(row.update_params(heads.get(key), full, changes.period))
+            updates.append(row.update(heads.get(key), full, changes.period))
         save_or_create(cursor, self.name, rows, updates)
         return changes
 

@@ -71,7 +71,8 @@ class Promoter:
         # The scan may need several calls to reach a job that has just become due.
         newest = self._by_time(cursor, now, "DESC", limit // 4)
         groups = {job.group for job in (*oldest, *newest)}
-        groups |= {head[:2] for head in self._scan.next(cursor) if head.scheduled_at <= now}
+        heads = self._scan.next(cursor)
+        groups |= {(key, precedence) for key, precedence, due in heads if due <= now}
         count = max(1, limit // len(groups))
         jobs: list[_Due] = []
         for precedence in {precedence for _, precedence in groups}:

@@ -67,7 +67,7 @@ class Reclaimer:
             f"AND SUBSTR(token, 1, {len(prefix)}) = %s ORDER BY lease_expires_at",
             [self.name, prefix],
         )
-        return {row[0]: row[1] for row in rows}
+        return dict(rows)
 
     def expire(self, cursor: Cursor, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         """See :meth:`Engine.expire`."""

@@ -23,7 +23,7 @@ if ARGV[7] ~= '' and ARGV[7] ~= part.declared then
   save_settings(part)
 end
 -- A packed job has priority 0, so the new job is behind it unless its priority is higher.
-if part.blocked == 0 or priority > 0 then refresh(part) end
-local length = part.ready - part.blocked
+if part.packed == 0 or priority > 0 then refresh(part) end
+local length = part.ready - part.packed
 if length >= LONG and length % 32 == 0 then backlog().compact(part) end
 save()

@@ -13,8 +13,8 @@ local function set_attempts(job, count)
   local created, details = created_at(job), records().read_details(job.id)
   details.deliveries = count
   records().write_details(job.id, details)
-  if job.more then return end
-  job.more = true
+  if job.has_details then return end
+  job.has_details = true
   job.position = job.position or '64000000000000' -- leased by vtrr-queue 0.2
   records().write_meta(job, created)
 end

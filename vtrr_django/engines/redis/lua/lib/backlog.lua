@@ -6,7 +6,7 @@
 local ENTRY, BLOCK = 23, 100 -- Bytes per entry, and the maximum entries per block.
 
 local function count(part, change)
-  part.blocked = part.blocked + change
+  part.packed = part.packed + change
   call('HINCRBY', key.state, 'backlog', text(change))
 end
 
@@ -18,7 +18,8 @@ end
 -- Cache the position of the partition's first packed job.
 local function update_first_block(part)
   local block = first_block(part)
-  part.block = block and string.format('%02x%012x', read_position(block, #part.name + 2)) or '-'
+  part.first_packed =
+    block and string.format('%02x%012x', read_position(block, #part.name + 2)) or '-'
 end
 
 -- Append jobs, given as alternating positions and ids. They must have priority 0 and UUIDs, and no
@@ -104,7 +105,7 @@ end
 local function unpack_block(part)
   local block = first_block(part)
   if not block then
-    count(part, -part.blocked)
+    count(part, -part.packed)
     local from, to = range_of(part.name)
     part.ready = call('ZLEXCOUNT', key.line, from, to)
     return update_first_block(part)

@@ -26,9 +26,9 @@ end
 -- Charge a partition. A negative value is a refund, which stops at the queue's virtual time.
 local function charge(part, seconds)
   local before = virtual_time_of(part)
-  local at = before + seconds / share_of(part)
-  if seconds < 0 then at = math.max(at, math.min(before, current_virtual_time())) end
-  move(part, at)
+  local tag = before + seconds / share_of(part)
+  if seconds < 0 then tag = math.max(tag, math.min(before, current_virtual_time())) end
+  move(part, tag)
 end
 
 local function update_average(job, runtime)

@@ -36,7 +36,7 @@ local function time_out(jobs)
   for _, job in ipairs(jobs) do
     local timeouts = call('HINCRBY', key.timeouts, job.id, 1)
     local dead = job.failure and rule_max_timeouts ~= nil and timeouts >= rule_max_timeouts
-    job.more = true
+    job.has_details = true
     if dead then
       end_job(job, 0, job.failure)
       gone[#gone + 1] = job.id

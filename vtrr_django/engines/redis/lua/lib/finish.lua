@@ -47,7 +47,7 @@ end
 local function send_to_history(job, details, timeouts, runtime, failure, result)
   local record = table.concat({ job.id, job.task, job.meta, job.info, text(runtime), text(now),
     details or '', timeouts or '' }, '\31')
-  local log = job.more and (failure or result) and call('HGET', key.attempts, job.id) or ''
+  local log = job.has_details and (failure or result) and call('HGET', key.attempts, job.id) or ''
   local entry
   if failure then
     entry = call('XADD', key.outbox_failed, '*', 'job', record, 'kind', failure[1],
@@ -67,13 +67,13 @@ end
 local function end_job(job, runtime, failure, result)
   local kept = failure ~= nil or rule_outbox_size ~= 0
   local details, timeouts
-  if job.more then
+  if job.has_details then
     details, timeouts = call('HGET', key.details, job.id), call('HGET', key.timeouts, job.id)
   end
   local ended = (kept or result) and
     send_to_history(job, details, timeouts, runtime, failure, result)
   if failure or result then call('ZADD', key.finished, text(ended), 'r' .. job.id) end
-  if job.more then
+  if job.has_details then
     records().release_ids(job.id, records().read_details(job.id), kept and ended)
     call('HDEL', key.attempts, job.id)
     call('HDEL', key.details, job.id)
@@ -103,7 +103,7 @@ local function count_attempt(job)
   local details = records().read_details(job.id)
   details.deliveries = details.deliveries + 1
   records().write_details(job.id, details)
-  job.more = true
+  job.has_details = true
 end
 
 -- Make a job ready, at its old position or behind its partition's other jobs.

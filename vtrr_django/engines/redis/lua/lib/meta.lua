@@ -13,8 +13,9 @@ local function read(id, meta)
   if not name or (position ~= '' and #position ~= 14) then
     meta, weight, position, rest, name = '1:', '1', '', '', ''
   end
-  return { id = id, meta = meta, name = name, weight = tonumber(weight), more = rest ~= '' and
-           string.sub(rest, -1) == '+', position = position ~= '' and position or nil }
+  return { id = id, meta = meta, name = name, weight = tonumber(weight),
+           has_details = rest ~= '' and string.sub(rest, -1) == '+',
+           position = position ~= '' and position or nil }
 end
 
 -- Return when a job was enqueued, in microseconds.

@@ -4,9 +4,9 @@
 -- KEYS     queue current_virtual_time partition_virtual_time partition settings waiting inflight
 --          line backlog state
 --
--- partition  hash: key -> "leased ready scheduled blocked block head". `blocked` counts ready jobs
---            packed in blocks, and `block` is the first one's position or "-". `head` is the
---            partition's job in `queue`, or "" if the partition is not eligible.
+-- partition  hash: key -> "leased ready scheduled packed first_packed head". `packed` counts the
+--            ready jobs in blocks, and `first_packed` is the first one's position or "-". `head` is
+--            the partition's job in `queue`, or "" if the partition is not eligible.
 -- settings   hash: key -> "share declared_share limit paused", unless it is the default "- 1 - 0"
 -- waiting    sorted set: key, scored by the tick of its first ready job
 
@@ -24,15 +24,15 @@ local was_empty
 local function partition_of(name)
   local part = touched[name]
   if part then return part end
-  part = { name = name, leased = 0, ready = 0, scheduled = 0, blocked = 0, share = '-',
-           declared = '1', limit = '-', paused = '0', block = '-', head = '' }
+  part = { name = name, leased = 0, ready = 0, scheduled = 0, packed = 0, first_packed = '-',
+           head = '', share = '-', declared = '1', limit = '-', paused = '0' }
   local record = call('HGET', key.partition, name)
-  local leased, ready, scheduled, blocked, block, head =
+  local leased, ready, scheduled, packed, first_packed, head =
     string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) (%S+) (.*)$')
   if head then
     part.leased, part.ready = tonumber(leased), tonumber(ready)
-    part.scheduled, part.blocked = tonumber(scheduled), tonumber(blocked)
-    part.block, part.head = block, head
+    part.scheduled, part.packed = tonumber(scheduled), tonumber(packed)
+    part.first_packed, part.head = first_packed, head
   end
   if any_settings == nil then any_settings = call('HLEN', key.settings) > 0 end
   local settings = any_settings and call('HGET', key.settings, name)
@@ -44,10 +44,10 @@ local function partition_of(name)
 end
 
 local function virtual_time_of(part)
-  if not part.at then
-    part.at = tonumber(call('HGET', key.partition_virtual_time, part.name) or '') or 0
+  if not part.virtual_time then
+    part.virtual_time = tonumber(call('HGET', key.partition_virtual_time, part.name) or '') or 0
   end
-  return part.at
+  return part.virtual_time
 end
 
 local function share_of(part)
@@ -77,17 +77,17 @@ local function refresh(part, first)
     call('ZREM', key.queue, part.head)
   else
     if was_empty == nil then was_empty = call('EXISTS', key.queue) == 0 end
-    part.at = math.max(virtual_time_of(part), current_virtual_time())
-    part.moved = true
+    part.virtual_time = math.max(virtual_time_of(part), current_virtual_time())
+    part.time_changed = true
   end
   if id ~= '' then call('ZADD', key.queue, text(virtual_time_of(part)), id) end
   part.head = id
 end
 
 -- Move a partition's virtual time, and with it the tag of the job at its head.
-local function move(part, at)
-  part.at, part.moved = at, true
-  if part.head ~= '' then call('ZADD', key.queue, text(at), part.head) end
+local function move(part, tag)
+  part.virtual_time, part.time_changed = tag, true
+  if part.head ~= '' then call('ZADD', key.queue, text(tag), part.head) end
 end
 
 local function save_settings(part)
@@ -105,7 +105,7 @@ local function end_busy_period()
     -- UNLINK frees a large hash without blocking Redis.
     call('UNLINK', key.partition_virtual_time, key.current_virtual_time)
     virtual_time = 1
-    for _, part in pairs(touched) do part.at, part.moved = 0, false end
+    for _, part in pairs(touched) do part.virtual_time, part.time_changed = 0, false end
   end
 end
 
@@ -121,10 +121,10 @@ local function save()
   for name, part in pairs(touched) do
     records[#records + 1] = name
     records[#records + 1] = string.format('%d %d %d %d %s %s', part.leased, part.ready,
-      part.scheduled, part.blocked, part.block, part.head)
-    if part.moved then
+      part.scheduled, part.packed, part.first_packed, part.head)
+    if part.time_changed then
       times[#times + 1] = name
-      times[#times + 1] = text(part.at)
+      times[#times + 1] = text(part.virtual_time)
     end
     if part.first then
       local _, tick = read_position(part.first, #name + 2)

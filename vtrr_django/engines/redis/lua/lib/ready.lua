@@ -36,18 +36,18 @@ end
 -- Return whether a member of `line` comes before its partition's packed jobs. This compares
 -- numbers, because Lua's string order depends on the server's locale.
 local function goes_before(member, part)
-  if part.block == '-' then return false end -- The counts are corrupt. See unpack_block().
+  if part.first_packed == '-' then return false end -- The counts are corrupt. See unpack_block().
   local precedence, tick = read_position(member, #part.name + 2)
-  local backlogs = tonumber(string.sub(part.block, 1, 2), 16)
+  local backlogs = tonumber(string.sub(part.first_packed, 1, 2), 16)
   if precedence ~= backlogs then return precedence < backlogs end
-  return tick < tonumber(string.sub(part.block, 3), 16)
+  return tick < tonumber(string.sub(part.first_packed, 3), 16)
 end
 
 -- Return a partition's first `count` ready jobs, unpacking blocks as needed.
 local function first_ready(part, count)
   local from, to = range_of(part.name)
   local first = call('ZRANGEBYLEX', key.line, from, to, 'LIMIT', 0, count)
-  while part.blocked > 0 and not (first[count] and goes_before(first[count], part)) do
+  while part.packed > 0 and not (first[count] and goes_before(first[count], part)) do
     backlog().unpack_block(part)
     first = call('ZRANGEBYLEX', key.line, from, to, 'LIMIT', 0, count)
   end

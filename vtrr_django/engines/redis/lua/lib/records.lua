@@ -15,8 +15,8 @@
 
 local function write_meta(job, at)
   local created = ''
-  if job.more or at ~= ready_since(job) then created = ',' .. text(at) end
-  if job.more then created = created .. ',+' end
+  if job.has_details or at ~= ready_since(job) then created = ',' .. text(at) end
+  if job.has_details then created = created .. ',+' end
   call('HSET', key.meta, job.id,
     string.format('%d,%s%s:%s', job.weight, job.position, created, job.name))
 end
@@ -44,7 +44,7 @@ local function leave(job)
   local part = partition_of(job.name)
   local gone = job.position and
     call('ZREM', key.line, member_of(job.name, job.position, job.id)) == 1
-  if not gone and job.position and part.blocked > 0 then
+  if not gone and job.position and part.packed > 0 then
     gone = backlog().leave(part, job.position, job.id)
   end
   if gone then part.ready = part.ready - 1 end

@@ -20,7 +20,7 @@ local function take(job, part, tag)
     job.task = call('HGET', key.task, job.id)
     job.cost = cost().first_charge(job)
   end
-  part.at, part.moved = tag + job.cost / share_of(part), true
+  part.virtual_time, part.time_changed = tag + job.cost / share_of(part), true
   refresh(part, first[2])
 end
 
@@ -79,14 +79,13 @@ local function lease(n, worker, seconds, token)
   local reply = {}
   for index, job in ipairs(jobs) do
     local timeouts, details, log = '', '', ''
-    if job.more then
+    if job.has_details then
       timeouts = call('HGET', key.timeouts, job.id) or ''
       details = call('HGET', key.details, job.id) or ''
       log = call('HGET', key.attempts, job.id) or ''
     end
-    local at = 7 * index
-    reply[at - 6], reply[at - 5], reply[at - 4] = job.id, tasks[index], job.meta
-    reply[at - 3], reply[at - 2], reply[at - 1], reply[at] = timeouts, details, log, token .. index
+    local fields = { job.id, tasks[index], job.meta, timeouts, details, log, token .. index }
+    for _, field in ipairs(fields) do reply[#reply + 1] = field end
   end
   return reply
 end
