@@ -2,11 +2,7 @@
 
 import itertools
 import logging
-import multiprocessing
-import os
 import random
-import signal
-import threading
 import time
 
 from django.conf import settings
@@ -26,7 +22,6 @@ HANDOVER_SECONDS = 5
 
 def main(part, *, function, database, caches, overrides=None, **options):
     """Switch this process to the run's private servers, then call ``function``."""
-    _exit_with_parent()
     logging.basicConfig(
         filename=part.folder / "log",
         format="%(asctime)s %(process)d %(levelname)s %(message)s",
@@ -41,17 +36,6 @@ def main(part, *, function, database, caches, overrides=None, **options):
     with override_settings(CACHES=settings.CACHES | caches, VTRR={"QUEUES": queues}):
         part.take(get_queue(name))
         function(part, **options)
-
-
-def _exit_with_parent():
-    """Replace the fixed lifetime of test processes, which a large run would exceed."""
-
-    def watch():
-        multiprocessing.parent_process().join()
-        os._exit(1)
-
-    signal.alarm(0)
-    threading.Thread(target=watch, daemon=True).start()
 
 
 def prepare(part):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib
 import logging
 import os
-import signal
 import sys
 import traceback
 from dataclasses import dataclass
@@ -13,9 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import django
-
-# Every process imports the main module of the test run once more: pytest.
-import pytest  # noqa: F401
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "tests.settings")
 django.setup()
@@ -26,9 +22,6 @@ from tests.races.journal import Journal  # noqa: E402
 from tests.races.waiting import until  # noqa: E402
 from vtrr_django import get_queue  # noqa: E402
 from vtrr_django.queues.queue import Queue  # noqa: E402
-
-LIFETIME = 280
-"""Seconds after which a process ends, should the test that started it be gone."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -88,7 +81,6 @@ class _JournalHandler(logging.Handler):
 
 def perform(plan: Plan) -> None:
     """Play a role from beginning to end."""
-    signal.alarm(LIFETIME)
     part = Part(plan)
     logging.getLogger().addHandler(_JournalHandler(part))
     module, _, function = plan.role.rpartition(":")

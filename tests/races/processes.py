@@ -1,28 +1,23 @@
-"""Real processes for tests: started in milliseconds, killed and stopped at will.
+"""Processes that play roles in a race, and that the test can kill or suspend.
 
-They are forked from a process that has Django loaded and no connection open
-(multiprocessing's "forkserver"), and find the databases of this run through
-``VTRR_TEST_DATABASES``. They share nothing with the test but files, so a SIGKILL at any
-moment hurts nobody else.
+They are forked with Django already set up, and find this run's databases through
+``VTRR_TEST_DATABASES``. They share only files with the test, so a SIGKILL is always safe.
 """
 
 from __future__ import annotations
 
 import itertools
-import multiprocessing
 import signal
-from multiprocessing.context import ForkServerProcess
 from pathlib import Path
 from typing import Any
 
+from tests import launcher
+from tests.launcher import Process
 from tests.races import child
 from tests.races.child import Plan
 from tests.races.journal import Journal
 from tests.races.suspend import resume, suspend
 from tests.races.waiting import PATIENCE, until
-
-_context = multiprocessing.get_context("forkserver")
-_context.set_forkserver_preload(["tests.races.child"])
 
 
 class ProcessGroup:
@@ -39,10 +34,10 @@ class ProcessGroup:
         self._vtrr = vtrr
         self._queue = queue
         self._numbers = itertools.count(1)
-        self._processes: list[ForkServerProcess] = []
+        self._processes: list[Process] = []
         self.journal = Journal(folder / "journal")
 
-    def start(self, role: str, **options: Any) -> ForkServerProcess:
+    def start(self, role: str, **options: Any) -> Process:
         """Start a process that plays a role of ``tests.races.roles``, or ``module:function``."""
         plan = Plan(
             role=role,
@@ -52,8 +47,7 @@ class ProcessGroup:
             queue=self._queue,
             number=next(self._numbers),
         )
-        process = _context.Process(target=child.perform, args=(plan,), daemon=True)
-        process.start()
+        process = launcher.start(child.perform, plan, preload=child.__name__)
         self._processes.append(process)
         return process
 
@@ -68,22 +62,19 @@ class ProcessGroup:
         (self._folder / f"flag-{name}").unlink(missing_ok=True)
 
     @staticmethod
-    def kill(process: ForkServerProcess) -> None:
+    def kill(process: Process) -> None:
         """SIGKILL it, and wait until it is gone."""
         process.kill()
-        process.join(PATIENCE)
         assert process.exitcode == -signal.SIGKILL
 
     @staticmethod
-    def stop(process: ForkServerProcess) -> None:
+    def stop(process: Process) -> None:
         """SIGSTOP it, and wait until it stands still."""
-        assert process.pid is not None
         suspend(process.pid)
 
     @staticmethod
-    def resume(process: ForkServerProcess) -> None:
+    def resume(process: Process) -> None:
         """SIGCONT it."""
-        assert process.pid is not None
         resume(process.pid)
 
     # -- listening -----------------------------------------------------------------
@@ -104,13 +95,13 @@ class ProcessGroup:
             for number, text in self.journal.said(what):
                 raise AssertionError(f"process {number}: {text}")
 
-    def join(self, *processes: ForkServerProcess, seconds: float = PATIENCE) -> None:
+    def join(self, *processes: Process, seconds: float = PATIENCE) -> None:
         """Wait until processes (all, if none is named) have ended well."""
         for process in processes or self._processes:
             until(lambda process=process: self._ended(process), "a process to end", seconds)
         self.check()
 
-    def _ended(self, process: ForkServerProcess) -> bool:
+    def _ended(self, process: Process) -> bool:
         self.check()
         return process.exitcode is not None
 
@@ -118,7 +109,4 @@ class ProcessGroup:
         """Kill what still runs."""
         for process in self._processes:
             process.kill()
-        for process in self._processes:
-            process.join()
-            process.close()
         self.journal.close()
