@@ -149,7 +149,7 @@ def _redis_closes_its_sockets():
 
 @pytest.fixture
 def own_redis():
-    """Return what starts Redis servers, to be stopped and killed; they end with the test."""
+    """A function that starts a new Redis server. Prefer ``disposable_redis`` if one is enough."""
     services.need_program(PROGRAM)
     servers: list[OwnRedis] = []
 

@@ -1,4 +1,4 @@
-"""Redis servers that belong to one test, which may stop, freeze and kill them."""
+"""Private Redis servers, which a test may stop, freeze and kill."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -143,6 +143,22 @@ class OwnRedis:
     def thaw(self) -> None:
         """SIGCONT it: it does what it was sent meanwhile."""
         os.kill(self.pid, signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def restored(self) -> Iterator[None]:
+        """After the block, make the server run again, with its earlier settings and no data."""
+        with self.client() as client:
+            before = client.config_get()
+        yield
+        if self._process is None:
+            self.start()
+        self.thaw()
+        with self.client() as client:
+            client.client_unpause()
+            client.client_kill_filter(_type="normal", skipme=True)
+            for name, value in before.items() - client.config_get().items():
+                client.config_set(name, value)
+            client.flushall()
 
     def close(self) -> None:
         """Kill it and remove its folder."""

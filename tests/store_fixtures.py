@@ -9,6 +9,7 @@ A test that uses ``store`` runs once on each store. The closest ``stores`` marke
 """
 
 import os
+from contextlib import closing
 
 import pytest
 
@@ -31,7 +32,8 @@ def pytest_generate_tests(metafunc):
             f"Use stores(NAME, ..., slow=[NAME, ...]) with these names: {', '.join(STORES)}.",
             pytrace=False,
         )
-    slow = [pytest.param(name, marks=pytest.mark.slow) for name in slow_names]
+    marks = [] if os.environ.get("VTRR_TEST_ALL_STORES") == "1" else [pytest.mark.slow]
+    slow = [pytest.param(name, marks=marks) for name in slow_names]
     metafunc.parametrize("store", [*marker.args, *slow], indirect=True)
 
 
@@ -59,25 +61,23 @@ def store(request, transactional_db):
     """A store that is emptied after the test."""
     store = STORES[request.param]()
     if request.node.get_closest_marker("disrupts_store"):
-        store.use_own_server(request.getfixturevalue("disposable_redis"))
+        store.use_own_server(lambda: request.getfixturevalue("disposable_redis"))
     yield store
     store.close()
 
 
 @pytest.fixture(scope="session")
-def disposable_redis():
-    """A function that returns a persistent Redis server, which tests may kill and restart."""
-    servers = []
+def _private_redis():
+    services.need_program(PROGRAM)
+    with closing(OwnRedis({"appendonly": "yes"})) as server:
+        yield server
 
-    def get():
-        services.need_program(PROGRAM)
-        if not servers:
-            servers.append(OwnRedis({"appendonly": "yes"}))
-        return servers[0]
 
-    yield get
-    for server in servers:
-        server.close()
+@pytest.fixture
+def disposable_redis(_private_redis):
+    """This process's persistent Redis server. A test may stop, freeze, fill or reconfigure it."""
+    with _private_redis.restored():
+        yield _private_redis
 
 
 @pytest.fixture

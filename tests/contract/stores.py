@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from django.db import connections
 from django.db.models import F
 
@@ -165,3 +166,6 @@ STORES = {
 
 SQL_STORES = ("sqlite", "postgres", "mariadb")
 """Those whose live jobs are rows, for tests of statements."""
+
+one_sql_store = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+"""For a test whose statements other tests already run on every database."""

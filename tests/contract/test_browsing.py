@@ -10,7 +10,7 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import all_pages, drain, end, job, put, take
-from tests.contract.stores import SQL_STORES
+from tests.contract.stores import SQL_STORES, one_sql_store
 from tests.errors import invalid
 from tests.races.threads import Background
 from vtrr_django.domain.job import JobInfo, OutcomeKind
@@ -65,6 +65,7 @@ def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store):
     assert ids_of(found) == [one.id for key in KEYS for one in ran if one.partition_key == key]
 
 
+@one_sql_store
 def test_pages_are_full_and_the_last_has_no_next(store):
     engine = store.engine()
     assert engine.jobs(READY) == engine.jobs(SCHEDULED) == engine.jobs(LEASED)
@@ -80,6 +81,7 @@ def test_pages_are_full_and_the_last_has_no_next(store):
     assert ids_of(engine.jobs(READY).jobs) == ids[:50]
 
 
+@one_sql_store
 @pytest.mark.parametrize(("gone", "length"), [("cancelled", 31), ("leased", 220)])
 def test_it_goes_on_where_it_stopped_when_those_before_have_gone(store, gone, length):
     engine = store.engine()
@@ -118,6 +120,7 @@ def test_scheduled_jobs_come_as_they_fall_due(store):
         assert of_one == [one for one in found if one.partition_key == key]
 
 
+@one_sql_store
 @pytest.mark.parametrize("key", [None, "a"])
 def test_scheduled_jobs_of_one_moment_come_once_though_some_have_gone(store, key):
     engine = store.engine()
@@ -238,6 +241,7 @@ def test_a_job_of_another_queue_is_not_told_of(store):
 # -- cursors -----------------------------------------------------------------------
 
 
+@one_sql_store
 def test_an_invalid_cursor_is_rejected(store):
     engine = store.engine()
     for state in (READY, SCHEDULED, LEASED):
@@ -246,6 +250,7 @@ def test_an_invalid_cursor_is_rejected(store):
                 engine.jobs(state, after=cursor)
 
 
+@one_sql_store
 def test_a_cursor_of_another_listing_is_refused(store):
     engine = store.engine()
     put(engine, *"aaabbb")

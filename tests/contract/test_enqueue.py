@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import drain, end, job, put, take
+from tests.contract.stores import one_sql_store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import DuplicateJobError
 
@@ -36,6 +37,7 @@ def test_a_job_comes_out_as_it_went_in(store):
     assert leased.lease_expires_at - leased.enqueued_at >= timedelta(seconds=54)
 
 
+@one_sql_store
 @pytest.mark.parametrize(
     ("names", "due"),
     [({}, {}), ({"given_id": True, "msg_id": "m"}, {"due_at": datetime(2026, 1, 1, tzinfo=UTC)})],
@@ -75,6 +77,7 @@ def test_attempts_used_elsewhere_count_in_a_bulk(store, given_id):
 PAST = datetime.now(UTC) - timedelta(seconds=50)
 
 
+@one_sql_store
 @pytest.mark.parametrize(
     ("names", "when"),
     [
@@ -106,9 +109,11 @@ def test_what_is_due_already_goes_behind_what_waits(store):
     got = [one.id for one in drain(engine)]
     assert got == [new[i].id for i in (0, 1, 3, 4, 6)] + [last]
     assert engine.stats().scheduled == 2
+    store.advance(engine.name, 3700)
+    assert [one.id for one in drain(engine)] == [new[2].id, new[5].id]
 
 
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+@one_sql_store
 def test_a_bulk_keeps_the_order_given_within_a_partition(store):
     engine = store.engine()
     new = [job("a", id=f"x{9999 - i}", given_id=True) for i in range(1200)]
@@ -157,6 +162,7 @@ def test_a_msg_id_of_a_dead_letter_returns_the_dead_letter(store):
     assert [one.id for one in drain(engine)] == [first]
 
 
+@one_sql_store
 def test_a_msg_id_is_free_again_when_its_job_was_cancelled_or_forgotten(store):
     engine = store.engine(completed_retention=0)
     [first] = put(engine, "a", msg_id="m")
@@ -186,6 +192,7 @@ def test_a_given_id_of_the_same_job_is_returned_and_stored_once(store):
     assert drain(engine) == []
 
 
+@one_sql_store
 @pytest.mark.parametrize(
     "other",
     [
@@ -215,16 +222,6 @@ def test_a_delayed_job_is_not_leased_before_it_is_due(store):
     assert [one.id for one in take(engine)] == [late]
 
 
-def test_a_job_due_in_the_past_runs_at_once_and_one_in_the_future_later(store):
-    engine = store.engine()
-    now = datetime.now(UTC)
-    [past] = put(engine, "", due_at=now - timedelta(days=3))
-    [future] = put(engine, "", due_at=now + timedelta(hours=1))
-    assert [one.id for one in drain(engine)] == [past]
-    store.advance(engine.name, 3700)
-    assert [one.id for one in drain(engine)] == [future]
-
-
 def test_a_job_that_falls_due_joins_the_end_of_its_line(store):
     engine = store.engine()
     [late] = put(engine, "a", delay=10.0)
@@ -235,6 +232,7 @@ def test_a_job_that_falls_due_joins_the_end_of_its_line(store):
     assert [one.id for one in drain(engine)] == [first[1], late, after]
 
 
+@one_sql_store
 def test_many_jobs_falling_due_at_once_all_come_in_the_order_they_were_due(store):
     engine = store.engine()
     ids = engine.enqueue([job("a", delay=float(600 - i)) for i in range(300)], {})

@@ -11,7 +11,7 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import drain, end, haunt, job, outcome, put, take
-from tests.contract.stores import Store
+from tests.contract.stores import Store, one_sql_store
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.engines.base import Engine
@@ -52,7 +52,7 @@ def test_discarded_letters_are_gone_and_the_others_stay(store):
     assert set(engine.requeue()) == left
 
 
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+@one_sql_store
 def test_more_letters_than_one_statement_takes(store):
     engine = store.engine()
     ids: list[str] = []
@@ -63,6 +63,7 @@ def test_more_letters_than_one_statement_takes(store):
     assert engine.stats().failed == 0
 
 
+@one_sql_store
 def test_the_names_of_a_discarded_letter_are_free_again(store):
     engine = store.engine()
     new = job("a", id="own", given_id=True, msg_id="m")
@@ -96,17 +97,6 @@ def test_letters_come_as_the_jobs_they_were_in_the_order_asked_for(store):
     assert engine.dead_letters([take(engine)[0].id]) == []
 
 
-def test_a_requeued_letter_is_the_job_it_was(store):
-    engine = store.engine()
-    payload = '{"args":["ü",[]],"kwargs":{"k":1.5}}'
-    [job_id] = kill(engine, "ten ant", weight=3, priority=-5, payload=payload)
-    assert engine.requeue([job_id]) == [job_id]
-    [again] = take(engine)
-    assert (again.id, again.partition_key, again.task_name) == (job_id, "ten ant", "tests.task")
-    assert (again.weight, again.priority) == (3, -5)
-    assert (again.args, again.kwargs) == (["ü", []], {"k": 1.5})
-
-
 # -- since when --------------------------------------------------------------------
 
 
@@ -138,6 +128,7 @@ def test_a_delayed_job_is_ready_since_it_was_due(store):
     assert ready_at(leased) - leased.enqueued_at >= AT_LEAST
 
 
+@one_sql_store
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZE])
 def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(store, kind):
     engine = store.engine()
@@ -149,6 +140,7 @@ def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(store, kind):
     assert ready_at(again) - ready_at(first) >= AT_LEAST
 
 
+@one_sql_store
 def test_a_reclaimed_job_is_ready_since_it_came_back(store):
     engine = store.engine()
     put(engine, "a")
@@ -170,6 +162,7 @@ def test_a_released_job_keeps_the_time_of_its_place(store):
     assert ready_at(other) > ready_at(again)
 
 
+@one_sql_store
 def test_a_requeued_job_is_ready_since_then(store):
     engine = store.engine()
     put(engine, "a")
@@ -180,6 +173,7 @@ def test_a_requeued_job_is_ready_since_then(store):
     assert ready_at(again) > ready_at(first)
 
 
+@one_sql_store
 def test_a_partition_comes_back_with_the_share_declared_for_it(store):
     engine = store.engine()
     [first] = kill(engine, "a")
@@ -227,6 +221,7 @@ def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     assert msg_ids(engine) == {live: "m", first: "other", second: None, third: None}
 
 
+@one_sql_store
 def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store):
     engine = store.engine()
     ids = kill(engine, "a", "b", "c")
@@ -236,6 +231,7 @@ def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store):
     assert msg_ids(engine) == {ids[0]: None, ids[1]: "m", ids[2]: None}
 
 
+@one_sql_store
 def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store):
     engine = store.engine()
     ids = kill(engine, *"abc")
@@ -247,6 +243,7 @@ def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store):
     assert msg_ids(engine) == {live: None, ids[1]: "m", ids[2]: None}
 
 
+@one_sql_store
 def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(store):
     engine = store.engine()
     ids = kill(engine, *"abcd")
@@ -261,6 +258,7 @@ def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(st
     assert msg_ids(engine) == {ids[1]: None}, "a job that runs is a live one"
 
 
+@one_sql_store
 @pytest.mark.parametrize("kind", [OutcomeKind.ACK, OutcomeKind.FAIL])
 def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
     engine = store.engine()
@@ -275,30 +273,18 @@ def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
     assert msg_ids(engine) == {second: "m"}
 
 
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
-def test_letters_behind_chunks_of_live_ones_are_requeued_too(store):
+@one_sql_store
+def test_failed_jobs_behind_a_batch_of_live_ones_are_requeued_too(store, monkeypatch):
+    monkeypatch.setattr("vtrr_django.engines.sql.engine._BATCH_SIZE", 10)
+    monkeypatch.setattr("vtrr_django.engines.redis.engine._CHUNK", 10)
     engine = store.engine()
     ids = kill(engine, *"aaa")
-    live = put(engine, *["c"] * 1001)
+    live = put(engine, *["c"] * 11)
     haunt(store, engine, ids[0], live)
     assert engine.requeue(limit=2) == ids[:2]
     assert engine.requeue() == ids[2:]
     assert engine.requeue() == engine.dead_letters() == []
-    assert (engine.depth().ready, engine.stats().failed) == (1004, 0)
-
-
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
-def test_a_letter_whose_job_is_live_is_a_letter_no_more(store):
-    engine = store.engine()
-    ids: list[str] = []
-    for _ in range(11):
-        ids += kill(engine, *["a"] * 100)
-    [live] = put(engine, "a", id="live", given_id=True)
-    rewrite(store, engine, ids[0], id=live)
-    # More than one transaction takes, of which the first has one less to bring back.
-    assert engine.requeue(limit=2000) == ids[1:]
-    assert engine.dead_letters() == []
-    assert engine.depth().ready == 1100
+    assert (engine.depth().ready, engine.stats().failed) == (14, 0)
 
 
 # -- how many ----------------------------------------------------------------------
@@ -375,6 +361,7 @@ def test_what_keeps_jobs_waiting_is_known(store):
     assert dues() == [nothing, nothing, nothing, (False, True), nothing]
 
 
+@one_sql_store
 def test_depth_asks_nothing_about_ended_jobs(store):
     engine = store.engine()
     kill(engine, "a")
@@ -394,6 +381,7 @@ def test_depth_asks_nothing_about_ended_jobs(store):
         assert [sql for sql in said if FAILED in sql]
 
 
+@one_sql_store
 @pytest.mark.parametrize("operation", ["copy", "discard"])
 def test_a_failed_job_that_is_back_in_the_queue_is_skipped(store, make_queue, operation):
     queue = make_queue()

@@ -20,6 +20,7 @@ from tests.contract.jobs import (
     put,
     take,
 )
+from tests.contract.stores import one_sql_store
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 
@@ -68,19 +69,11 @@ def test_every_finishing_verb_is_fenced(store, kind):
     assert new.id == old.id
     assert new.token != old.token
     assert not end(engine, old, kind)
+    renewals = [Renewal(job_id=one.id, token=one.token) for one in (old, new)]
+    assert engine.renew(renewals, lease_seconds=LEASE_SECONDS) == [False, True]
     assert store.live(engine.name)[new.id]["state"] == "leased"
     assert end(engine, new, kind)
     assert not end(engine, new, kind)
-
-
-def test_a_lease_that_is_not_ours_cannot_be_renewed(store):
-    engine = store.engine()
-    put(engine, "a")
-    [old] = take(engine)
-    store.advance(engine.name, 60)
-    [new] = take(engine)
-    renewals = [Renewal(job_id=one.id, token=one.token) for one in (old, new)]
-    assert engine.renew(renewals, lease_seconds=LEASE_SECONDS) == [False, True]
 
 
 def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(store):
@@ -95,6 +88,7 @@ def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(stor
     assert end(engine, leased)
 
 
+@one_sql_store
 @pytest.mark.parametrize(
     "fields", [{}, {"delivery_count": 1, "msg_id": "m", "parent_id": "p", "given_id": True}]
 )
@@ -160,6 +154,7 @@ def test_a_lease_that_was_taken_over_is_its_old_holders_no_more(store, kind):
     assert not take_over("first", "fourth")
 
 
+@one_sql_store
 def test_a_lease_that_was_taken_over_runs_out(store):
     engine = store.engine()
     put(engine, "a")
@@ -219,6 +214,7 @@ def test_one_bad_outcome_does_not_spoil_the_others(store):
     assert done == [True, False, True, True, False, True]
 
 
+@one_sql_store
 def test_a_retry_uses_an_attempt_and_a_snooze_does_not(store):
     engine = store.engine()
     put(engine, "a")
@@ -245,6 +241,7 @@ def test_a_retried_job_waits_its_delay_and_joins_the_end(store):
     assert [one.id for one in drain(engine)] == [second, third, first]
 
 
+@one_sql_store
 @pytest.mark.parametrize(("kind", "delay"), [(OutcomeKind.RETRY, 0.0), (OutcomeKind.SNOOZE, 1e-7)])
 def test_a_job_put_off_for_no_time_is_ready_at_the_end_of_its_line(store, kind, delay):
     engine = store.engine(partition_limit=2)
@@ -282,15 +279,7 @@ def test_a_job_put_off_for_no_time_can_be_the_next_of_the_same_call(store):
     assert again[0].token != leased.token
 
 
-def test_a_job_put_off_for_no_time_makes_its_partition_a_candidate(store):
-    engine = store.engine()
-    put(engine, "a")
-    [leased] = take(engine)
-    assert end(engine, leased, OutcomeKind.RETRY)
-    [part] = engine.partitions()
-    assert (part.ready, part.candidate) == (1, True)
-
-
+@one_sql_store
 def test_a_job_put_off_for_no_time_goes_before_those_of_lower_priority(store):
     engine = store.engine()
     [first] = put(engine, "a", priority=10)
@@ -326,6 +315,7 @@ def test_a_job_whose_lease_runs_out_too_often_is_a_dead_letter(store):
     assert re.search(r"\b3\b", row["reason"])
 
 
+@one_sql_store
 def test_without_max_timeouts_a_job_comes_back_for_ever(store):
     engine = store.engine(max_timeouts=None)
     put(engine, "a")
@@ -359,6 +349,7 @@ def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store):
     assert len(store.live(engine.name)) == 4
 
 
+@one_sql_store
 @pytest.mark.parametrize("younger", [2, 5, 7])
 def test_what_has_just_ended_is_not_trimmed(store, younger):
     """An enqueue whose answer was lost is repeated; its job may have run meanwhile."""
@@ -378,21 +369,17 @@ def test_what_has_just_ended_is_not_trimmed(store, younger):
     assert [one.id for one in drain(engine)] == ids[:gone]
 
 
-def test_no_history_is_kept_with_a_retention_of_none_at_all(store):
-    engine = store.engine(completed_retention=0)
-    put(engine, "a")
-    drain(engine)
-    assert store.history(engine.name)["completed"] == []
-
-
-def test_a_requeued_dead_letter_is_as_new_and_keeps_what_it_was(store):
+def test_a_requeued_job_keeps_its_fields_and_resets_its_attempts(store):
     engine = store.engine(max_timeouts=2)
-    [job_id] = put(engine, "a", weight=4, priority=9, msg_id="m", parent_id="p")
+    payload = '{"args":["ü",[]],"kwargs":{"k":1.5}}'
+    [job_id] = put(engine, "a", weight=4, priority=9, msg_id="m", parent_id="p", payload=payload)
     end(engine, take(engine)[0], OutcomeKind.RETRY)
     end(engine, take(engine)[0], OutcomeKind.FAIL, reason="r")
     assert engine.requeue(["nobody", job_id]) == [job_id]
     assert engine.requeue([job_id]) == []
     [leased] = take(engine)
+    assert (leased.id, leased.partition_key, leased.task_name) == (job_id, "a", "tests.task")
+    assert (leased.args, leased.kwargs) == (["ü", []], {"k": 1.5})
     assert (leased.delivery_count, leased.timeouts) == (0, 0)
     assert (leased.weight, leased.priority, leased.msg_id, leased.parent_id) == (4, 9, "m", "p")
     assert end(engine, leased)

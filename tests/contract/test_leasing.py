@@ -8,6 +8,7 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import ack_all, drain, end, job, put, take
+from tests.contract.stores import one_sql_store
 from vtrr_django.domain.job import OutcomeKind
 
 
@@ -41,6 +42,7 @@ def test_a_batch_takes_the_jobs_that_single_leases_would_take(store):
         assert lease_order(batch) == single
 
 
+@one_sql_store
 def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store):
     engine = store.engine()
     put(engine, *["heavy"] * 500)
@@ -59,6 +61,7 @@ def test_ties_go_to_the_older_job(store):
     assert [one.id for one in drain(engine)] == ["id-1", "id-2", "id-3"]
 
 
+@one_sql_store
 def test_shares_divide_the_queue_in_proportion(store):
     engine = store.engine()
     engine.set_partition("big", share=3.0)
@@ -66,6 +69,7 @@ def test_shares_divide_the_queue_in_proportion(store):
     assert Counter(one.partition_key for one in take(engine, 80)) == {"big": 60, "small": 20}
 
 
+@one_sql_store
 def test_a_new_share_reaches_jobs_that_already_wait(store):
     engine = store.engine()
     put(engine, *["a"] * 100, *["b"] * 100)
@@ -88,6 +92,7 @@ def test_a_declared_share_counts_until_an_operator_sets_another(store):
     assert engine.partitions(partition_key="a")[0].share == 3.0
 
 
+@one_sql_store
 def test_weights_count(store):
     engine = store.engine()
     put(engine, *["heavy"] * 10, weight=5)
@@ -112,20 +117,12 @@ def test_no_partition_is_over_its_limit_and_none_blocks_another(store):
     leased = take(engine, 10)
     assert Counter(one.partition_key for one in leased) == {"a": 2, "b": 2}
     assert take(engine, 10) == []
+    assert all(row["delivery_count"] == 0 for row in store.live(engine.name).values())
     [one] = [x for x in leased if x.partition_key == "a"][:1]
     assert end(engine, one)
     assert keys(take(engine, 10)) == "a"
     ack_all(engine, leased)
     assert len(drain(engine)) == 8
-
-
-def test_a_limited_partition_costs_no_attempt(store):
-    engine = store.engine(partition_limit=1)
-    put(engine, "a", "a")
-    take(engine)
-    for _ in range(5):
-        assert take(engine) == []
-    assert all(row["delivery_count"] == 0 for row in store.live(engine.name).values())
 
 
 def test_a_limit_set_at_run_time_counts_at_once_and_can_be_lifted(store):
@@ -149,6 +146,7 @@ def test_a_dead_holder_frees_its_place(store):
     assert take(engine) == []
 
 
+@one_sql_store
 def test_reserve_keeps_places_for_newcomers(store):
     engine = store.engine(max_concurrency=4, reserve=1)
     put(engine, *["a"] * 10)
@@ -240,7 +238,7 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     assert len(drain(engine)) == 1
 
 
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+@one_sql_store
 def test_one_call_leases_from_very_many_partitions(store):
     engine = store.engine()
     ids = engine.enqueue([job(f"tenant {n}") for n in range(700)], {})

@@ -7,7 +7,7 @@ from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import drain, end, job, put, take
-from tests.contract.stores import SQL_STORES
+from tests.contract.stores import SQL_STORES, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines.sql import heads
 from vtrr_django.models import Partition
@@ -34,6 +34,7 @@ def test_a_due_job_does_not_wait_for_other_tenants_due_jobs(store, size):
     assert {retried, small, urgent} < set(first)
 
 
+@one_sql_store
 def test_tenants_with_many_due_jobs_take_turns_and_keep_their_order(store):
     engine = store.engine()
     expected = {
@@ -48,6 +49,7 @@ def test_tenants_with_many_due_jobs_take_turns_and_keep_their_order(store):
         assert [one.id for one in leased if one.partition_key == key] == earlier + later
 
 
+@one_sql_store
 def test_a_paused_tenants_due_jobs_do_not_make_the_queue_look_empty(store):
     engine = store.engine()
     engine.pause("paused")

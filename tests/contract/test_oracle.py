@@ -21,7 +21,7 @@ from hypothesis.stateful import (
 
 from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome
 from tests.contract.oracle import TRANSITIONS, FairQueue
-from tests.contract.stores import Store
+from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 
@@ -345,7 +345,7 @@ CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
 }
 
 
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+@one_sql_store
 @pytest.mark.parametrize("config", CONFIGS)
 def test_the_engine_and_the_oracle_lease_the_same_jobs(store, config):
     machine = type("Machine", (Machine,), {"store": store, "config": CONFIGS[config]()})

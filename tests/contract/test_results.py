@@ -7,6 +7,7 @@ from django.db import transaction
 from django.db.models import F
 
 from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, put, take
+from tests.contract.stores import one_sql_store
 from vtrr_django.domain import attempts
 from vtrr_django.domain.job import LEASE_TIMEOUT, OutcomeKind
 from vtrr_django.models import CompletedJob, JobResult
@@ -136,6 +137,7 @@ def test_retries_and_expired_leases_are_logged(store, kind):
         assert log_of(take(engine)[0]) == []
 
 
+@one_sql_store
 def test_the_log_of_a_job_that_reaches_max_timeouts_has_only_earlier_attempts(store):
     engine = store.engine(max_timeouts=2)
     [job_id] = put(engine, "a")

@@ -8,7 +8,7 @@ import pytest
 
 from tests.contract.jobs import end, put, take
 from tests.contract.oracle import TRANSITIONS
-from tests.contract.stores import Store
+from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import Engine
@@ -60,6 +60,7 @@ def state_of(store: Store, engine: Engine, job: LeasedJob) -> State:
     return State[name.upper()]
 
 
+@one_sql_store
 @pytest.mark.parametrize("source", State)
 def test_a_job_moves_as_the_table_says_and_not_otherwise(store, source):
     for target, move in VERBS.items():

@@ -1,17 +1,15 @@
 from __future__ import annotations
 
 import copy
-import subprocess
 import sys
 import threading
 import time
 import uuid
 from itertools import pairwise
-from pathlib import Path
 
 import pytest
 
-import vtrr_django
+from tests import launcher
 from vtrr_django.domain.ids import IdGenerator, new_job_id, new_job_ids
 
 MS = 1_000_000
@@ -165,6 +163,4 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows does not fork")
 def test_a_child_forked_while_an_id_is_made_can_make_its_own():
-    checkout = Path(vtrr_django.__file__).parents[1]
-    done = subprocess.run([sys.executable, "-c", FORK], cwd=checkout, timeout=60, check=False)
-    assert done.returncode == 0
+    assert launcher.run("-c", FORK).status == 0

@@ -6,10 +6,9 @@ from typing import Any
 
 import pytest
 from django.db import transaction
-from django.test import override_settings
 
 from tests.errors import invalid
-from vtrr_django import Queue, ValidationError, get_queue, signals
+from vtrr_django import Queue, ValidationError, signals
 from vtrr_django.domain.states import State
 from vtrr_django.models import FailedJob
 
@@ -17,12 +16,8 @@ pytestmark = pytest.mark.stores("sqlite", "redis")
 
 
 @pytest.fixture
-def queue(store):
-    """A queue that gives tenant "big" a share of 3."""
-    name = store.new_name()
-    entry = store.settings(LEASE_SECONDS=30, SHARES={"big": 3.0})
-    with override_settings(VTRR={"QUEUES": {name: entry}}):
-        yield get_queue(name)
+def queue(make_queue):
+    return make_queue(LEASE_SECONDS=30, SHARES={"big": 3.0})
 
 
 def declare(queue: Queue) -> Any:

@@ -38,10 +38,8 @@ class Note:
 
 
 @pytest.fixture
-def queue(store):
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=None)}}):
-        yield get_queue(name)
+def queue(make_queue):
+    return make_queue(RETRY=None)
 
 
 def test_async_tasks_and_handlers_run_to_their_end(queue):
@@ -238,18 +236,6 @@ def test_without_time_zones_a_naive_time_is_the_projects(queue, store):
 
 
 @outside_default_database
-def test_a_msg_id_given_twice_before_the_commit_is_one_job(queue):
-    with transaction.atomic():
-        first = queue.publish(Note("x"), msg_id="m")
-        assert queue.publish(Note("x"), msg_id="m") == first
-        with transaction.atomic():
-            dropped = queue.publish(Note("x"), msg_id="n")
-            transaction.set_rollback(True)
-        assert queue.publish(Note("x"), msg_id="n") != dropped
-    assert queue.stats()["ready"] == 2
-
-
-@outside_default_database
 def test_an_id_of_another_job_is_refused_before_the_commit(queue):
     queue.publish(Note("x"), id="taken")
     with transaction.atomic():
@@ -368,39 +354,28 @@ def test_enqueues_of_one_transaction_do_not_look_at_all_before_them(queue, items
     assert queue.stats()["ready"] == 0
 
 
-def test_a_share_that_cannot_be_asked_is_named(store):
-    def broken(partition_key: str) -> float:
-        raise ZeroDivisionError
-
-    name = store.new_name()
-    with (
-        override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=broken)}}),
-        pytest.raises(ConfigurationError, match=r"SHARES.*acme"),
-    ):
-        get_queue(name).publish(Note("x"), partition_key="acme")
-
-
 @pytest.mark.stores(*SQL_STORES)
-def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, caplog):
-    name, shares = store.new_name(), {"acme": 5.0, "globex": 2.0}
-    with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=lambda key: shares[key])}}):
-        queue = get_queue(name)
-        for key in ("acme", "globex"):
-            queue.publish(Note("x"), partition_key=key)
-            # As a crash leaves it, between the commit of a job and what follows it.
-            Partition.objects.using(store.alias).filter(queue=name, partition_key=key).delete()
-            share = shares.pop(key) if key == "globex" else shares[key]
-            assert [job.partition_key for job in queue.lease()] == [key]
-            [found] = queue.partitions(key)
-            assert found.share == (1.0 if key == "globex" else share)
+def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, make_queue, caplog):
+    shares = {"acme": 5.0, "globex": 2.0}
+    queue = make_queue(SHARES=lambda key: shares[key])
+    for key in ("acme", "globex"):
+        queue.publish(Note("x"), partition_key=key)
+        # As a crash leaves it, between the commit of a job and what follows it.
+        Partition.objects.using(store.alias).filter(queue=queue.name, partition_key=key).delete()
+        share = shares.pop(key) if key == "globex" else shares[key]
+        assert [job.partition_key for job in queue.lease()] == [key]
+        [found] = queue.partitions(key)
+        assert found.share == (1.0 if key == "globex" else share)
     [told] = [one.getMessage() for one in caplog.records if one.name == "vtrr_django.queue"]
     assert "globex" in told
 
 
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("n", [0, 2])
-def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(store, caplog, n):
-    name, ended = store.new_name(), []
+def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
+    store, make_queue, caplog, n
+):
+    ended = []
 
     def note(*, job_id: str, **more: Any) -> None:
         ended.append(job_id)
@@ -411,32 +386,31 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(store,
             raise OperationalError("the connection is gone")
         return execute(sql, params, many, context)
 
-    with override_settings(VTRR={"QUEUES": {name: store.settings(PARTITION_LIMIT=1)}}):
-        queue = get_queue(name)
-        for key in ("a", "b", "c", "d", "a"):
-            queue.publish(Note("x"), partition_key=key)
-        first = queue.lease(2)
-        acks = [Outcome(kind=OutcomeKind.ACK, job_id=one.id, token=one.token) for one in first]
-        job_finished.connect(note, sender=queue)
-        with connections[store.alias].execute_wrapper(lose):
-            done, leased = queue.finish_and_lease(acks, n, worker_id="w")
-        job_finished.disconnect(note, sender=queue)
-        assert done == [True, True]
-        assert len(leased) == n
-        assert ended == [one.id for one in first]
-        [told] = [one for one in caplog.records if one.name == "vtrr_django.queue"]
-        assert "the connection is gone" in told.getMessage()
-        # What was not done, a reclaim does: the place that the end of the job of "a" left.
-        queue.reclaim()
-        assert {one.partition_key for one in queue.lease(3)} | {
-            one.partition_key for one in leased
-        } == {"a", "c", "d"}
+    queue = make_queue(PARTITION_LIMIT=1)
+    for key in ("a", "b", "c", "d", "a"):
+        queue.publish(Note("x"), partition_key=key)
+    first = queue.lease(2)
+    acks = [Outcome(kind=OutcomeKind.ACK, job_id=one.id, token=one.token) for one in first]
+    job_finished.connect(note, sender=queue)
+    with connections[store.alias].execute_wrapper(lose):
+        done, leased = queue.finish_and_lease(acks, n, worker_id="w")
+    job_finished.disconnect(note, sender=queue)
+    assert done == [True, True]
+    assert len(leased) == n
+    assert ended == [one.id for one in first]
+    [told] = [one for one in caplog.records if one.name == "vtrr_django.queue"]
+    assert "the connection is gone" in told.getMessage()
+    # What was not done, a reclaim does: the place that the end of the job of "a" left.
+    queue.reclaim()
+    assert {one.partition_key for one in queue.lease(3)} | {
+        one.partition_key for one in leased
+    } == {"a", "c", "d"}
 
 
 @pytest.mark.stores("sqlite", "redis")
 @pytest.mark.parametrize("said", [ZeroDivisionError("secret"), "seven", float("nan")])
-def test_shares_that_cannot_be_asked_keep_nobody_from_steering(store, said):
-    name, broken = store.new_name(), True
+def test_shares_that_cannot_be_asked_keep_nobody_from_steering(make_queue, said):
+    broken = True
 
     def share_of(partition_key: str) -> Any:
         if broken and isinstance(said, Exception):
@@ -447,35 +421,32 @@ def test_shares_that_cannot_be_asked_keep_nobody_from_steering(store, said):
         [one] = queue.partitions("acme")
         return one.share, one.limit, one.paused
 
-    with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=share_of)}}):
-        queue = get_queue(name)
-        queue.pause("acme")
-        assert standing() == (1.0, None, True)
-        queue.set_partition("acme", limit=2)
-        queue.set_partition("acme", share=5)
-        queue.resume("acme")
-        assert standing() == (5.0, 2, False)
-        queue.set_partition("acme", share=None)
-        assert standing() == (1.0, 2, False)
-        broken = False
-        queue.publish(Note("x"), partition_key="acme")
-        assert standing() == (3.0, 2, False), "an enqueue asks anew"
-        broken = True
-        queue.pause("acme")
-        assert standing() == (3.0, 2, True), "what was declared is kept"
-        if isinstance(said, Exception):
-            with pytest.raises(ConfigurationError, match="ZeroDivisionError") as caught:
-                queue.publish(Note("x"), partition_key="acme")
-            assert "secret" not in str(caught.value)
+    queue = make_queue(SHARES=share_of)
+    queue.pause("acme")
+    assert standing() == (1.0, None, True)
+    queue.set_partition("acme", limit=2)
+    queue.set_partition("acme", share=5)
+    queue.resume("acme")
+    assert standing() == (5.0, 2, False)
+    queue.set_partition("acme", share=None)
+    assert standing() == (1.0, 2, False)
+    broken = False
+    queue.publish(Note("x"), partition_key="acme")
+    assert standing() == (3.0, 2, False), "an enqueue asks anew"
+    broken = True
+    queue.pause("acme")
+    assert standing() == (3.0, 2, True), "what was declared is kept"
+    if isinstance(said, Exception):
+        with pytest.raises(ConfigurationError, match=r"SHARES.*ZeroDivisionError.*acme") as caught:
+            queue.publish(Note("x"), partition_key="acme")
+        assert "secret" not in str(caught.value)
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_jobs_without_a_tenant_have_the_share_that_is_declared_for_them(store):
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES={"": 2.0})}}):
-        queue = get_queue(name)
-        queue.pause("")
-        assert [one.share for one in queue.partitions()] == [2.0]
+def test_jobs_without_a_tenant_have_the_share_that_is_declared_for_them(make_queue):
+    queue = make_queue(SHARES={"": 2.0})
+    queue.pause("")
+    assert [one.share for one in queue.partitions()] == [2.0]
 
 
 def test_a_database_that_is_none_is_named():

@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 import textwrap
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
-
-
-class Ended(NamedTuple):
-    out: list[str]
-    err: str
+from tests import launcher
+from tests.launcher import ROOT, Ended
 
 
 class Project:
@@ -51,15 +43,7 @@ class Project:
             from vtrr_django import get_queue
         """
         code = textwrap.dedent(code) + textwrap.dedent(then)
-        ended = subprocess.run(
-            [sys.executable, "-W", "error", "-c", code],
-            cwd=self._folder,
-            env={**os.environ, "PYTHONPATH": f"{ROOT}{os.pathsep}{self._folder}"},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        return Ended(ended.stdout.split(), ended.stderr)
+        return launcher.run("-W", "error", "-c", code, cwd=self._folder, env={"PYTHONPATH": ROOT})
 
 
 @pytest.fixture
@@ -95,7 +79,7 @@ def test_settings_may_name_what_imports_the_tasks(project):
         SHARES,
         "print(len(get_queue('mails').runnables), get_queue('mails').config.shares('a'))",
     )
-    assert ended.out == ["3", "2"], ended.err
+    assert ended.out.split() == ["3", "2"], ended.err
 
 
 def test_what_is_wrong_in_settings_is_for_the_checks_to_say(project):
@@ -106,7 +90,7 @@ def test_what_is_wrong_in_settings_is_for_the_checks_to_say(project):
 
 def test_a_second_task_of_a_queue_that_celery_runs_is_refused_at_the_setup(project):
     ended = project.run(TWO_TASKS, "{'CELERY_QUEUE': 'c'}", "print('set up')")
-    assert ended.out == []
+    assert ended.out.split() == []
     assert "ValueError" in ended.err
     assert "shop.tasks.two" in ended.err
 
@@ -124,4 +108,4 @@ def test_tasks_of_a_vtrr_queue_are_known_to_celery(project):
     ended = project.run(
         tasks, "{}", "from shop.capp import app; print('shop.tasks.job' in app.tasks)"
     )
-    assert ended.out == ["True"], ended.err
+    assert ended.out.split() == ["True"], ended.err

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +10,7 @@ from typing import Any
 import pytest
 from django.test import override_settings
 
+from tests import launcher
 from tests.races.waiting import PATIENCE
 from vtrr_django import Queue
 from vtrr_django.engines.base import Engine
@@ -86,7 +86,5 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 
 @pytest.mark.skipif(sys.platform == "win32", reason="it does not fork")
 def test_a_forked_process_does_not_wait_for_a_thread_that_was_not_forked():
-    ended = subprocess.run(
-        [sys.executable, "-W", "ignore", "-c", FORKING], capture_output=True, text=True, check=False
-    )
-    assert ended.returncode == 7, ended.stderr
+    ended = launcher.run("-W", "ignore", "-c", FORKING)
+    assert ended.status == 7, ended.err

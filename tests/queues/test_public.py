@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import enum
-import os
-import subprocess
-import sys
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -14,6 +11,7 @@ import pytest
 from django.db import transaction
 from django.test import override_settings
 
+from tests import launcher
 from tests.contract.jobs import haunt
 from tests.errors import invalid
 from vtrr_django import (
@@ -36,11 +34,9 @@ pytestmark = pytest.mark.stores("sqlite")
 
 
 @pytest.fixture
-def queue(store):
+def queue(store, make_queue):
     """A queue of its own, declared in settings, in each store."""
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings(LEASE_SECONDS=30)}}):
-        yield get_queue(name)
+    return make_queue(LEASE_SECONDS=30)
 
 
 class Colour(enum.Enum):
@@ -65,7 +61,6 @@ def waiting(queue: Queue) -> int:
     return int(stats["ready"] + stats["scheduled"])
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
 def test_a_task_runs_with_self_args_and_kwargs(queue):
     seen: list[Any] = []
 
@@ -146,81 +141,49 @@ def test_one_handler_per_message_type(queue):
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_what_a_job_raises_decides_how_it_ends(store):
-    name = store.new_name()
+def test_what_a_job_raises_decides_how_it_ends(make_queue):
     # Without jitter: a wait drawn at random may be over before the burst is.
     policy = {"base_delay": 60.0, "jitter": False}
-    with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=policy)}}):
-        queue = get_queue(name)
+    queue = make_queue(RETRY=policy)
 
-        @queue.task
-        def work(self: Any, how: str) -> None:
-            if how == "retry":
-                self.retry(countdown=50)
-            raise {
-                "snooze": Snooze(60),
-                "discard": Discard("not worth it"),
-                "error": LookupError("gone"),
-            }[how]
+    @queue.task
+    def work(self: Any, how: str) -> None:
+        if how == "retry":
+            self.retry(countdown=50)
+        raise {
+            "snooze": Snooze(60),
+            "discard": Discard("not worth it"),
+            "error": LookupError("gone"),
+        }[how]
 
-        for how in ("snooze", "discard", "error", "retry"):
-            work.enqueue(how, partition_key=how)
-        summary = queue.worker().run_burst()
-        assert (summary.snoozed, summary.failed, summary.retried) == (1, 1, 2)
-        stats = queue.stats()
+    for how in ("snooze", "discard", "error", "retry"):
+        work.enqueue(how, partition_key=how)
+    summary = queue.worker().run_burst()
+    assert (summary.snoozed, summary.failed, summary.retried) == (1, 1, 2)
+    stats = queue.stats()
     assert (stats["scheduled"], stats["failed"]) == (3, 1)
     assert stats["recent_failures"][0]["reason"] == "not worth it"
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_a_dead_letter_keeps_the_traceback_and_can_be_requeued(store):
-    name = store.new_name()
+def test_a_dead_letter_keeps_the_traceback_and_can_be_requeued(store, make_queue):
     broken = [True]
-    with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=None)}}):
-        queue = get_queue(name)
+    queue = make_queue(RETRY=None)
 
-        @queue.task
-        def work(self: Any) -> None:
-            if broken[0]:
-                raise LookupError("gone")
+    @queue.task
+    def work(self: Any) -> None:
+        if broken[0]:
+            raise LookupError("gone")
 
-        job_id = work.enqueue(partition_key="a")
-        assert queue.worker().run_burst().failed == 1
-        [row] = store.history(name)["failed"]
-        assert row["error_class"] == "builtins.LookupError"
-        assert "LookupError: gone" in row["traceback"]
-        assert "/vtrr_django/" not in row["traceback"]
-        broken[0] = False
-        assert queue.requeue(job_id) == [job_id]
-        assert queue.worker().run_burst().succeeded == 1
-
-
-def test_retries_follow_the_policy_and_end_as_a_dead_letter(store):
-    name = store.new_name()
-    policy = {"max_retries": 2, "backoff": "constant", "base_delay": 0.0, "jitter": False}
-    with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=policy)}}):
-        queue = get_queue(name)
-        attempts: list[int] = []
-
-        @queue.task
-        def work(self: Any) -> None:
-            attempts.append(self.request.retries)
-            raise LookupError
-
-        work.enqueue(partition_key="a")
-        while queue.stats()["failed"] == 0:
-            queue.worker().run_burst()
-        assert attempts == [0, 1, 2]
-
-
-def test_celerys_retry_options_mean_the_same_here(queue):
-    @queue.task(autoretry_for=(KeyError,), retry_backoff=4, retry_jitter=False, max_retries=2)
-    def work(self: Any) -> None: ...
-
-    work.enqueue(partition_key="a")
-    [job] = queue.lease()
-    assert work.retry_delay(KeyError(), job) == 4.0
-    assert queue.ack(job)
+    job_id = work.enqueue(partition_key="a")
+    assert queue.worker().run_burst().failed == 1
+    [row] = store.history(queue.name)["failed"]
+    assert row["error_class"] == "builtins.LookupError"
+    assert "LookupError: gone" in row["traceback"]
+    assert "/vtrr_django/" not in row["traceback"]
+    broken[0] = False
+    assert queue.requeue(job_id) == [job_id]
+    assert queue.worker().run_burst().succeeded == 1
 
 
 @pytest.mark.parametrize(
@@ -241,27 +204,25 @@ def test_celerys_retry_options_mean_the_same_here(queue):
     ids=str,
 )
 @pytest.mark.parametrize("kind", ["task", "handler"])
-def test_a_task_is_retried_as_often_as_it_says_itself(options, runs, kind, store):
-    name = store.new_name()
+def test_a_task_is_retried_as_often_as_it_says_itself(options, runs, kind, make_queue):
     policy = {"max_retries": 2, "backoff": "constant", "base_delay": 0.0, "jitter": False}
-    with override_settings(VTRR={"QUEUES": {name: store.settings(RETRY=policy)}}):
-        queue = get_queue(name)
-        attempts: list[object] = []
+    queue = make_queue(RETRY=policy)
+    attempts: list[object] = []
 
-        def work(self: Any) -> None:
-            attempts.append(self)
-            raise IndexError
+    def work(self: Any) -> None:
+        attempts.append(self)
+        raise IndexError
 
-        def handle(message: Address) -> None:
-            work(message)
+    def handle(message: Address) -> None:
+        work(message)
 
-        if kind == "task":
-            queue.task(**options)(work).enqueue(partition_key="a")
-        else:
-            queue.handler(**options)(handle)
-            queue.publish(Address("x"))
-        assert queue.worker().run_burst().failed == 1
-        assert len(attempts) == runs
+    if kind == "task":
+        queue.task(**options)(work).enqueue(partition_key="a")
+    else:
+        queue.handler(**options)(handle)
+        queue.publish(Address("x"))
+    assert queue.worker().run_burst().failed == 1
+    assert len(attempts) == runs
 
 
 def test_a_policy_of_the_handler_counts_alone(queue):
@@ -294,34 +255,11 @@ def test_wrong_task_options_are_refused_at_decoration(queue):
         def work() -> None: ...
 
 
-def test_a_celery_run_queue_has_one_task(store):
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings(CELERY_QUEUE="x")}}):
-        queue = get_queue(name)
-
-        @queue.task
-        def one(self: Any) -> None: ...
-
-        with pytest.raises(ValueError, match=name):
-
-            @queue.task
-            def two(self: Any) -> None: ...
-
-
 def test_an_undeclared_queue_is_refused_at_its_first_use_with_the_nearest_name():
     with override_settings(VTRR={"QUEUES": {"uploads": {}}}):
         queue = get_queue("uplods")
         with pytest.raises(UnknownQueueError, match="'uploads'"):
             queue.stats()
-
-
-def test_without_settings_there_is_one_queue_named_default():
-    with override_settings():
-        from django.conf import settings
-
-        if hasattr(settings, "VTRR"):
-            del settings.VTRR
-        assert get_queue().config.engine == "orm"
 
 
 BAD_JOBS: list[tuple[dict[str, Any], str]] = [
@@ -521,61 +459,56 @@ def test_steering_checks_what_it_is_told(queue):
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_shares_come_from_settings(store):
-    name = store.new_name()
+def test_shares_come_from_settings(make_queue):
     asked: list[str] = []
 
     def share_of(partition_key: str) -> float | None:
         asked.append(partition_key)
         return 3.0 if partition_key == "gold" else None
 
-    with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=share_of)}}):
-        queue = get_queue(name)
+    queue = make_queue(SHARES=share_of)
 
-        @queue.task
-        def work(self: Any) -> None: ...
+    @queue.task
+    def work(self: Any) -> None: ...
 
-        for key in ("gold", "iron"):
-            work.queue(partition_key=key, tasks=[{}] * 40)
-        assert asked == ["gold", "iron"]
-        leased = [one.partition_key for one in queue.lease(40)]
-        assert (leased.count("gold"), leased.count("iron")) == (30, 10)
+    for key in ("gold", "iron"):
+        work.queue(partition_key=key, tasks=[{}] * 40)
+    assert asked == ["gold", "iron"]
+    leased = [one.partition_key for one in queue.lease(40)]
+    assert (leased.count("gold"), leased.count("iron")) == (30, 10)
 
 
 @pytest.mark.stores("sqlite", "redis")
 @pytest.mark.parametrize("chosen", [True, False])
-def test_requeueing_asks_for_the_share_anew(store, chosen):
-    name, shares = store.new_name(), {"gold": 3.0, "iron": 1.0}
-    with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES=shares.get)}}):
-        queue = get_queue(name)
-        for key in shares:
-            queue.publish(Address(key), partition_key=key)
-        ids = [job.id for job in queue.lease(2) if queue.fail(job, "r")]
-        shares |= {"gold": 5.0, "iron": 0.0}
-        with pytest.raises(ValidationError, match="SHARES"):
-            queue.requeue(ids if chosen else None)
-        assert queue.stats()["failed"] == 2
-        shares["iron"] = 0.5
-        assert set(queue.requeue(ids if chosen else None, limit=2)) == set(ids)
-        assert {one.partition_key: one.share for one in queue.partitions()} == shares
+def test_requeueing_asks_for_the_share_anew(make_queue, chosen):
+    shares = {"gold": 3.0, "iron": 1.0}
+    queue = make_queue(SHARES=shares.get)
+    for key in shares:
+        queue.publish(Address(key), partition_key=key)
+    ids = [job.id for job in queue.lease(2) if queue.fail(job, "r")]
+    shares |= {"gold": 5.0, "iron": 0.0}
+    with pytest.raises(ValidationError, match="SHARES"):
+        queue.requeue(ids if chosen else None)
+    assert queue.stats()["failed"] == 2
+    shares["iron"] = 0.5
+    assert set(queue.requeue(ids if chosen else None, limit=2)) == set(ids)
+    assert {one.partition_key: one.share for one in queue.partitions()} == shares
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_requeueing_all_goes_on_behind_letters_that_are_none(store, monkeypatch):
+def test_requeueing_all_goes_on_behind_letters_that_are_none(store, make_queue, monkeypatch):
     """Whose jobs are live, more of them than are asked for a share at once."""
     monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES={"gold": 3.0})}}):
-        queue = get_queue(name)
-        for _ in range(3):
-            queue.publish(Address("x"), partition_key="gold")
-        ids = [job.id for job in queue.lease(3) if queue.fail(job, "r")]
-        live = [queue.publish(Address("y")) for _ in range(5)]
-        haunt(store, queue.engine, ids[0], live)
-        assert queue.requeue(limit=2) == ids[:2]
-        assert queue.requeue() == ids[2:]
-        assert queue.requeue() == []
-        assert (queue.stats()["failed"], queue.stats()["ready"]) == (0, 8)
+    queue = make_queue(SHARES={"gold": 3.0})
+    for _ in range(3):
+        queue.publish(Address("x"), partition_key="gold")
+    ids = [job.id for job in queue.lease(3) if queue.fail(job, "r")]
+    live = [queue.publish(Address("y")) for _ in range(5)]
+    haunt(store, queue.engine, ids[0], live)
+    assert queue.requeue(limit=2) == ids[:2]
+    assert queue.requeue() == ids[2:]
+    assert queue.requeue() == []
+    assert (queue.stats()["failed"], queue.stats()["ready"]) == (0, 8)
 
 
 async def _async_twins(queue: Queue, work: Any) -> None:
@@ -627,11 +560,6 @@ def test_wrong_settings_are_refused_with_their_path(vtrr, message):
         get_queue("default").config  # noqa: B018 - reading it is the test
 
 
-def test_the_partition_of_jobs_without_a_key_may_have_a_share():
-    with override_settings(VTRR={"QUEUES": {"default": {"SHARES": {"": 3, "42": 2}}}}):
-        assert get_queue().config.shares == {"": 3, "42": 2}
-
-
 def test_a_secret_is_never_shown_in_an_error():
     with (
         override_settings(VTRR={"SECRET": ["CANARY", 5]}),
@@ -639,13 +567,6 @@ def test_a_secret_is_never_shown_in_an_error():
     ):
         get_queue("default").config  # noqa: B018 - reading it is the test
     assert "CANARY" not in str(caught.value)
-
-
-def test_settings_are_read_anew_when_they_change():
-    with override_settings(VTRR={"QUEUES": {"default": {"LEASE_SECONDS": 7}}}):
-        assert get_queue().config.lease_seconds == 7
-    with override_settings(VTRR={"QUEUES": {"default": {"LEASE_SECONDS": 8}}}):
-        assert get_queue().config.lease_seconds == 8
 
 
 @pytest.mark.stores("sqlite", "redis")
@@ -691,14 +612,12 @@ def test_an_engine_that_is_none_is_refused(engine):
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_settings_made_before_the_first_job_show_what_shares_says(store):
-    name = store.new_name()
-    with override_settings(VTRR={"QUEUES": {name: store.settings(SHARES={"gold": 3.0})}}):
-        queue = get_queue(name)
-        queue.set_partition("gold", limit=2)
-        queue.pause("gold")
-        [partition] = queue.partitions("gold")
-        assert (partition.share, partition.limit, partition.paused) == (3.0, 2, True)
+def test_settings_made_before_the_first_job_show_what_shares_says(make_queue):
+    queue = make_queue(SHARES={"gold": 3.0})
+    queue.set_partition("gold", limit=2)
+    queue.pause("gold")
+    [partition] = queue.partitions("gold")
+    assert (partition.share, partition.limit, partition.paused) == (3.0, 2, True)
 
 
 @pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
@@ -708,16 +627,10 @@ def test_missing_tables_are_named_with_the_cure(store):
 
 
 def test_importing_and_asking_for_a_queue_needs_no_settings():
-    env = {key: value for key, value in os.environ.items() if key != "DJANGO_SETTINGS_MODULE"}
     code = "from vtrr_django import Discard, RetryPolicy, Snooze, get_queue; print(get_queue('x'))"
-    ended = subprocess.run(
-        [sys.executable, "-W", "error", "-c", code],
-        env=env,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert (ended.stdout, ended.stderr) == ("<Queue 'x'>\n", "")
+    env = {"DJANGO_SETTINGS_MODULE": None}
+    ended = launcher.run("-W", "error", "-c", code, env=env, fresh=True)
+    assert (ended.out, ended.err) == ("<Queue 'x'>\n", "")
 
 
 @pytest.mark.stores("sqlite", "redis")

@@ -20,12 +20,11 @@ from vtrr_django.models import QueueTotals
 MIB = 1024 * 1024
 GENEROUS = {"MAX_PAYLOAD_BYTES": 2**30, "MAX_RESULT_BYTES": 2**30}
 
-# A private Redis server must outlive the store, so its fixture comes first.
-pytestmark = [pytest.mark.stores("mariadb"), pytest.mark.usefixtures("own_redis")]
+pytestmark = [pytest.mark.stores("mariadb"), pytest.mark.disrupts_store]
 
 
 @pytest.fixture
-def limit(store, own_redis):
+def limit(store, request):
     """The most bytes that the store accepts. Only MariaDB has its usual limit."""
     if store.name == "mariadb":
         with connections["mariadb"].cursor() as cursor:
@@ -33,7 +32,7 @@ def limit(store, own_redis):
             [size] = cursor.fetchone()
         yield size
     elif store.name == "redis":
-        store.use_own_server(lambda: own_redis({"proto-max-bulk-len": MIB}))
+        request.getfixturevalue("disposable_redis").client().config_set("proto-max-bulk-len", MIB)
         yield MIB
     else:
         connections["default"].ensure_connection()

@@ -137,10 +137,9 @@ def test_w009_is_quiet_about_what_is_switched_off():
 # -- the server --------------------------------------------------------------------
 
 
-def test_only_deploy_asks_the_server(own_redis, capsys):
-    server = own_redis()
-    server.stop()
-    nowhere = server.url()
+def test_only_deploy_asks_the_server(disposable_redis, capsys):
+    disposable_redis.stop()
+    nowhere = disposable_redis.url()
     assert ids(URL=nowhere) == []
     (message,) = found(deploy=True, URL=nowhere)
     assert message.id == "vtrr.W014"
@@ -150,15 +149,15 @@ def test_only_deploy_asks_the_server(own_redis, capsys):
     assert "vtrr.W014" in capsys.readouterr().err
 
 
-def test_w012_a_server_that_hangs_is_not_waited_for_for_long(own_redis):
-    server = own_redis()
-    server.freeze()
-    assert ids(deploy=True, URL=f"{server.url()}?socket_timeout=0.2") == ["vtrr.W014"]
+def test_w012_a_server_that_hangs_is_not_waited_for_for_long(disposable_redis):
+    disposable_redis.freeze()
+    assert ids(deploy=True, URL=f"{disposable_redis.url()}?socket_timeout=0.2") == ["vtrr.W014"]
 
 
 @pytest.mark.parametrize("query", ["", "?protocol=3"])
-def test_a_server_that_is_fit(own_redis, query):
-    server = own_redis({"appendonly": "yes", "maxmemory": "100mb"})
+def test_a_server_that_is_fit(disposable_redis, query):
+    server = disposable_redis
+    send(server, "CONFIG", "SET", "maxmemory", "100mb")
     assert ids(deploy=True, URL=f"{server.url()}{query}") == []
     with given(url=server.url(), connection_pool_kwargs={"decode_responses": True}, **QUIET):
         assert ids(deploy=True, CACHE="jobs") == []
@@ -190,9 +189,10 @@ def test_w011_no_append_only_file(own_redis):
     ("policy", "memory", "wrong"),
     [("allkeys-lru", "100mb", True), ("allkeys-lru", "0", False), ("volatile-lru", "9mb", False)],
 )
-def test_w010_eviction(own_redis, policy, memory, wrong):
-    server = own_redis({"appendonly": "yes", "maxmemory": memory, "maxmemory-policy": policy})
-    assert ids(deploy=True, URL=server.url()) == (["vtrr.W010"] if wrong else [])
+def test_w010_eviction(disposable_redis, policy, memory, wrong):
+    send(disposable_redis, "CONFIG", "SET", "maxmemory", memory)
+    send(disposable_redis, "CONFIG", "SET", "maxmemory-policy", policy)
+    assert ids(deploy=True, URL=disposable_redis.url()) == (["vtrr.W010"] if wrong else [])
 
 
 @pytest.mark.parametrize(

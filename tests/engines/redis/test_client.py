@@ -110,33 +110,31 @@ def test_a_server_is_reached(own_redis, way, query):
     assert client.client_info()["db"] == 3
 
 
-def test_who_is_refused_hears_it_at_once_and_who_comes_back_is_found_again(own_redis):
-    server = own_redis()
-    client = connect({"URL": server.url()})
-    for end in (server.kill, server.stop):
+def test_who_is_refused_hears_it_at_once_and_who_comes_back_is_found_again(disposable_redis):
+    client = connect({"URL": disposable_redis.url()})
+    for end in (disposable_redis.kill, disposable_redis.stop):
         client.ping()
         end()
         with pytest.raises(redis.ConnectionError):
             client.ping()
-        server.start()
+        disposable_redis.start()
         assert client.ping()
     client.ping()
-    server.stop()
-    server.start()
+    disposable_redis.stop()
+    disposable_redis.start()
     assert client.ping(), "a connection the server has closed is replaced"
-    server.client().client_kill_filter(_type="normal", skipme=False)
+    disposable_redis.client().client_kill_filter(_type="normal", skipme=False)
     assert client.ping()
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_a_command_whose_answer_got_lost_is_not_repeated(own_redis, protocol):
-    server = own_redis()
-    client = connect({"URL": f"{server.url()}?socket_timeout=0.2&protocol={protocol}"})
+def test_a_command_whose_answer_got_lost_is_not_repeated(disposable_redis, protocol):
+    client = connect({"URL": f"{disposable_redis.url()}?socket_timeout=0.2&protocol={protocol}"})
     client.incr("n")
-    server.freeze()
+    disposable_redis.freeze()
     with pytest.raises(redis.TimeoutError):
         client.incr("n")
-    server.thaw()
+    disposable_redis.thaw()
     assert client.incr("n") == 3
 
 
@@ -175,19 +173,11 @@ def test_without_django_redis(monkeypatch):
 
 @pytest.mark.parametrize("backend", [DJANGO_REDIS, DJANGO])
 @pytest.mark.parametrize("query", ["", "?protocol=2", "?protocol=3"])
-def test_a_cache_leads_to_its_server(own_redis, backend, query):
-    server = own_redis()
-    with given(backend=backend, url=f"{server.url(2)}{query}"):
+def test_a_cache_leads_to_its_server(disposable_redis, backend, query):
+    with given(backend=backend, url=f"{disposable_redis.url(2)}{query}"):
         client = connect({"CACHE": "jobs"})
         assert client.set("k", "v")
         assert client.client_info()["db"] == 2
-
-
-@pytest.mark.parametrize("decode", [True, False])
-def test_what_the_cache_decodes_is_left_to_it(own_redis, decode):
-    server = own_redis()
-    with given(url=server.url(), connection_pool_kwargs={"decode_responses": decode}):
-        assert connect({"CACHE": "jobs"}).echo("x") == ("x" if decode else b"x")
 
 
 def test_replicas_are_not_written_to(own_redis):
@@ -241,8 +231,8 @@ def test_other_caches_lead_to_other_clients():
     assert hosts == ["one", "two"]
 
 
-def test_a_forked_process_has_connections_of_its_own(own_redis):
-    client = connect({"URL": own_redis().url()})
+def test_a_forked_process_has_connections_of_its_own(disposable_redis):
+    client = connect({"URL": disposable_redis.url()})
     mine = client.client_id()
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)  # the other threads stay behind

@@ -161,6 +161,33 @@ def test_checks_accept_a_cluster_cache(cluster):
         assert ids(URL=cluster.nodes[1].url(), HASH_TAG=True) == ["vtrr.W008"]
 
 
+def deny(cluster, *commands):
+    """Return the URL of the first node for a user who may not run these commands."""
+    rules = ["reset", "on", ">secret", "~*", "&*", "+@all", *(f"-{name}" for name in commands)]
+    for node in cluster.nodes:
+        send(node, "ACL", "SETUSER", "vtrr", *rules)
+    return cluster.nodes[0].url(user="vtrr", password="secret")
+
+
+def test_e017_needs_neither_info_nor_cluster(cluster):
+    assert ids(deploy=True, URL=deny(cluster, "INFO", "CLUSTER")) == ["vtrr.E017"]
+
+
+def test_a_cluster_works_without_info(cluster):
+    url = deny(cluster, "INFO", "CONFIG", "CLIENT")
+    for name in "abc":
+        assert from_url(name, url).waiting() == 0
+    assert ids(deploy=True, URL=url, HASH_TAG=True) == []
+
+
+@pytest.mark.parametrize("command", ["CLUSTER", "COMMAND"])
+def test_a_command_needed_to_find_a_node_is_named(cluster, command, monkeypatch):
+    monkeypatch.setattr(routing, "RETRY_SECONDS", 0)
+    name = next(name for name in "abc" if cluster.owner(name) is not cluster.nodes[0])
+    with pytest.raises(StoreUnavailable, match=command):
+        from_url(name, deny(cluster, command)).waiting()
+
+
 @pytest.mark.slow
 def test_a_cluster_that_is_down_at_startup(cluster):
     with cluster_cache(cluster.url()):

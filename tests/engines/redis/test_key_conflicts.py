@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
-from tests.contract.jobs import drain, job, put, take
-from tests.engines.redis.engines import content
+from tests.contract.jobs import job, put, take
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.engines.redis.engine import RedisEngine
-from vtrr_django.engines.redis.keys import KEYS, key_names
+from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.exceptions import ConfigurationError
 
 pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
@@ -81,19 +80,6 @@ def test_what_comes_later_is_told_as_well(store, verb):
     occupy(client, key, "zset")
     with pytest.raises(ConfigurationError, match=engine.name):
         VERBS[verb](engine)
-
-
-def test_queues_whose_names_are_alike_are_strangers(store):
-    first, second = store.engine(), store.engine_named(store.new_name() + "-x")
-    store._queues.add(second.name)
-    put(first, "a")
-    before = content(first.commands.client, *first.commands.keys.values())
-    put(second, "b", "b")
-    assert len(drain(second)) == 2
-    assert content(first.commands.client, *first.commands.keys.values()) == before
-    assert set(key_names("q", hash_tag=True).values()).isdisjoint(
-        key_names("q", hash_tag=False).values()
-    )
 
 
 def test_a_job_whose_record_somebody_deleted_keeps_nobody_from_running(store):

@@ -18,8 +18,8 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 
 @pytest.fixture
-def server(own_redis):
-    return own_redis({"maxmemory-policy": "noeviction"})
+def server(disposable_redis):
+    return disposable_redis
 
 
 def fill(server: OwnRedis) -> None:

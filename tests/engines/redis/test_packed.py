@@ -12,8 +12,8 @@ ARGS, REPLY = ["é\r\n", b"\xff", 7, 0.1, ""], ["é\r\n".encode(), b"\xff", b"7"
 
 
 @pytest.fixture
-def client(own_redis):
-    return own_redis().client(decode_responses=True)
+def client(disposable_redis):
+    return disposable_redis.client(decode_responses=True)
 
 
 def test_arguments_arrive_unchanged_and_errors_keep_the_connection(client):

@@ -12,8 +12,8 @@ from vtrr_django.engines.redis.engine import RedisEngine
 
 
 @pytest.fixture
-def server(own_redis):
-    return own_redis()
+def server(disposable_redis):
+    return disposable_redis
 
 
 @pytest.fixture(params=["URL", DJANGO, DJANGO_REDIS])

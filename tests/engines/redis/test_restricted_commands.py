@@ -2,14 +2,10 @@
 
 import pytest
 
-from tests import services
 from tests.contract.jobs import drain, job
 from tests.engines.redis.test_checks import found, ids
-from tests.engines.redis.test_cluster import engine_with, from_url
-from tests.own_redis import PROGRAM
-from tests.redis_setups import ClusterSetup, send
+from tests.engines.redis.test_cluster import engine_with
 from vtrr_django import StoreUnavailable
-from vtrr_django.engines.redis import routing
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -52,37 +48,3 @@ def test_a_missing_required_command_is_named(without, command, options):
     for text in (message.msg, str(caught.value)):
         assert "ACL" in text
         assert f"'{command}'" in text.upper()
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    services.need_program(PROGRAM)
-    with ClusterSetup() as cluster:
-        yield cluster
-
-
-def deny(cluster, *commands):
-    """Return the URL of the first node for a user who may not run these commands."""
-    rules = ["reset", "on", ">secret", "~*", "&*", "+@all", *(f"-{name}" for name in commands)]
-    for node in cluster.nodes:
-        send(node, "ACL", "SETUSER", "vtrr", *rules)
-    return cluster.nodes[0].url(user="vtrr", password="secret")
-
-
-def test_e017_needs_neither_info_nor_cluster(cluster):
-    assert ids(deploy=True, URL=deny(cluster, "INFO", "CLUSTER")) == ["vtrr.E017"]
-
-
-def test_a_cluster_works_without_info(cluster):
-    url = deny(cluster, "INFO", "CONFIG", "CLIENT")
-    for name in "abc":
-        assert from_url(name, url).waiting() == 0
-    assert ids(deploy=True, URL=url, HASH_TAG=True) == []
-
-
-@pytest.mark.parametrize("command", ["CLUSTER", "COMMAND"])
-def test_a_command_needed_to_find_a_node_is_named(cluster, command, monkeypatch):
-    monkeypatch.setattr(routing, "RETRY_SECONDS", 0)
-    name = next(name for name in "abc" if cluster.owner(name) is not cluster.nodes[0])
-    with pytest.raises(StoreUnavailable, match=command):
-        from_url(name, deny(cluster, command)).waiting()
