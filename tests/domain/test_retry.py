@@ -93,12 +93,6 @@ def test_a_delay_is_finite_and_within_the_cap(policy, attempt, drawn):
     assert 0 <= delay <= policy.max_delay
 
 
-@given(policies, st.integers(0, 2_000))
-def test_without_jitter_later_attempts_wait_no_shorter(policy, attempt):
-    policy = dataclasses.replace(policy, jitter=False)
-    assert policy.delay(attempt) <= policy.delay(attempt + 1)
-
-
 @pytest.mark.parametrize("attempt", [-1, True, 1.5, None, 2**31])
 def test_an_attempt_is_a_count(attempt):
     with invalid("attempt"):

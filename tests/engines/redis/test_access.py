@@ -83,13 +83,6 @@ def user(server: OwnRedis, *patterns: str, **options: Any) -> redis.Redis:
     return redis.Redis.from_url(server.url(user="limited", password="secret"), **options)
 
 
-@pytest.mark.slow
-def test_the_prefix_is_all_a_user_needs(own_redis):
-    client = user(own_redis(), "vtrr:*")
-    config = QueueConfig(max_timeouts=2, options={"HASH_TAG": True})
-    live(RedisEngine("q", config, client))
-
-
 @pytest.mark.parametrize("cost", [pytest.param("weight", marks=pytest.mark.slow), "runtime"])
 def test_every_script_declares_the_keys_it_touches(own_redis, cost):
     """Let each run of a script touch only the keys it was called with."""

@@ -1,11 +1,10 @@
 """Each call to Redis does a bounded amount of work, however large the backlog is.
 
-``VTRR_STRESS=1`` uses larger backlogs. ``--log-cli-level=info`` shows the slowest command.
+``VTRR_STRESS=1`` uses larger backlogs. The ``redis-blocking`` benchmark measures the time.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from typing import Any
 
@@ -18,8 +17,6 @@ from vtrr_django.domain.job import NewJob, Renewal
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
-
-logger = logging.getLogger(__name__)
 
 LIMIT = 4_500
 """The most commands that one call may run, and the most elements that it may change."""
@@ -55,22 +52,17 @@ class Meter:
 
 
 @pytest.fixture
-def watch(own_redis):
+def watch(disposable_redis):
     """A function that prepares an engine, runs an action and checks the work of each call."""
-    server = own_redis({"slowlog-log-slower-than": 1000, "slowlog-max-len": 5000})
-    client: Any = server.client()
 
     def look(
         prepare: Callable[[RedisEngine], object], act: Callable[[RedisEngine], object]
     ) -> None:
-        engine = engine_on(server, "q")
+        engine = engine_on(disposable_redis, "q")
         prepare(engine)
         meter = Meter(engine)
-        client.slowlog_reset()
         act(engine)
-        slowest = max((one["duration"] for one in client.slowlog_get(5000)), default=0)
         work, name = meter.largest
-        logger.info("%s: %d operations; slowest command: %.1f ms", name, work, slowest / 1000)
         assert 0 < work < LIMIT, name
 
     return look
