@@ -255,6 +255,18 @@ def test_wrong_task_options_are_refused_at_decoration(queue):
         def work() -> None: ...
 
 
+def test_a_queue_that_celery_runs_has_one_task(make_queue):
+    queue = make_queue(CELERY_QUEUE="x")
+
+    @queue.task
+    def one(self: Any) -> None: ...
+
+    with pytest.raises(ValueError, match=queue.name):
+
+        @queue.task
+        def two(self: Any) -> None: ...
+
+
 def test_an_undeclared_queue_is_refused_at_its_first_use_with_the_nearest_name():
     with override_settings(VTRR={"QUEUES": {"uploads": {}}}):
         queue = get_queue("uplods")
