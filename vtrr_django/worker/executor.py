@@ -23,7 +23,7 @@ from vtrr_django.worker.shared_store import SharedStore
 BATCH_SECONDS = 0.05
 
 
-class Parent(Protocol):
+class ParentLink(Protocol):
     """The link to a process that watches this one. ``prefix`` starts this one's lease tokens."""
 
     prefix: str
@@ -57,7 +57,7 @@ class Executor(threading.Thread):
         fetcher: Fetcher,
         shared_stores: Mapping[LeaseTracker, SharedStore],
         runner: Runner,
-        parent: Parent | None,
+        parent: ParentLink | None,
         hooks: WorkerHooks,
         on_batch: Callable[[LeaseTracker], None],
         on_exit: Callable[[Executor, BaseException | None], None],

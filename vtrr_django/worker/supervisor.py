@@ -20,7 +20,7 @@ from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.maintenance import MaintenanceThread, log_reclaimed
-from vtrr_django.worker.executor import Executor, Parent
+from vtrr_django.worker.executor import Executor, ParentLink
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
 from vtrr_django.worker.lease_renewer import LeaseRenewer
@@ -60,7 +60,7 @@ class Supervisor:
         burst: bool,
         replace_grace: float,
         heartbeat: HeartbeatFile | None,
-        parent: Parent | None,
+        parent: ParentLink | None,
     ) -> None:
         self.trackers = trackers
         self.fetcher = fetcher

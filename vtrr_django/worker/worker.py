@@ -21,7 +21,7 @@ from vtrr_django.execution.logs import logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
-from vtrr_django.worker.executor import Parent
+from vtrr_django.worker.executor import ParentLink
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.process import exit_hard, handle_signals
@@ -88,7 +88,7 @@ class Worker:
         self.replace = replace
         self.replace_grace = _seconds("replace_grace", replace_grace)
         self.heartbeat_file = heartbeat_file
-        self.parent: Parent | None = None
+        self.parent: ParentLink | None = None
         self._supervisor: Supervisor | None = None
         self._stopped = False
         self._signals = 0
