@@ -168,4 +168,4 @@ SQL_STORES = ("sqlite", "postgres", "mariadb")
 """Those whose live jobs are rows, for tests of statements."""
 
 one_sql_store = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
-"""For a test whose statements other tests already run on every database."""
+"""For logic that is the same on every database. Other tests must cover its SQL on each one."""

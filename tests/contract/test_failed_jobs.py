@@ -63,7 +63,6 @@ def test_more_letters_than_one_statement_takes(store):
     assert engine.stats().failed == 0
 
 
-@one_sql_store
 def test_the_names_of_a_discarded_letter_are_free_again(store):
     engine = store.engine()
     new = job("a", id="own", given_id=True, msg_id="m")

@@ -241,7 +241,6 @@ def test_a_retried_job_waits_its_delay_and_joins_the_end(store):
     assert [one.id for one in drain(engine)] == [second, third, first]
 
 
-@one_sql_store
 @pytest.mark.parametrize(("kind", "delay"), [(OutcomeKind.RETRY, 0.0), (OutcomeKind.SNOOZE, 1e-7)])
 def test_a_job_put_off_for_no_time_is_ready_at_the_end_of_its_line(store, kind, delay):
     engine = store.engine(partition_limit=2)
