@@ -1,1 +1,1 @@
-"""Speed, memory and fairness, measured beside named peers: ``python -m benchmarks --help``."""
+"""The benchmarks in docs/benchmarks.md. ``harness.py`` explains how they run."""

@@ -17,9 +17,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.agents import megabytes
-from benchmarks.libraries import CELERY, Deployment, Library, deployed
-from benchmarks.results import Bench, Result
+from benchmarks.agents import resident_megabytes
+from benchmarks.harness import Bench, Deployment, Library
+from benchmarks.results import Result
+from benchmarks.workers import CELERY
 
 FAULTS = ("crash", "memory", "hang")
 JOBS, BAD_JOBS, TIME_LIMIT, MAX_MEGABYTES = 1000, 5, 1, 300
@@ -27,7 +28,7 @@ LEASE_SECONDS, CAP_SECONDS = 60, 150
 
 COMMANDS = {
     Library("vtrr-django", "tasks"): "django vtrr_worker --concurrency 4",
-    CELERY: "celery --app benchmarks.sites.compared.celery worker --pool prefork --concurrency 4",
+    CELERY: "celery --app benchmarks.sites.celery worker --pool prefork --concurrency 4",
 }
 
 
@@ -42,20 +43,21 @@ class Event(NamedTuple):
 class Trial:
     """One run of a worker, and what happened in it."""
 
-    def __init__(self, deployment: Deployment, command: str, fault: str, cap: float) -> None:
+    def __init__(self, bench: Bench, deployment: Deployment, command: str, fault: str) -> None:
+        self.jobs = bench.size(JOBS, step=10)
         self.events: dict[str, list[Event]] = defaultdict(list)
         self.ended: dict[int, float] = {}
-        call, bad_jobs = deployment.producer.call, BAD_JOBS if fault else 0
-        call("enqueue_in_turns", n=JOBS, fault=fault, bad_jobs=bad_jobs)
+        call, bad_jobs = deployment.producer.call, bench.size(BAD_JOBS) if fault else 0
+        call("enqueue_in_turns", n=self.jobs, fault=fault, bad_jobs=bad_jobs)
         self._log = deployment.logs / "events"
         self._log.write_text("")
         self._offset = 0
         with deployment.command(command) as worker:
             try:
-                deadline, next_query = time.monotonic() + cap, 0.0
+                deadline, next_query = time.monotonic() + CAP_SECONDS, 0.0
                 while worker.poll() is None and (now := time.monotonic()) < deadline:
                     self._watch(worker.pid)
-                    if now > next_query and len(self.finished()) == JOBS:
+                    if now > next_query and len(self.finished()) == self.jobs:
                         if not call("live_jobs") and len(call("failures")) >= bad_jobs:
                             break
                         next_query = now + 0.5
@@ -65,7 +67,7 @@ class Trial:
             finally:
                 _stop(worker, [event.value for event in self.events["program"]], self.ended)
         self.failures: list[list[str]] = call("failures")
-        call("clear")
+        call("reset")
         self.started_at = min(event.at for event in self.events["start"] + self.events["bad"])
 
     def _watch(self, worker: int) -> None:
@@ -82,7 +84,7 @@ class Trial:
                 self.ended[pid] = time.time()
         for pid in pids - self.ended.keys():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just ended.
-                if megabytes(pid) > MAX_MEGABYTES and pid in _family(worker):
+                if resident_megabytes(pid) > MAX_MEGABYTES and pid in _family(worker):
                     os.kill(pid, signal.SIGKILL)
 
     def finished(self) -> dict[int, float]:
@@ -91,7 +93,7 @@ class Trial:
 
     def duration(self) -> str:
         """Describe how long the other tenants' jobs took."""
-        if len(finished := self.finished()) == JOBS:
+        if len(finished := self.finished()) == self.jobs:
             return f"{max(finished.values()) - self.started_at:.1f} s"
         why = "stopped" if self.status is None else f"exit status {self.status}"
         return f"only {len(finished)}; {why} after {self.stopped_at - self.started_at:.1f} s"
@@ -103,7 +105,7 @@ class Trial:
         reasons = Counter(reason for tenant, reason in self.failures if tenant == "bad")
         return {
             "other jobs that failed": str(len(self.failures) - reasons.total()),
-            "other jobs not done before a lease could expire": str(JOBS - in_time),
+            "other jobs not done before a lease could expire": str(self.jobs - in_time),
             "other jobs that ran more than once": str(sum(n > 1 for n in starts.values())),
             "time for all other jobs": self.duration(),
             "bad jobs that failed": f"{reasons.total()} after {len(self.events['bad'])} runs",
@@ -114,7 +116,7 @@ class Trial:
         """Describe the longest times from a process's first time limit to its effects."""
         limits = {event.pid: event.at + TIME_LIMIT for event in reversed(self.events["bad"])}
         starts = sorted(event.at for event in self.events["start"])
-        last = starts[-1] if len(self.finished()) == JOBS else self.stopped_at
+        last = starts[-1] if len(self.finished()) == self.jobs else self.stopped_at
         delays = {
             "end of the process": [(at, self.ended.get(pid)) for pid, at in limits.items()],
             "end of its program": [
@@ -167,14 +169,14 @@ def _stop(worker: subprocess.Popen[bytes], programs: list[int], ended: dict[int,
 
 def measure(bench: Bench, fault: str) -> Iterator[Result]:
     """Run the jobs without and with the bad tenant. On Redis, do the same with Celery."""
-    libraries = [library for library in COMMANDS if library != CELERY or bench.redis]
-    cap, columns = CAP_SECONDS / (5 if bench.quick else 1), []
-    with deployed(bench, libraries) as deployments:
+    libraries = [library for library in COMMANDS if library != CELERY or bench.store == "redis"]
+    columns = []
+    with bench.deploy_all(libraries) as deployments:
         for library, deployment in deployments.items():
-            alone = Trial(deployment, COMMANDS[library], "", cap)
-            trial = Trial(deployment, COMMANDS[library], fault, cap)
+            alone = Trial(bench, deployment, COMMANDS[library], "")
+            trial = Trial(bench, deployment, COMMANDS[library], fault)
             rows = {"time without the bad tenant": alone.duration()} | trial.rows()
             columns.append(rows | (trial.hang_rows() if fault == "hang" else {}))
     for what, ours in columns[0].items():
-        other = f"Celery {columns[1][what]}" if bench.redis else ""
-        yield Result(database=bench.kind, what=f"{fault}: {what}", ours=ours, other=other)
+        other = f"Celery {columns[1][what]}" if CELERY in libraries else ""
+        yield Result(f"{fault}: {what}", ours, other)

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import importlib.util
-import os
+import secrets
 import shutil
 import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from tests import own_redis, services
 
-KINDS = ("sqlite", "postgres", "mariadb", "redis")
+SQL_STORES = ("sqlite", "postgres", "mariadb")
+STORES = (*SQL_STORES, "redis")
 
 # Both sides of every comparison use these production settings.
 _SQLITE: dict[str, Any] = {
@@ -26,11 +26,11 @@ _SQLITE: dict[str, Any] = {
 }
 
 
-def why_missing(kind: str) -> str | None:
-    """Return why this kind of database is unavailable, or None."""
-    if kind == "redis":
+def why_missing(store: str) -> str | None:
+    """Return why a store is unavailable, or None."""
+    if store == "redis":
         return _why_no_redis()
-    return None if kind == "sqlite" else services.why_missing(kind)
+    return None if store == "sqlite" else services.why_missing(store)
 
 
 def _why_no_redis() -> str | None:
@@ -42,57 +42,31 @@ def _why_no_redis() -> str | None:
     return None
 
 
-@contextlib.contextmanager
-def redis_server() -> Iterator[str]:
-    """Start a private Redis server without persistence, and yield its URL."""
-    server = own_redis.OwnRedis()
-    try:
-        yield server.url()
-    finally:
-        server.close()
-
-
-class Databases:
-    """Creates temporary databases. All use persistent connections."""
-
-    def __init__(self) -> None:
-        self._folder = Path(tempfile.mkdtemp(prefix="vtrr-bench-"))
-        self._made: list[tuple[str, str]] = []
-
-    def new(self, kind: str) -> dict[str, Any]:
-        """Create a database and return its settings. Redis gets SQLite for its history."""
-        kind = "sqlite" if kind == "redis" else kind
-        name = f"vtrr_bench_{os.getpid()}_{len(self._made)}"
-        self._made.append((kind, name))
-        if kind == "sqlite":
-            return _SQLITE | {"NAME": str(self._folder / f"{name}.sqlite3"), "CONN_MAX_AGE": None}
-        charset = " CHARACTER SET utf8mb4" if kind == "mariadb" else ""
-        _run_on_server(kind, f"CREATE DATABASE {name}{charset}")
-        return services.SERVICES[kind].settings() | {"NAME": name, "CONN_MAX_AGE": None}
-
-    def drop_all(self) -> None:
-        """Drop everything that :meth:`new` made."""
-        shutil.rmtree(self._folder, ignore_errors=True)
-        for kind, name in self._made:
-            if kind != "sqlite":
-                force = " WITH (FORCE)" if kind == "postgres" else ""
-                with contextlib.suppress(Exception):  # Drop the others anyway.
-                    _run_on_server(kind, f"DROP DATABASE IF EXISTS {name}{force}")
+def redis_server() -> contextlib.closing[own_redis.OwnRedis]:
+    """Start a private Redis server without persistence."""
+    return contextlib.closing(own_redis.OwnRedis())
 
 
 @contextlib.contextmanager
-def databases() -> Iterator[Databases]:
-    """Yield a :class:`Databases` and drop its databases afterward."""
-    made = Databases()
+def create(store: str) -> Iterator[dict[str, Any]]:
+    """Create a temporary database and yield its settings. Redis gets SQLite for its history."""
+    if store in ("sqlite", "redis"):
+        with tempfile.TemporaryDirectory(prefix="vtrr-bench-") as folder:
+            yield _SQLITE | {"NAME": f"{folder}/db.sqlite3", "CONN_MAX_AGE": None}
+        return
+    name = f"vtrr_bench_{secrets.token_hex(4)}"
+    charset = " CHARACTER SET utf8mb4" if store == "mariadb" else ""
+    _run_on_server(store, f"CREATE DATABASE {name}{charset}")
     try:
-        yield made
+        yield services.SERVICES[store].settings() | {"NAME": name, "CONN_MAX_AGE": None}
     finally:
-        made.drop_all()
+        force = " WITH (FORCE)" if store == "postgres" else ""
+        _run_on_server(store, f"DROP DATABASE {name}{force}")
 
 
-def _run_on_server(kind: str, sql: str) -> None:
-    at = services.SERVICES[kind].settings()
-    if kind == "postgres":
+def _run_on_server(store: str, sql: str) -> None:
+    at = services.SERVICES[store].settings()
+    if store == "postgres":
         import psycopg  # noqa: PLC0415 - the driver is optional
 
         connection = psycopg.connect(

@@ -8,12 +8,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from statistics import quantiles
 
 from benchmarks import crashes
-from benchmarks.comparison import REPORT_EVERY, per_second
-from benchmarks.libraries import Deployment, Library, deployed
-from benchmarks.results import Bench, Result, Target, rate
+from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, per_second
+from benchmarks.results import Result, compare, milliseconds, p99, rate
 
 LIBRARY = Library("vtrr-django", "neighbors")
 
@@ -21,7 +19,7 @@ FLOOD, TENANTS = 50_000, 50
 SMALL_JOBS, PAUSE, JOB_SECONDS = 50, 0.1, 0.001
 """Ten jobs per second are within the small tenant's fair share beside 50 others."""
 
-CAP_SECONDS, RATE_SECONDS = 300, 3
+RATE_SECONDS = 3
 
 
 class Run:
@@ -29,7 +27,8 @@ class Run:
 
     def __init__(self, bench: Bench, deployment: Deployment) -> None:
         self.bench, self.deployment, self.call = bench, deployment, deployment.producer.call
-        self.flood = FLOOD // (5 if bench.quick else 1)
+        self.flood = bench.size(FLOOD, step=REPORT_EVERY, least=2 * REPORT_EVERY)
+        self._small_jobs = bench.size(SMALL_JOBS, least=2)
 
     def wait_for_worker(self) -> None:
         """Wait until the worker has run a job."""
@@ -37,30 +36,17 @@ class Run:
         self.deployment.all_reports(1, name="waits")
 
     def start_small_tenant(self) -> None:
-        self.call("trickle", n=SMALL_JOBS, pause=PAUSE, seconds=JOB_SECONDS)
+        self.call("trickle", n=self._small_jobs, pause=PAUSE, seconds=JOB_SECONDS)
 
-    def waits(self, neighbor: str, target: Target | None = None) -> Result:
-        """Wait for the small tenant's jobs, and report their wait in seconds."""
-        waits = self.deployment.all_reports(1 + SMALL_JOBS, CAP_SECONDS, name="waits")[1:]
-        p99 = quantiles(waits, n=100, method="inclusive")[98]
-        text = f"p99 {p99 * 1000:,.0f} ms, {self.call('failed_jobs')} failed"
-        return self.result(f"small tenant {neighbor}", text, "", target and max(waits), target)
+    def waits(self, neighbor: str) -> Result:
+        """Wait for the small tenant's jobs, and report how long they waited."""
+        waits = self.deployment.all_reports(1 + self._small_jobs, name="waits")[1:]
+        text = f"p99 {milliseconds(p99(waits))}, {self.call('failed_jobs')} failed"
+        return Result(f"small tenant {neighbor}", text)
 
-    def rate(self) -> float:
-        """Return the number of no-op jobs per second over the next few seconds."""
-        before = len(self.deployment.reports(0, 0))
-        time.sleep(RATE_SECONDS)
-        times = self.deployment.all_reports(before + 2)[before:]
-        return per_second(times, REPORT_EVERY)
-
-    def result(
-        self, what: str, ours: str, other: str, ratio: float | None, target: Target | None
-    ) -> Result:
-        ratios = [] if ratio is None else [ratio]
-        kind = self.bench.kind
-        return Result(
-            database=kind, what=what, ours=ours, other=other, ratios=ratios, target=target
-        )
+    def rate_since(self, reports: int) -> float:
+        """Return the number of no-op jobs per second, without the first ``reports``."""
+        return per_second(self.deployment.all_reports(reports + 2)[reports:])
 
 
 def _alone(run: Run) -> Iterator[Result]:
@@ -72,25 +58,27 @@ def _alone(run: Run) -> Iterator[Result]:
 
 def _flood(run: Run) -> Iterator[Result]:
     with run.deployment.worker():
-        run.call("flood", n=200, tenants=TENANTS)
-        run.deployment.all_reports(200 // REPORT_EVERY)
+        run.call("flood", n=2 * REPORT_EVERY, tenants=TENANTS)
+        run.deployment.all_reports(2)
         run.wait_for_worker()
         run.call("pause")
         run.call("analyze")
-        run.call("flood", n=FLOOD, tenants=TENANTS)
+        run.call("flood", n=max(run.flood, 20_000), tenants=TENANTS)  # Enough for both rates.
         run.call("resume")
         run.start_small_tenant()
-        before = per_second(run.deployment.reports(0, 0)[200 // REPORT_EVERY :], REPORT_EVERY)
+        before = run.rate_since(2)
         yield run.waits("beside a flood into an analyzed table")
-        if run.bench.kind != "redis":
+        if run.bench.store != "redis":
             run.call("analyze")
-            after = run.rate()
-            what, other = "jobs run with outdated statistics", f"after ANALYZE {rate(after)}"
-            yield run.result(what, rate(before), other, before / after, Target(bound=0.8))
+            reports = len(run.deployment.reports(0, 0))
+            time.sleep(RATE_SECONDS)
+            after = run.rate_since(reports)
+            what = "jobs run with outdated statistics"
+            yield compare(what, rate, [before], "after ANALYZE", [after])
 
 
 def _due_jobs(run: Run) -> Iterator[Result]:
-    on_redis = run.bench.kind == "redis"
+    on_redis = run.bench.store == "redis"
     with run.deployment.worker():
         run.wait_for_worker()
         due_at = time.time() + 3 + run.flood / 5000
@@ -99,15 +87,13 @@ def _due_jobs(run: Run) -> Iterator[Result]:
             run.call("longest_redis_command")
         time.sleep(due_at - time.time())  # This raises if enqueuing took too long.
         run.start_small_tenant()
-        yield run.waits("beside a flood of due jobs", Target(bound=1, at="most"))
+        yield run.waits("beside a flood of due jobs")
         [delay] = run.deployment.all_reports(1, name="delays")
-        what = "start of a job that is due 10 ms after that flood"
-        yield run.result(what, f"{delay * 1000:,.0f} ms", "", delay, Target(bound=3, at="most"))
+        yield Result("start of a job that is due 10 ms after that flood", milliseconds(delay))
         if on_redis:
             run.deployment.all_reports(run.flood // REPORT_EVERY)
             longest = run.call("longest_redis_command")
-            what = "longest Redis command during that flood"
-            yield run.result(what, f"{longest:.1f} ms", "", longest, Target(bound=50, at="most"))
+            yield Result("longest Redis command during that flood", milliseconds(longest))
 
 
 def _beside(neighbor: str, function: str, n: int) -> Callable[[Run], Iterator[Result]]:
@@ -115,7 +101,7 @@ def _beside(neighbor: str, function: str, n: int) -> Callable[[Run], Iterator[Re
         with run.deployment.worker():
             run.wait_for_worker()
             run.call("pause")
-            run.call(function, n=n)
+            run.call(function, n=run.bench.size(n))
             run.call("resume")
             time.sleep(0.5)
             run.start_small_tenant()
@@ -133,13 +119,11 @@ def _many_tenants(run: Run) -> Iterator[Result]:
             run.call("flood_one_by_one", n=run.flood, tenants=tenants)
             run.call("resume")
             run.start_small_tenant()
-            times = run.deployment.all_reports(run.flood // REPORT_EVERY, CAP_SECONDS)
-            rates[tenants] = per_second(times, REPORT_EVERY)
+            rates[tenants] = [per_second(run.deployment.all_reports(run.flood // REPORT_EVERY))]
             if tenants != TENANTS:
                 yield run.waits(f"beside {tenants:,} other tenants")
-    many, few = rates[run.flood], rates[TENANTS]
-    what, other = f"jobs run for {run.flood:,} tenants", f"for {TENANTS} tenants {rate(few)}"
-    yield run.result(what, rate(many), other, many / few, Target(bound=0.7))
+    what = f"jobs run for {run.flood:,} tenants"
+    yield compare(what, rate, rates[run.flood], f"for {TENANTS} tenants", rates[TENANTS])
 
 
 NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
@@ -153,11 +137,11 @@ NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
 
 
 def measure(bench: Bench) -> Iterator[Result]:
-    """Run every neighbor, or those that ``--only`` selects."""
+    """Measure the effects of tenants that flood the queue, crash or hang."""
     for name, neighbor in NEIGHBORS.items():
         if bench.only in name:
-            with deployed(bench, [LIBRARY]) as deployments:
-                yield from neighbor(Run(bench, deployments[LIBRARY]))
+            with bench.deploy(LIBRARY) as deployment:
+                yield from neighbor(Run(bench, deployment))
     for fault in crashes.FAULTS:
         if bench.only in fault:
             yield from crashes.measure(bench, fault)

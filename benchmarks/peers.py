@@ -1,8 +1,7 @@
-"""The libraries to compare with. Most get a separate virtual environment."""
+"""A separate virtual environment for the libraries to compare with."""
 
 from __future__ import annotations
 
-import importlib.util
 import shutil
 import subprocess
 import sys
@@ -12,31 +11,15 @@ from pathlib import Path
 
 import django
 
+from benchmarks.results import BenchmarkFailed
+
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = ROOT / ".bench-venv"
 PIP_SECONDS = 180
 
-PEER = "django-tasks-db"
-
-OLD = "vtrr-queue 0.1.0"
-
-
-class PeerMissing(Exception):
-    """The peer could not be installed."""
-
-
-def why_no_vtrr_queue() -> str | None:
-    """Return why vtrr-queue is unavailable, or None."""
-    if importlib.util.find_spec("vtrr_queue") is not None:
-        found = metadata.version("vtrr-queue")
-        return None if found == OLD.split()[1] else f"expected {OLD}, got {found}"
-    if sys.version_info < (3, 12):
-        return f"it needs Python 3.12, this is {sys.version_info[0]}.{sys.version_info[1]}"
-    return "it is not installed; pip install --group dev"
-
 
 def python() -> Path:
-    """Return the peer's interpreter, creating its environment if necessary.
+    """Return the peers' interpreter, creating its environment if necessary.
 
     It has the same versions of Python, Django and the database drivers as this one.
     """
@@ -59,15 +42,15 @@ def python() -> Path:
             text=True,
         )
     except subprocess.CalledProcessError as error:
-        raise PeerMissing(f"pip could not install the peers: {error.stderr.strip()}") from error
+        raise BenchmarkFailed(f"pip could not install the peers: {error.stderr.strip()}") from error
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise PeerMissing(f"The peers could not be installed: {error}") from error
+        raise BenchmarkFailed(f"The peers could not be installed: {error}") from error
     stamp.write_text(made_of)
     return interpreter
 
 
 def _requirements() -> list[str]:
-    wanted = [f"Django=={django.__version__}", f"{PEER}>=0.13,<0.14"]
+    wanted = [f"Django=={django.__version__}", "django-tasks-db>=0.13,<0.14"]
     wanted += ["huey~=3.5.0", "procrastinate~=3.10.0"]
     if sys.version_info >= (3, 12):
         wanted.append("django-ox~=1.9.0")

@@ -1,4 +1,4 @@
-"""The child process. It reads calls and writes results as JSON lines."""
+"""The child process. It reads calls and writes results as JSON lines, and exits on an error."""
 
 from __future__ import annotations
 
@@ -6,28 +6,20 @@ import importlib
 import json
 import os
 import sys
-import traceback
-from typing import Any
 
 import django
-from django.conf import settings
 
 
 def main() -> None:
     replies = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # Keep the output of commands out of the results.
     django.setup()
-    site = importlib.import_module(f"benchmarks.sites.{settings.SITE}")
+    driver = importlib.import_module("benchmarks.sites.driver")
+    stores = importlib.import_module("benchmarks.sites.stores")
+    functions = vars(stores) | vars(driver) | vars(driver.library)
     for line in sys.stdin:
-        function, arguments = json.loads(line)
-        reply: dict[str, Any]
-        try:
-            reply = {"result": getattr(site, function)(**arguments)}
-        except Exception as error:  # noqa: BLE001 - it is returned to the parent
-            traceback.print_exc()
-            reply = {"error": f"{type(error).__name__}: {error}"}
-        replies.write(json.dumps(reply) + "\n")
-        replies.flush()
+        name, arguments = json.loads(line)
+        print(json.dumps(functions[name](**arguments)), file=replies, flush=True)
 
 
 main()

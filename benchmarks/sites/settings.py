@@ -1,9 +1,4 @@
-"""Settings of a measured process, the same for both sides.
-
-Environment:
-    VTRR_BENCH: JSON with ``site``, ``databases``, ``vtrr``, ``celery`` and ``more``; see
-        ``benchmarks.agents``.
-"""
+"""The settings of every measured process. ``harness.Deployment`` sets ``VTRR_BENCH``."""
 
 from __future__ import annotations
 
@@ -14,32 +9,31 @@ from tests.services import install_mysql_driver
 
 _config = json.loads(os.environ["VTRR_BENCH"])
 
-SITE = _config["site"]
+MODULE, REDIS_URL, LOGS = _config["module"], _config["redis"], _config["logs"]
+VTRR = {"QUEUES": _config["queues"]}
 DATABASES = _config["databases"]
-if any(database["ENGINE"].endswith("mysql") for database in DATABASES.values()):
+if DATABASES["default"]["ENGINE"].endswith("mysql"):
     install_mysql_driver()
 
-VTRR = _config["vtrr"]
-MORE = _config["more"]
-_PEER_APPS = {
-    "tasks_db": ["django_tasks_db"],
-    "procrastinate": ["procrastinate.contrib.django"],
-    "ox": ["django_ox"],
-    "huey": [],
+_APPS = {
     "celery": [],
+    "huey": [],
+    "ox": ["django_ox"],
+    "procrastinate": ["procrastinate.contrib.django"],
+    "tasks": ["vtrr_django", "benchmarks.sites"],
+    "tasks_db": ["django_tasks_db"],
 }
-INSTALLED_APPS = _PEER_APPS.get(MORE.get("library", SITE), ["vtrr_django"])
-if MORE.get("library") == "tasks":
-    INSTALLED_APPS += ["benchmarks.sites.compared"]
-globals().update({f"CELERY_{name.upper()}": value for name, value in _config["celery"].items()})
-if SITE == "tasks_db":
-    TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
-elif SITE == "fair_tasks":
-    TASKS = {"default": {"BACKEND": "vtrr_django.backend.FairBackend"}}
-elif MORE.get("library") == "ox":
-    TASKS = {"default": {"BACKEND": "django_ox.backend.OxBackend"}}
+INSTALLED_APPS = _APPS.get(MODULE, ["vtrr_django"])
 
-if SITE == "pages":
+_TASK_BACKENDS = {
+    "fair_backend": "vtrr_django.backend.FairBackend",
+    "ox": "django_ox.backend.OxBackend",
+    "tasks_db": "django_tasks_db.DatabaseBackend",
+}
+if MODULE in _TASK_BACKENDS:
+    TASKS = {"default": {"BACKEND": _TASK_BACKENDS[MODULE]}}
+
+if MODULE == "pages":
     _CONTRIB = "django.contrib"
     INSTALLED_APPS += [
         f"{_CONTRIB}.{name}"

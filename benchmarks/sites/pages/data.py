@@ -127,12 +127,12 @@ def payload(number: int) -> str:
 def fill_live(scale: float) -> None:
     """Enqueue jobs in every queue, and lease some from the largest."""
     sampler = Sampler(scale)
-    for name, trade in QUEUES.items():
+    for name, profile in QUEUES.items():
         queue, tenants = get_queue(name), sampler.tenants[name]
-        ready = max(len(tenants), round(READY * scale * trade.part))
+        ready = max(len(tenants), round(READY * scale * profile.part))
         keys = [*tenants, *sampler.keys(name, ready - len(tenants))]
         sampler.random.shuffle(keys)
-        later = sampler.keys(name, round(SCHEDULED * scale * trade.part))
+        later = sampler.keys(name, round(SCHEDULED * scale * profile.part))
         jobs = [
             *(_new(sampler, name, key, None) for key in keys),
             *(_new(sampler, name, key, sampler.random.uniform(7200, 400_000)) for key in later),

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
 from django.contrib.admin.models import CHANGE, LogEntry
 from django.contrib.contenttypes.models import ContentType
-from django.db.models import Model
 from django.utils import timezone
 
 from benchmarks.sites.pages.data import ALIVE, COMPLETED, QUEUES, Sampler, worker
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.models import (
+    FailedJob,
     PartitionSample,
     QueueSample,
+    QueueState,
     QueueTotals,
     WorkerSighting,
 )
@@ -35,8 +36,8 @@ def fill_stats(scale: float) -> None:
     """Create the statistics that workers would have saved."""
     sampler, now = Sampler(scale), timezone.now()
     histograms = [_histogram(sampler) for _ in range(50)]
-    for name, trade in QUEUES.items():
-        pace = max(1, round(60 * trade.part))
+    for name, profile in QUEUES.items():
+        pace = max(1, round(60 * profile.part))
         minutes = _minutes(sampler, name, now, pace)
         QueueSample.objects.bulk_create(minutes, batch_size=500)
         samples = _samples(sampler, name, now, [one.dump() for one in histograms])
@@ -72,18 +73,18 @@ def _histogram(sampler: Sampler) -> Histogram:
 def _minutes(sampler: Sampler, name: str, now: datetime, pace: int) -> Iterator[QueueSample]:
     last: Any = floor(now, MINUTE)
     for ago in range(RETENTION // MINUTE + 1):
-        lines = {key: sampler.random.randrange(9000) for key in sampler.tenants[name][:10]}
+        backlogs = {key: sampler.random.randrange(9000) for key in sampler.tenants[name][:10]}
         yield QueueSample(
             queue=name,
             at=last - ago * MINUTE,
             leases=pace,
             completed=sampler.random.randrange(2 * pace),
             failed=int(sampler.random.random() < 0.2),
-            ready=sum(lines.values()),
+            ready=sum(backlogs.values()),
             scheduled=100,
             leased=8,
             oldest_wait=60.0,
-            waiting=json.dumps(lines),
+            waiting=json.dumps(backlogs),
         )
 
 
@@ -105,20 +106,16 @@ def _samples(
             )
 
 
-def fill_log(user_id: int, about: Mapping[str, type[Model]], entries: int) -> None:
-    """Create log entries for each object in ``about``."""
-    LogEntry.objects.bulk_create(
-        (
-            LogEntry(
-                user_id=user_id,
-                content_type=ContentType.objects.get_for_model(model),
-                object_id=name,
-                object_repr=name,
-                action_flag=CHANGE,
-                change_message="Paused (partition tenant-00001).",
-            )
-            for name, model in about.items()
-            for _ in range(entries)
-        ),
-        batch_size=100,
-    )
+def fill_log(user_id: int, scale: float) -> None:
+    """Create the admin's log entries for the largest queue and the oldest failed job."""
+    job = FailedJob.objects.earliest("seq")
+    for name, model in (("uploads", QueueState), (f"{job.queue}:{job.id}", FailedJob)):
+        entry = {
+            "user_id": user_id,
+            "content_type": ContentType.objects.get_for_model(model),
+            "object_id": name,
+            "action_flag": CHANGE,
+            "change_message": "Paused (partition tenant-00001).",
+        }
+        entries = [LogEntry(**entry) for _ in range(round(ENTRIES * scale))]
+        LogEntry.objects.bulk_create(entries, batch_size=100)

@@ -7,10 +7,10 @@ import time
 from django.conf import settings
 from huey import RedisHuey, SqliteHuey
 
-from benchmarks.sites.compared import jobs
+from benchmarks.sites import jobs
 
-if settings.MORE["redis"]:
-    huey = RedisHuey(url=settings.MORE["redis"], results=False, blocking=True)
+if settings.REDIS_URL:
+    huey = RedisHuey(url=settings.REDIS_URL, results=False, blocking=True)
 else:
     huey = SqliteHuey(filename=settings.DATABASES["default"]["NAME"] + ".huey", results=False)
     _connect = huey.storage._create_connection

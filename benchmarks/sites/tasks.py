@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from benchmarks.sites.compared import jobs
-from benchmarks.sites.compared.vtrr import clear, queue
+from benchmarks.sites import jobs
+from benchmarks.sites.vtrr import clear, queue
 from vtrr_django.models import FailedJob
 
 __all__ = ["clear"]

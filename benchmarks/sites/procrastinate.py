@@ -8,7 +8,7 @@ import time
 from django.core.management import call_command
 from procrastinate.contrib.django import app
 
-from benchmarks.sites.compared import jobs
+from benchmarks.sites import jobs
 
 
 @app.task
@@ -26,10 +26,6 @@ async def wait(seconds: float) -> None:
     jobs.report(time.time(), "starts")
     await asyncio.sleep(seconds)
     jobs.report(time.time(), "ends")
-
-
-def clear() -> None:
-    """Do nothing, because its jobs are in Django's tables."""
 
 
 def send_no_op(tenant: str) -> None:

@@ -4,30 +4,10 @@ from __future__ import annotations
 
 import time
 
-import django
 from django.core.management import call_command
 from django_ox.bulk import enqueue_many
 
-from benchmarks.sites.compared import jobs
-
-if django.VERSION >= (6, 0):
-    from django.tasks import task
-else:
-    from django_tasks import task
-
-
-@task
-def no_op() -> None:
-    jobs.no_op()
-
-
-@task
-def timed(tenant: str, sent_at: float, seconds: float) -> None:
-    jobs.timed(tenant, sent_at, seconds)
-
-
-def clear() -> None:
-    """Do nothing, because its jobs are in Django's tables."""
+from benchmarks.sites.django_tasks import no_op, timed
 
 
 def send_no_op(tenant: str) -> None:

@@ -8,8 +8,8 @@ from typing import Any
 
 from django.db import connection, transaction
 
-from benchmarks.sites.compared import jobs, vtrr
-from benchmarks.sites.compared.vtrr import clear, no_op, queue, send_timed
+from benchmarks.sites import jobs, vtrr
+from benchmarks.sites.vtrr import clear, no_op, queue, send_timed
 from vtrr_django.models import Job, Partition
 
 __all__ = ["clear", "send_timed"]
@@ -89,12 +89,3 @@ def flood_uploads(n: int) -> None:
 
 def failed_jobs() -> int:
     return len(queue.engine.failed_job_ids("small"))
-
-
-def longest_redis_command() -> float:
-    """Return the milliseconds of the longest command since the last call, but at least 1."""
-    client: Any = queue.engine.commands.client  # type: ignore[attr-defined]
-    client.config_set("slowlog-log-slower-than", 1000, "slowlog-max-len", 100_000)
-    entries = client.slowlog_get(100_000)
-    client.slowlog_reset()
-    return float(max((entry["duration"] / 1000 for entry in entries), default=1))

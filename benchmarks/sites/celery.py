@@ -10,15 +10,15 @@ from typing import Any
 from celery import Celery, signals
 from django.conf import settings
 
-from benchmarks.sites.compared import jobs
+from benchmarks.sites import jobs
 
-app = Celery("benchmark", broker=settings.MORE["redis"])
+app = Celery("benchmark", broker=settings.REDIS_URL)
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
 
 no_op, timed = app.task(jobs.no_op), app.task(jobs.timed)
-short, bad = app.task(jobs.short), app.task(jobs.bad)
+stamp, short, bad = app.task(jobs.stamp), app.task(jobs.short), app.task(jobs.bad)
 
-_FAILURES = Path(settings.MORE["logs"], "failures")
+_FAILURES = Path(settings.LOGS, "failures")
 
 
 @signals.task_failure.connect
@@ -44,6 +44,11 @@ def flood(n: int, seconds: float) -> None:
     with app.producer_or_acquire() as producer:
         for _ in range(n):
             timed.apply_async(("large", 0, seconds), producer=producer)
+
+
+def send_stamps(n: int) -> None:
+    for _ in range(n):
+        stamp.delay()
 
 
 def send_short(tenant: str, number: int) -> None:

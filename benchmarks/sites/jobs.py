@@ -22,7 +22,7 @@ _count = itertools.count(1)
 
 @functools.cache
 def _log(name: str) -> int:
-    return os.open(Path(settings.MORE["logs"], name), os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+    return os.open(Path(settings.LOGS, name), os.O_WRONLY | os.O_APPEND | os.O_CREAT)
 
 
 def report(value: float, name: str = "times") -> None:
@@ -34,6 +34,11 @@ def no_op() -> None:
     """Report the time once for every ``REPORT_EVERY`` jobs."""
     if next(_count) % REPORT_EVERY == 0:
         report(time.time())
+
+
+def stamp() -> None:
+    """Report the time. Unlike ``no_op()``, this gives an exact count on several processes."""
+    report(time.time())
 
 
 def timed(tenant: str, sent_at: float, seconds: float) -> None:

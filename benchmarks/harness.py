@@ -1,0 +1,162 @@
+"""Set up each compared library on its own database, and measure the libraries in turn.
+
+A library's code is a module in ``benchmarks.sites``, and only runs in child processes. Its jobs
+report to the benchmark by appending numbers to files.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, TypeVar
+
+from benchmarks import databases, peers
+from benchmarks.agents import Agent
+from benchmarks.results import BenchmarkFailed
+
+REPORT_EVERY = 100  # As in sites/jobs.py.
+
+Side = TypeVar("Side")
+Measurements = dict[str, float]
+
+
+@dataclass(frozen=True, eq=False)
+class Library:
+    """One side of a comparison.
+
+    Attributes:
+        module: The name of its module in ``benchmarks.sites``.
+        queues: The settings of vtrr-django's queues, without the store.
+        is_peer: Whether it runs in the peers' virtual environment.
+    """
+
+    name: str
+    module: str
+    queues: Mapping[str, dict[str, Any]] = field(default_factory=lambda: {"default": {}})
+    is_peer: bool = False
+
+
+class Deployment:
+    """One library on its own database. ``producer`` is a process that enqueues its jobs."""
+
+    def __init__(
+        self, library: Library, store: str, redis_url: str | None, stack: contextlib.ExitStack
+    ) -> None:
+        self.logs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="vtrr-bench-")))
+        aliases = {queue.get("DATABASE", "default") for queue in library.queues.values()}
+        engine = {"ENGINE": "redis", "URL": redis_url} if redis_url else {}
+        config = {
+            "module": library.module,
+            "databases": {name: stack.enter_context(databases.create(store)) for name in aliases},
+            "queues": {name: engine | queue for name, queue in library.queues.items()},
+            "redis": redis_url,
+            "logs": str(self.logs),
+        }
+        self._interpreter = peers.python() if library.is_peer else Path(sys.executable)
+        self._environment = os.environ | {
+            "DJANGO_SETTINGS_MODULE": "benchmarks.sites.settings",
+            "VTRR_BENCH": json.dumps(config),
+        }
+        self.producer = stack.enter_context(Agent(self._interpreter, self._environment))
+        self.producer.call("migrate")
+
+    @contextlib.contextmanager
+    def worker(self, **options: Any) -> Iterator[Agent]:
+        """Run a new worker process. Delete all jobs after it has stopped."""
+        for log in self.logs.iterdir():
+            log.unlink()
+        with Agent(self._interpreter, self._environment) as worker:
+            worker.call("gather_statistics")
+            worker.start("work", **options)
+            yield worker
+        self.producer.call("reset")
+
+    def command(self, line: str) -> subprocess.Popen[bytes]:
+        """Start ``python -m`` in a new process group. Its output goes to a file in ``logs``."""
+        with (self.logs / "output").open("ab") as output:
+            return subprocess.Popen(  # noqa: S603 - our own interpreter and arguments
+                [self._interpreter, "-m", *line.split()],
+                cwd=peers.ROOT,
+                env=self._environment,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )
+
+    def reports(self, count: int, seconds: float, name: str = "times") -> list[float]:
+        """Wait up to ``seconds`` for ``count`` reports from jobs. Return those that arrived."""
+        deadline, log = time.monotonic() + seconds, self.logs / name
+        log.touch()
+        while len(lines := log.read_text().split()) < count and time.monotonic() < deadline:
+            time.sleep(0.1)
+        return [float(line) for line in lines]
+
+    def all_reports(self, count: int, seconds: float = 300, name: str = "times") -> list[float]:
+        """Like :meth:`reports`, but raise BenchmarkFailed if any are missing."""
+        found = self.reports(count, seconds, name)
+        if len(found) < count:
+            raise BenchmarkFailed(f"Jobs made {len(found)} of {count} reports in {seconds:.0f} s.")
+        return found
+
+
+@dataclass(frozen=True)
+class Bench:
+    """One benchmark's store and command-line options."""
+
+    store: str
+    scale: float
+    rounds: int
+    only: str
+
+    def size(self, full: int, step: int = 1, least: int = 1) -> int:
+        """Apply ``--scale`` to a count, and round it to a multiple of ``step``."""
+        return max(least, step, round(full * self.scale / step) * step)
+
+    @contextlib.contextmanager
+    def deploy_all(self, libraries: list[Library]) -> Iterator[dict[Library, Deployment]]:
+        """Set up the libraries. On Redis, each gets one database of a new server."""
+        with contextlib.ExitStack() as stack:
+            server = None
+            if self.store == "redis":
+                server = stack.enter_context(databases.redis_server())
+            yield {
+                library: Deployment(library, self.store, server and server.url(number), stack)
+                for number, library in enumerate(libraries)
+            }
+
+    @contextlib.contextmanager
+    def deploy(self, library: Library) -> Iterator[Deployment]:
+        with self.deploy_all([library]) as deployments:
+            yield deployments[library]
+
+    def alternate(
+        self, sides: list[Side], run: Callable[[Side], Measurements]
+    ) -> dict[Side, dict[str, list[float]]]:
+        """Measure each side once per round, and reverse their order in every other round."""
+        runs: dict[Side, dict[str, list[float]]] = {side: defaultdict(list) for side in sides}
+        for number in range(self.rounds):
+            for side in reversed(sides) if number % 2 else sides:
+                for what, value in run(side).items():
+                    runs[side][what].append(value)
+        return runs
+
+    def measure(
+        self, libraries: list[Library], run: Callable[[Deployment], Measurements]
+    ) -> dict[Library, dict[str, list[float]]]:
+        """Set up the libraries and alternate between them."""
+        with self.deploy_all(libraries) as deployments:
+            return self.alternate(libraries, lambda library: run(deployments[library]))
+
+
+def per_second(times: list[float], jobs_per_report: int = REPORT_EVERY) -> float:
+    """Return the rate between the first and the last report, which excludes the worker's start."""
+    return (len(times) - 1) * jobs_per_report / (max(times) - min(times))

@@ -1,0 +1,56 @@
+"""The calls that are the same for every library."""
+
+from __future__ import annotations
+
+import importlib
+import random
+import time
+
+from django.conf import settings
+
+from benchmarks.sites.stores import empty_tables, gather_statistics
+
+TENANTS = 10
+
+library = importlib.import_module(f"benchmarks.sites.{settings.MODULE}")
+
+
+def reset() -> None:
+    """Delete all jobs and their history. A library's ``clear()`` empties its other stores."""
+    empty_tables()
+    if hasattr(library, "clear"):
+        library.clear()
+
+
+def enqueue(n: int, tenants: int = TENANTS) -> float:
+    """Enqueue no-op jobs one at a time, and return the seconds that it took."""
+    keys = [f"tenant {number % tenants}" for number in range(n)]
+    started = time.perf_counter()
+    for key in keys:
+        library.send_no_op(key)
+    return time.perf_counter() - started
+
+
+def burst() -> float:
+    """Run a worker until the queue is empty, and return the seconds that it took."""
+    gather_statistics()
+    started = time.perf_counter()
+    library.work(burst=True)
+    return time.perf_counter() - started
+
+
+def trickle(n: int, pause: float, seconds: float) -> None:
+    """Enqueue the small tenant's jobs. Random pauses keep them out of step with any polling."""
+    pauses = random.Random(n)
+    for _ in range(n):
+        time.sleep(pause * pauses.uniform(0.5, 1.5))
+        library.send_timed("small", seconds)
+
+
+def enqueue_in_turns(n: int, fault: str, bad_jobs: int) -> None:
+    """Enqueue short and bad jobs in fair order, so that every library starts with that order."""
+    for number in range(n):
+        turn, tenant = divmod(number, TENANTS)
+        library.send_short(f"tenant {tenant}", number)
+        if tenant == TENANTS - 1 and turn < bad_jobs:
+            library.send_bad(fault)

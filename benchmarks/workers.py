@@ -1,0 +1,263 @@
+"""Run real workers side by side: vtrr-django and its peers."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from itertools import accumulate
+from statistics import median
+
+from benchmarks.chart import Point
+from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, Measurements, per_second
+from benchmarks.results import BenchmarkFailed, Result, compare, megabytes, milliseconds, p99, rate
+
+VTRR = Library("vtrr-django", "vtrr")
+TUNED = Library("tuned", "vtrr", {"default": {"PREFETCH": 100, "COMPLETED_RETENTION": 0}})
+HUEY = Library("Huey", "huey", is_peer=True)
+PROCRASTINATE = Library("Procrastinate", "procrastinate", is_peer=True)
+OX = Library("django-ox", "ox", is_peer=True)
+TASKS_DB = Library("django-tasks-db", "tasks_db", is_peer=True)
+CELERY = Library("Celery", "celery")
+
+PEERS = {
+    "sqlite": [HUEY],
+    "postgres": [PROCRASTINATE, OX] if sys.version_info >= (3, 12) else [PROCRASTINATE],
+    "redis": [HUEY, CELERY],
+}
+
+# django-tasks-db keeps all its results, so vtrr-django does too when they are compared.
+FULL_HISTORY = {"default": {"COMPLETED_RETENTION": None}}
+FAIR_BACKEND = Library("FairBackend", "fair_backend", FULL_HISTORY)
+
+JOB_SECONDS = 0.001
+
+
+def throughput(bench: Bench) -> Iterator[Result]:
+    """Enqueue no-op jobs for ten tenants one at a time, then run them."""
+    full = {"sqlite": 10_000, "postgres": 2000, "redis": 20_000}[bench.store]
+    jobs = bench.size(full, step=REPORT_EVERY, least=2 * REPORT_EVERY)
+
+    def run(deployment: Deployment) -> Measurements:
+        seconds = deployment.producer.call("enqueue", n=jobs)
+        with deployment.worker() as worker:
+            times = deployment.all_reports(jobs // REPORT_EVERY)
+            return {"enqueue": jobs / seconds, "run": per_second(times), "MB": worker.megabytes()}
+
+    runs = bench.measure([VTRR, TUNED, *PEERS[bench.store]], run)
+    for peer in PEERS[bench.store]:
+        ours, tuned, theirs = runs[VTRR], runs[TUNED], runs[peer]
+        yield compare("enqueue one job", rate, ours["enqueue"], peer.name, theirs["enqueue"])
+        yield compare("run no-op jobs", rate, ours["run"], peer.name, theirs["run"])
+        yield compare("run no-op jobs, tuned", rate, tuned["run"], peer.name, theirs["run"])
+        yield compare("worker memory", megabytes, ours["MB"], peer.name, theirs["MB"])
+
+
+def pickup(bench: Bench) -> Iterator[Result]:
+    """Measure how soon an idle worker starts a job, and its CPU use."""
+    jobs, idle_seconds, peers = bench.size(20), bench.size(10), PEERS[bench.store]
+
+    def run(deployment: Deployment) -> Measurements:
+        with deployment.worker() as worker:
+            deployment.producer.call("trickle", n=3, pause=0.3, seconds=0)  # Warm up.
+            deployment.all_reports(3, name="waits")
+            deployment.producer.call("trickle", n=jobs, pause=0.3, seconds=0)
+            waits = deployment.all_reports(3 + jobs, name="waits")[3:]
+            before = worker.cpu_seconds()
+            time.sleep(idle_seconds)
+            used = worker.cpu_seconds() - before
+        return {"wait": median(waits), "cpu": used / idle_seconds}
+
+    runs = bench.measure([VTRR, *peers], run)
+    for peer in peers:
+        ours, theirs = runs[VTRR]["wait"], runs[peer]["wait"]
+        yield compare("idle pickup", milliseconds, ours, peer.name, theirs)
+    cpu = {library: f"{median(found['cpu']):.2%}" for library, found in runs.items()}
+    others = ", ".join(f"{peer.name} {cpu[peer]}" for peer in peers)
+    yield Result("idle worker, share of a core", cpu[VTRR], others)
+
+
+def waits(bench: Bench) -> Iterator[Result]:
+    """Measure a small tenant's p99 wait behind 1,000, 10,000 and 100,000 jobs."""
+    small_jobs, cap = bench.size(100, least=2), bench.size(60, least=5)
+
+    def run(deployment: Deployment, backlog: int) -> tuple[float, bool]:
+        """Return the wait in seconds, and whether the run was stopped at ``cap``."""
+        producer = deployment.producer
+        producer.call("trickle", n=1, pause=0, seconds=0)  # This shows that the worker has started.
+        producer.call("flood", n=backlog, seconds=JOB_SECONDS)
+        with deployment.worker():
+            deployment.all_reports(1, name="waits")
+            producer.call("trickle", n=small_jobs, pause=0.01, seconds=JOB_SECONDS)
+            found = deployment.reports(1 + small_jobs, cap, "waits")[1:]
+        return (cap, True) if len(found) < small_jobs else (p99(found), False)
+
+    with bench.deploy_all([VTRR, *PEERS[bench.store]]) as deployments:
+        for backlog in map(bench.size, (1000, 10_000, 100_000)):
+            ours, *theirs = points = [
+                Point(library.name, bench.store, backlog, *run(deployment, backlog))
+                for library, deployment in deployments.items()
+            ]
+            what = f"small tenant's p99 wait behind {backlog:,} jobs"
+            others = ", ".join(f"{point.library} {point}" for point in theirs)
+            yield Result(what, str(ours), others, points=points)
+
+
+def slots(bench: Bench) -> Iterator[Result]:
+    """Run 500 one-second jobs at once in one process."""
+    concurrency = bench.size(500, step=10)
+    jobs = concurrency * bench.size(10)
+
+    def run(deployment: Deployment) -> Measurements:
+        producer, connections, memory = deployment.producer, 0, 0.0
+        producer.call("send_waits", n=jobs, seconds=1)
+        before = producer.call("count_connections")
+        with deployment.worker(concurrency=concurrency) as worker:
+            deadline = time.monotonic() + 120
+            while len(ends := deployment.reports(jobs, 0.2, "ends")) < jobs:
+                if time.monotonic() > deadline:
+                    raise BenchmarkFailed(f"Only {len(ends)} of {jobs} jobs ended in time.")
+                connections = max(connections, producer.call("count_connections") - before)
+                memory = max(memory, worker.megabytes())
+            starts = deployment.all_reports(jobs, name="starts")
+        changes = sorted([(start, 1) for start in starts] + [(end, -1) for end in ends])
+        return {
+            # This includes the time to fill the slots, but not the time to load the project.
+            "percent of the ideal rate": 100 * jobs / concurrency / (max(ends) - min(starts)),
+            "most jobs at once": max(accumulate(change for _, change in changes)),
+            "most connections": connections,
+            "most memory in MB": memory,
+        }
+
+    peers = [PROCRASTINATE] if bench.store == "postgres" else []
+    runs = bench.measure([VTRR, *peers], run)
+    for what, ours in runs[VTRR].items():
+        others = ", ".join(f"{peer.name} {median(runs[peer][what]):.0f}" for peer in peers)
+        if (what, bench.store) != ("most connections", "sqlite"):
+            yield Result(f"{concurrency} slots, {what}", f"{median(ours):.0f}", others)
+
+
+def processes(bench: Bench) -> Iterator[Result]:
+    """Compare CPU-bound jobs of about 30 ms on two worker processes and on one."""
+    jobs = bench.size(120, least=10)
+
+    def run(count: int) -> Measurements:
+        deployment.producer.call("send_computations", n=jobs, steps=600_000)
+        with deployment.worker(processes=count):
+            return {"rate": per_second(deployment.all_reports(jobs), jobs_per_report=1)}
+
+    with bench.deploy(VTRR) as deployment:
+        runs = bench.alternate([1, 2], run)
+    what = "CPU-bound jobs with --processes 2"
+    yield compare(what, rate, runs[2]["rate"], "one process", runs[1]["rate"])
+
+
+def memory(bench: Bench) -> Iterator[Result]:
+    """Compare a worker's resident memory after 100,000 jobs and after 10,000."""
+    first = bench.size(10_000, step=REPORT_EVERY)
+    total = 10 * first
+
+    def run(deployment: Deployment) -> Measurements:
+        deployment.producer.call("send_no_ops", n=total)
+        with deployment.worker() as worker:
+            deployment.all_reports(first // REPORT_EVERY)
+            early = worker.megabytes()
+            deployment.all_reports(total // REPORT_EVERY)
+            return {"early": early, "late": worker.megabytes()}
+
+    sizes = bench.measure([VTRR], run)[VTRR]
+    what = f"worker memory after {total:,} jobs"
+    yield compare(what, megabytes, sizes["late"], f"after {first:,}", sizes["early"])
+
+
+def work(bench: Bench) -> Iterator[Result]:
+    """Compare no-op jobs with django-tasks-db."""
+    return _beside_tasks_db(bench, Library("@queue.task", "vtrr", FULL_HISTORY))
+
+
+def tasks(bench: Bench) -> Iterator[Result]:
+    """Run the same @task functions on FairBackend and on django-tasks-db."""
+    return _beside_tasks_db(bench, FAIR_BACKEND)
+
+
+def _beside_tasks_db(bench: Bench, ours: Library) -> Iterator[Result]:
+    """Enqueue one tenant's jobs one at a time, then run a worker until the queue is empty."""
+    jobs = bench.size(2000 if bench.store in ("sqlite", "redis") else 1000, least=10)
+
+    def run(library: Library, n: int = jobs) -> Measurements:
+        producer = deployments[library].producer
+        producer.call("reset")
+        enqueuing = producer.call("enqueue", n=n, tenants=1)
+        return _rates(n, enqueuing, producer.call("burst"))
+
+    with bench.deploy_all([ours, TASKS_DB]) as deployments:
+        for library in deployments:
+            run(library, bench.size(150))  # Warm up.
+        runs = bench.alternate(list(deployments), run)
+    for stage, rates in runs[ours].items():
+        what = f"{ours.name}: {stage} {jobs:,} no-op jobs"
+        yield compare(what, rate, rates, TASKS_DB.name, runs[TASKS_DB][stage])
+
+
+def _rates(jobs: int, enqueuing: float, running: float) -> Measurements:
+    return {
+        "enqueue": jobs / enqueuing,
+        "run": jobs / running,
+        "enqueue and run": jobs / (enqueuing + running),
+    }
+
+
+def tasks_fairness(bench: Bench) -> Iterator[Result]:
+    """Measure a small tenant's longest wait behind 10,000 Django tasks."""
+    backlog, small_jobs = bench.size(10_000), bench.size(100)
+    with bench.deploy(FAIR_BACKEND) as deployment:
+        deployment.producer.call("flood", n=backlog, seconds=JOB_SECONDS)
+        with deployment.worker():
+            deployment.producer.call("trickle", n=small_jobs, pause=0.05, seconds=JOB_SECONDS)
+            longest = max(deployment.all_reports(small_jobs, name="waits"))
+    yield Result(f"small tenant's longest wait behind {backlog:,} tasks", milliseconds(longest))
+
+
+def celery(bench: Bench) -> Iterator[Result]:
+    """Compare no-op jobs on two prefork processes with plain Celery.
+
+    A worker is suspended while its jobs are enqueued, and while the others are measured. Plain
+    Celery sends jobs one at a time. vtrr-django uses one call for each of 20 tenants.
+    """
+    jobs = bench.size(2000, step=20)
+    queue = {"CELERY_QUEUE": "celery", "MAX_CONCURRENCY": 8}
+    ours = [
+        Library("Celery queue", "vtrr_celery", {"default": queue}),
+        Library("DRAIN_SECONDS=1", "vtrr_celery", {"default": queue | {"DRAIN_SECONDS": 1}}),
+    ]
+
+    def run(library: Library, n: int = jobs) -> Measurements:
+        deployment = deployments[library]
+        (deployment.logs / "times").write_text("")
+        started = time.time()
+        deployment.producer.call("send_stamps", n=n)
+        resumed = time.time()
+        os.killpg(groups[library], signal.SIGCONT)
+        ended = max(deployment.all_reports(n))
+        deployment.producer.call("wait_for_empty_broker")
+        os.killpg(groups[library], signal.SIGSTOP)
+        return _rates(n, resumed - started, ended - resumed)
+
+    with bench.deploy_all([CELERY, *ours]) as deployments, contextlib.ExitStack() as stack:
+        groups = {}
+        for library, deployment in deployments.items():
+            command = (
+                f"celery --app benchmarks.sites.{library.module} worker --concurrency 2 "
+                "--queues celery --loglevel WARNING --without-gossip --without-mingle"
+            )
+            groups[library] = stack.enter_context(deployment.command(command)).pid
+            stack.callback(os.killpg, groups[library], signal.SIGKILL)
+            run(library, 100)  # Warm up.
+        runs = bench.alternate(list(deployments), run)
+    for library in ours:
+        for stage in ("enqueue and run", "run"):
+            what = f"{library.name}: {stage} {jobs:,} no-op jobs"
+            yield compare(what, rate, runs[library][stage], "plain Celery", runs[CELERY][stage])
