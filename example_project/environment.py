@@ -1,47 +1,45 @@
-"""What the environment says about the example: read by its settings, and by what starts it.
-
-See :mod:`example_project.settings` for the variables. Django need not be set up.
-"""
+"""Read the environment variables that ``settings.py`` lists. This works before Django is set up."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import secrets
+import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 REDIS_VARIABLE = "VTRR_EXAMPLE_REDIS"
 REDIS_FILE = "redis-url"
-USUAL_REDIS = "redis://127.0.0.1:6379"
 
 
 def engine() -> str:
-    """Return where the jobs are kept."""
+    """Return the queue's ``ENGINE``."""
     return os.environ.get("VTRR_ENGINE") or "orm"
 
 
 def data_dir() -> Path:
-    """Return the folder of everything that is kept.
-
-    One for each engine: the rows of uploads that wait belong to the jobs in its store.
-    """
-    said = os.environ.get("VTRR_EXAMPLE_DATA")
-    if said:
-        return Path(said).absolute()
-    folder = ROOT / ".example-data"
-    return folder / "redis" if engine() == "redis" else folder
+    """Return the data folder. Each engine has its own, because uploads refer to their jobs."""
+    if folder := os.environ.get("VTRR_EXAMPLE_DATA"):
+        return Path(folder).absolute()
+    default = ROOT / ".example-data"
+    return default / "redis" if engine() == "redis" else default
 
 
 def redis_url() -> str:
-    """Return where Redis is: as said, else where ``make serve`` had it last."""
-    said = os.environ.get(REDIS_VARIABLE)
+    """Return the configured Redis URL, or the one that ``make serve`` used last."""
     with contextlib.suppress(FileNotFoundError):
-        return said or (data_dir() / REDIS_FILE).read_text("utf-8")
-    return f"{USUAL_REDIS}/15"
+        return os.environ.get(REDIS_VARIABLE) or (data_dir() / REDIS_FILE).read_text("utf-8")
+    return "redis://127.0.0.1:6379/15"
 
 
-def remember_redis(url: str) -> None:
-    """Keep where Redis is for programs that are started by hand; it may hold a password."""
-    path = data_dir() / REDIS_FILE
-    path.touch(mode=0o600)
-    path.write_text(url, "utf-8")
+def secret_key(path: Path) -> str:
+    """Return the key in ``path``. Create it first if necessary, readable only by its owner."""
+    if not path.exists():
+        with tempfile.NamedTemporaryFile("w", dir=path.parent) as draft:
+            draft.write(secrets.token_urlsafe(50))
+            draft.flush()
+            # A link never replaces a file, so processes that start together agree on one key.
+            with contextlib.suppress(FileExistsError):
+                os.link(draft.name, path)
+    return path.read_text("ascii")

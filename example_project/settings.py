@@ -8,8 +8,8 @@ Environment:
     VTRR_EXAMPLE_DEBUG: ``1`` for Django's debug pages.
     VTRR_ENGINE: where the jobs are kept; default ``orm``, in the database, run by
         ``vtrr_worker``. ``redis``: in Redis, run by Celery.
-    VTRR_EXAMPLE_REDIS: where that Redis is, ``redis://[:password@]host:port[/number]``;
-        default: where ``make serve`` had it last.
+    VTRR_EXAMPLE_REDIS: an empty Redis database, ``redis://[:password@]host:port/number``;
+        default: the server that ``make serve`` starts.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ import os
 from typing import Any
 
 from example_project import environment
-from example_project.secret_key import read_or_create
 
 BASE_DIR = environment.ROOT
 DATA_DIR = environment.data_dir()
@@ -26,7 +25,8 @@ DATA_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
 
 DEBUG = os.environ.get("VTRR_EXAMPLE_DEBUG") == "1"
 ALLOWED_HOSTS = ["localhost", "127.0.0.1", "[::1]"]
-SECRET_KEY = os.environ.get("VTRR_EXAMPLE_SECRET_KEY") or read_or_create(DATA_DIR / "secret-key")
+_KEY_FILE = DATA_DIR / "secret-key"
+SECRET_KEY = os.environ.get("VTRR_EXAMPLE_SECRET_KEY") or environment.secret_key(_KEY_FILE)
 
 INSTALLED_APPS = [
     "django.contrib.admin",

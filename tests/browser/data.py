@@ -52,7 +52,7 @@ def put(queue: Queue, *partition_keys: str, **fields: Any) -> list[str]:
 def fail(
     queue: Queue, *partition_keys: str, reason: str | BaseException = "it broke", **fields: Any
 ) -> list[str]:
-    """Make a dead letter for each of these partitions; return the ids.
+    """Make a failed job for each of these partitions; return the ids.
 
     Nothing else may wait in the queue.
     """
@@ -86,17 +86,15 @@ def waiting(queue: Queue, state: str = "ready") -> list[JobInfo]:
     return queue.jobs(state, limit=1000).jobs
 
 
-def fill_with_hostile(queue: Queue, names: Sequence[str]) -> dict[str, str]:
-    """Put hostile jobs in each state into a queue; return their ids, by state."""
+def fill_with_hostile(queue: Queue, names: Sequence[str]) -> None:
+    """Put jobs with untrusted names into a queue, in every state."""
     long = (BIDI + "W" * 97 + "</pre><script>alert(1)</script>") * (LONG // 128)
-    ids = {}
     for number, name in enumerate(names):
         job_id = IDS[number]
         fields = {"task_name": name, "given_id": True, "payload": payload(name, long)}
         common = {"parent_id": IDS[number], "msg_id": name}
-        done = complete(queue, name, id=job_id, **fields)
-        failed = fail(queue, name, id=f"f{job_id}"[:64], **fields, **common, reason=long)
-        ids |= {"completed": done[0], "failed": failed[0]}
+        complete(queue, name, id=job_id, **fields)
+        fail(queue, name, id=f"f{job_id}"[:64], **fields, **common, reason=long)
     raised = ValueError(long)
     fail(queue, names[0], reason=raised)
     for number, name in enumerate(names):
@@ -111,7 +109,6 @@ def fill_with_hostile(queue: Queue, names: Sequence[str]) -> dict[str, str]:
         put(queue, name, id=f"s{IDS[number]}"[:64], **fields, delay=3600)
         queue.pause(name)
     queue.measure(names[0])
-    return ids
 
 
 def measure_now(queue: Queue) -> None:

@@ -1,97 +1,189 @@
-"""The two programs that people start: ``make demo`` and ``make serve``."""
-
-from __future__ import annotations
+"""``make demo`` and ``make serve``, and the settings that they use."""
 
 import argparse
 import contextlib
+import os
 import re
-import sqlite3
+import signal
+import subprocess
+import sys
+import time
 from pathlib import Path
 
 import pytest
 
-from example_project.accounts import ACCOUNTS, SMALL_TENANT
-from example_project.browser import Browser, File
-from example_project.demo import DemoFailed, check_fairness
-from example_project.fairness_report import Run, most_overtaken
-from tests.example.site_process import run_demo, serve
+from example_project.demo import __main__ as demo
+from example_project.demo.accounts import ACCOUNTS, SMALL_TENANT, Account
+from example_project.demo.browser import Browser
+from example_project.demo.fairness_report import Run
+from example_project.demo.processes import DemoFailed
+from example_project.demo.sample_files import File
+from example_project.environment import ROOT, secret_key
+from tests import services
+from tests.own_redis import PROGRAM
+from tests.ports import claim_port
 from tests.races.waiting import PATIENCE, until
 
-WORKERS = 2
-SMALL = 3
+
+@pytest.fixture(params=["orm", "redis"])
+def engine(request):
+    if request.param == "redis":
+        services.need_program(PROGRAM)
+    return request.param
+
+
+@contextlib.contextmanager
+def python(*arguments, **variables):
+    """Start Python without the tests' settings. Its stdout includes stderr."""
+    private = ("CELERY_", "DJANGO_", "PYTEST_", "VTRR_")
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith(private)}
+    with subprocess.Popen(
+        [sys.executable, *arguments],
+        cwd=ROOT,
+        env=inherited | {"PYTHONIOENCODING": "utf-8"} | variables,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        encoding="utf-8",
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+def output_of(*arguments, **variables):
+    with python(*arguments, **variables) as process:
+        output, _ = process.communicate()
+    assert process.returncode == 0, output
+    return output
+
+
+def processes_of(data_dir):
+    """Return the site's processes. They have its folder in their environment, or run in it."""
+    found = []
+    for folder in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # It has ended, or belongs to another user.
+            has_variable = bytes(data_dir) in (folder / "environ").read_bytes()
+            if has_variable or (folder / "cwd").readlink().is_relative_to(data_dir):
+                found.append(folder.name)
+    return found
 
 
 @pytest.mark.slow
-def test_the_demo_ends_by_itself_and_the_small_tenant_was_not_kept_waiting(tmp_path):
-    sizes = ("--big=30", f"--small={SMALL}", f"--workers={WORKERS}")
-    result = run_demo(*sizes, "--keep", f"--deadline={PATIENCE}", TMPDIR=str(tmp_path))
+def test_the_demo_is_fair(engine, tmp_path):
+    command = ("-m", "example_project.demo", "--big=30", "--keep", f"--deadline={PATIENCE}")
 
-    assert result.returncode == 0, result.stdout + result.stderr
-    figures = r"\|( +\d+\.\d\d){3} +\|( +\d+\.\d\d){3}$"
-    assert re.search(rf"^bigcorp +30 +{figures}", result.stdout, re.MULTILINE)
-    assert re.search(rf"^solo +3 +{figures}", result.stdout, re.MULTILINE)
-    assert "█" in result.stdout
+    output = output_of(*command, VTRR_ENGINE=engine, TMPDIR=str(tmp_path))
+
+    waits = r"\|( +\d+\.\d\d){3} +\|( +\d+\.\d\d){3}$"
+    assert re.search(rf"^bigcorp +30 +{waits}", output, re.MULTILINE)
+    assert re.search(rf"^solo +3 +{waits}", output, re.MULTILINE)
+    assert "█" in output
+    assert "The fairness bound is 9." in output
     [database] = tmp_path.glob("*/db.sqlite3")
-    assert str(database.parent) in result.stdout
-    assert _overtaken_by_the_big_tenant(database) <= most_overtaken(SMALL, WORKERS) == 9
+    assert str(database.parent) in output
+    assert processes_of(tmp_path) == []
 
 
-def _overtaken_by_the_big_tenant(database: Path) -> int:
-    """Return how many of the big tenant's jobs began while the small tenant's waited."""
-    with contextlib.closing(sqlite3.connect(database)) as connection:
-        ((count,),) = connection.execute(
-            """
-            WITH jobs AS (
-                SELECT username, j.created_at, claimed_at FROM vtrr_django_completedjob j
-                JOIN auth_user u ON CAST(u.id AS TEXT) = j.partition_key
-            )
-            SELECT count(*) FROM jobs WHERE username = 'bigcorp'
-            AND claimed_at > (SELECT min(created_at) FROM jobs WHERE username = 'solo')
-            AND claimed_at < (SELECT max(claimed_at) FROM jobs WHERE username = 'solo')
-            """
-        )
-    return int(count)
+@pytest.mark.slow
+def test_the_site_processes_uploads_until_it_is_interrupted(engine, tmp_path):
+    variables = {"VTRR_ENGINE": engine, "VTRR_EXAMPLE_DATA": str(tmp_path)}
+    with python("-m", "example_project.serve", "--port=0", **variables) as process:
+        output = ""
+        for line in process.stdout:
+            output += line
+            if "Ctrl-C" in line:
+                break
+        for account in ACCOUNTS:
+            assert re.search(rf"{account.username}.*{account.password}", output)
+        address = re.search(r"http://127\.0\.0\.1:\d+/", output).group()
+        with pytest.raises(PermissionError):
+            Browser(address, Account(SMALL_TENANT.username, "wrong"))
+
+        browser = Browser(address, SMALL_TENANT)
+        browser.upload([File("notes.txt", b"one two\nthree\n")])
+        until(lambda: browser.counts()["done"], "the upload to be processed")
+
+        assert len(processes_of(tmp_path)) > 2
+        process.send_signal(signal.SIGINT)
+        assert process.wait(PATIENCE) == 0
+    assert processes_of(tmp_path) == []
 
 
-def test_a_demo_that_was_not_fair_fails():
-    runs = [
-        Run(tenant="bigcorp", arrival=0, start=number, end=number + 1) for number in range(1, 60)
-    ]
+def test_an_unfair_demo_fails():
+    runs = [Run(tenant="bigcorp", arrival=0, start=at, end=at + 1) for at in range(1, 60)]
     runs.append(Run(tenant="solo", arrival=0.5, start=11, end=12))
-    options = argparse.Namespace(small=1, workers=1)
 
     with pytest.raises(DemoFailed, match=r"\b10\b"):
-        check_fairness(options, runs)
+        demo.check_fairness(argparse.Namespace(small=1, workers=1), runs)
 
 
-def test_a_demo_that_fails_says_so_and_leaves_nothing(tmp_path):
-    result = run_demo("--deadline=0.5", TMPDIR=str(tmp_path))
+@pytest.fixture
+def failure(tmp_path, monkeypatch, capsys):
+    """Return a function that runs a failing demo in this process, and returns its message."""
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
 
-    assert result.returncode == 1
-    assert "0.5" in result.stderr
-    assert list(tmp_path.iterdir()) == []
+    def run(engine, *arguments):
+        monkeypatch.setenv("VTRR_ENGINE", engine)
+        assert demo.main(arguments) == 1
+        assert list(tmp_path.iterdir()) == []
+        return capsys.readouterr().err
 
-
-def test_a_mistyped_engine_is_reported_without_a_traceback():
-    result = run_demo(VTRR_ENGINE="reddis")
-
-    assert result.returncode == 1
-    assert "VTRR_ENGINE" in result.stderr
-    assert "Traceback" not in result.stderr
+    return run
 
 
-@pytest.mark.slow
-def test_the_site_processes_uploads_until_it_is_stopped(tmp_path):
-    with serve(tmp_path) as site:
-        for account in ACCOUNTS:
-            assert re.search(rf"{account.username}.*{account.password}", site.printed)
-        with pytest.raises(PermissionError):
-            Browser(site.address).sign_in(SMALL_TENANT.username, "wrong")
-        browser = site.browser()
-        [pk] = browser.upload([File("notes.txt", b"one two\nthree\n")])
-        until(lambda: browser.state()["counts"]["done"], "the upload to be processed")
-        [row] = browser.state()["uploads"]
-        assert row["id"] == pk
-        assert re.findall(r"\d+", row["facts"])[:2] == ["2", "3"]  # Lines and words.
-        assert site.stop() == 0
-        assert site.started() == {}
+def test_a_missed_deadline_is_reported(failure, monkeypatch):
+    monkeypatch.setattr(demo.site, "prepare", lambda *args: time.sleep(30))
+    assert "0.05" in failure("orm", "--deadline=0.05")
+
+
+def test_a_mistyped_engine_is_reported(failure):
+    assert "VTRR_ENGINE" in failure("reddis")
+
+
+def test_a_missing_redis_server_is_reported(failure, monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    assert PROGRAM in failure("redis")
+
+
+def test_missing_extras_are_reported(failure, monkeypatch):
+    monkeypatch.setitem(sys.modules, "celery", None)
+    assert "[redis,celery]" in failure("redis")
+
+
+def test_the_default_engine_needs_neither_redis_nor_celery(tmp_path):
+    program = """
+import sys
+sys.modules["celery"] = sys.modules["redis"] = None
+from example_project import serve, wsgi
+from example_project.demo import __main__
+from django.core.management import call_command
+call_command("check")
+"""
+    assert "no issues" in output_of("-c", program, VTRR_EXAMPLE_DATA=str(tmp_path))
+
+
+def test_the_queue_and_celery_use_the_redis_url_that_serve_saved(tmp_path):
+    url = f"redis://127.0.0.1:{claim_port()}/5"
+    (tmp_path / "redis-url").write_text(url)
+    program = """
+from example_project import celery_app as app, wsgi
+from vtrr_django import get_queue
+app.loader.import_default_modules()
+app.finalize()
+assert "example_project.uploads.tasks.process_upload" in app.tasks
+print(get_queue("uploads").config.options["URL"], app.conf.broker_url, *app.conf.beat_schedule)
+"""
+    output = output_of("-c", program, VTRR_ENGINE="redis", VTRR_EXAMPLE_DATA=str(tmp_path))
+
+    assert output.split()[-3:] == [url, url, "vtrr_queue.reclaim.uploads"]
+
+
+def test_the_secret_key_is_created_once_and_is_private(tmp_path):
+    path = tmp_path / "key"
+    key = secret_key(path)
+
+    assert len(key) >= 50
+    assert secret_key(path) == key
+    assert path.stat().st_mode & 0o077 == 0
+    assert list(tmp_path.iterdir()) == [path]

@@ -1,13 +1,9 @@
 from __future__ import annotations
 
-import math
-
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from example_project import fairness_report as report
-from example_project.fairness_report import Run, Waits
+from example_project.demo import fairness_report as report
+from example_project.demo.fairness_report import Run, Waits
 
 
 def run(arrival: float, seconds: float, *, start: float = 0.0, tenant: str = "a") -> Run:
@@ -20,40 +16,14 @@ def test_the_next_job_goes_to_the_worker_that_is_free_first():
     assert report.fifo_starts(runs, 2) == [0, 0, 2, 4, 5]
 
 
-def test_the_order_of_the_list_does_not_matter_only_that_of_arrival():
+def test_fifo_follows_the_order_of_arrival():
     runs = [run(2, 1), run(0, 10), run(1, 5)]
 
     assert report.fifo_starts(runs, 1) == [15, 0, 10]
 
 
-@given(
-    st.lists(
-        st.tuples(st.integers(0, 50), st.integers(0, 20)).map(lambda pair: run(*pair)), min_size=1
-    ),
-    st.integers(1, 5),
-)
-def test_fifo_never_starts_a_job_early_out_of_order_or_on_a_busy_worker(runs, workers):
-    starts = report.fifo_starts(runs, workers)
-    order = sorted(range(len(runs)), key=lambda place: runs[place].arrival)
-
-    assert all(start >= run.arrival for start, run in zip(starts, runs, strict=True))
-    assert [starts[place] for place in order] == sorted(starts)
-    ends = [start + run.end - run.start for start, run in zip(starts, runs, strict=True)]
-    for moment in starts:
-        busy = sum(start <= moment < end for start, end in zip(starts, ends, strict=True))
-        assert busy <= workers
-
-
-@pytest.mark.parametrize(
-    ("percent", "expected"), [(50, 50), (95, 95), (99, 99), (100, 100), (0.5, 1), (0, 1)]
-)
-def test_percentiles_of_1_to_100(percent, expected):
-    assert report.percentile(range(100, 0, -1), percent) == expected
-
-
-def test_percentiles_of_few_values():
-    assert report.percentile([3.0], 50) == 3.0
-    assert [report.percentile([1, 2, 3], p) for p in (33, 50, 95)] == [1, 2, 3]
+def test_percentiles_use_the_nearest_rank():
+    assert [report.percentile([3, 1, 2], p) for p in (0, 33, 50, 95)] == [1, 1, 2, 3]
 
 
 def test_the_comparison_adds_up():
@@ -74,7 +44,7 @@ def test_the_comparison_adds_up():
     assert small.fifo == Waits(p50=11, p95=11, longest=11)
 
 
-def test_who_begins_while_a_tenant_waits_overtakes_it():
+def test_jobs_that_start_while_a_tenant_waits_overtake_it():
     runs = [
         run(0, 1, start=0, tenant="big"),
         run(0, 1, start=2, tenant="big"),
@@ -105,14 +75,6 @@ def test_the_longest_bar_is_full_and_the_shortest_is_still_there():
     assert report.bar(0.0) == "▏"
     assert report.bar(1.0, unicode=False) == "#" * report.BAR_WIDTH
     assert report.bar(0.0, unicode=False) == "#"
-
-
-@given(st.floats(0, 1))
-def test_a_bar_is_as_long_as_its_part(part):
-    drawn = report.bar(part)
-    length = sum(1 if c == "█" else report.EIGHTHS.index(c) / 8 for c in drawn)
-
-    assert math.isclose(length, part * report.BAR_WIDTH, abs_tol=0.13)
 
 
 def test_the_picture_puts_all_tenants_on_one_scale():

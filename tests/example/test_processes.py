@@ -1,204 +1,74 @@
-from __future__ import annotations
+"""The example's child processes always end with it. Shell scripts stand in for them."""
 
-import contextlib
-import os
 import signal
-import subprocess
-import sys
-import textwrap
 import time
 from pathlib import Path
 
 import pytest
 
-from example_project.environment import ROOT
-from example_project.processes import (
-    DeadlinePassed,
-    ProcessEnded,
-    Processes,
-    signals_end_this_process,
-    time_limit,
-)
-from tests.races.waiting import PATIENCE
+from example_project.demo.processes import DemoFailed, Processes, signals_as_interrupts, time_limit
+from tests.races.waiting import until
 
 
-def wait_until_gone(pid: int) -> None:
-    with time_limit(PATIENCE):
-        while True:
-            try:
-                os.kill(pid, 0)
-            except ProcessLookupError:
-                return
-            # Nobody may have asked how an orphan ended: then its number stays.
-            with contextlib.suppress(OSError):
-                if ") Z " in Path(f"/proc/{pid}/stat").read_text():
-                    return
-            time.sleep(0.01)
+def start(processes, tmp_path, name, script):
+    """Start a script, and return the first line that it prints."""
+    processes.start(name, "sh", "-c", script)
+    return until((tmp_path / f"{name}.log").read_text, f"{name} to start").splitlines()[0]
 
 
-@pytest.fixture
-def sleeper(tmp_path):
-    """Return what a process needs to run the module ``sleeper``, and the file it writes."""
-    started = tmp_path / "started"
-    (tmp_path / "sleeper.py").write_text(
-        textwrap.dedent(
-            f"""
-            import os, pathlib, signal, sys, time
-            if "--stubborn" in sys.argv:
-                signal.signal(signal.SIGTERM, signal.SIG_IGN)
-            print("about to sleep", flush=True)
-            draft = pathlib.Path({str(tmp_path / "draft")!r})
-            draft.write_text(str(os.getpid()))
-            draft.replace({str(started)!r})
-            if "--fail" in sys.argv:
-                sys.exit("I have had enough")
-            time.sleep(300)
-            """
-        )
-    )
-    return {"PYTHONPATH": str(tmp_path)}, started
+def has_ended(pid):
+    try:
+        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
+    except OSError:
+        return True
 
 
-def test_leaving_ends_what_was_started(sleeper):
-    environment, started = sleeper
+def test_a_process_that_ignores_sigterm_is_killed_with_its_children(tmp_path, monkeypatch):
+    monkeypatch.setattr("example_project.demo.processes.STOP_SECONDS", 0.05)
+    script = "trap '' TERM; sleep 300 & echo $$ $!; wait"
 
-    def start_and_fail() -> None:
-        with Processes(environment) as processes:
-            processes.start("sleeper", "sleeper")
-            processes.wait_for(started)
-            raise RuntimeError
+    with pytest.raises(RuntimeError), Processes(tmp_path) as processes:
+        pids = start(processes, tmp_path, "worker", script).split()
+        raise RuntimeError
 
-    with time_limit(PATIENCE), pytest.raises(RuntimeError):
-        start_and_fail()
-
-    wait_until_gone(int(started.read_text()))
+    until(lambda: all(map(has_ended, pids)), "the process and its child to end")
 
 
-def test_a_stubborn_process_is_killed(sleeper, monkeypatch):
-    monkeypatch.setattr("example_project.processes.STOP_SECONDS", 0.2)
-    environment, started = sleeper
-    with time_limit(PATIENCE), Processes(environment) as processes:
-        processes.start("sleeper", "sleeper", "--stubborn")
-        pid = int(processes.wait_for(started))
+def test_a_process_that_exits_is_reported_and_its_children_are_killed(tmp_path):
+    with Processes(tmp_path) as processes:
+        child = start(processes, tmp_path, "worker", "sleep 300 & echo $!; echo oops >&2; exit 3")
+        with pytest.raises(DemoFailed, match=r"worker.*\b3\b"):
+            until(processes.check, "the worker to exit")
 
-    wait_until_gone(pid)
-
-
-@pytest.fixture
-def parent(tmp_path):
-    """Return what a process needs to run the module ``parent``, which leaves a child behind."""
-    (tmp_path / "parent.py").write_text(
-        textwrap.dedent(
-            """
-            import pathlib, subprocess, sys, time
-            code = "import signal, time; signal.signal(15, signal.SIG_IGN); time.sleep(300)"
-            child = subprocess.Popen([sys.executable, "-c", code])
-            draft = pathlib.Path(sys.argv[1] + ".draft")
-            draft.write_text(str(child.pid))
-            draft.replace(sys.argv[1])
-            if "--end" not in sys.argv:
-                time.sleep(300)
-            """
-        )
-    )
-    return {"PYTHONPATH": str(tmp_path)}
+    assert f"{child}\noops" in processes.tails()
+    until(lambda: has_ended(child), "the child to end")
 
 
-@pytest.mark.parametrize("arguments", [[], ["--end"]])
-def test_children_end_with_their_parent(parent, tmp_path, arguments):
-    with time_limit(PATIENCE), Processes(parent) as processes:
-        processes.start("parent", "parent", str(tmp_path / "pid"), *arguments)
-        while not (tmp_path / "pid").exists():
-            time.sleep(0.01)
-        pid = int((tmp_path / "pid").read_text())
+@pytest.mark.parametrize("second_signal", ["INT", "TERM"])
+def test_processes_stop_in_reverse_order_despite_a_second_signal(tmp_path, second_signal):
+    order = tmp_path / "order"
 
-    wait_until_gone(pid)
+    with signals_as_interrupts(), Processes(tmp_path) as processes:
+        for name in ("server", "client"):
+            on_stop = f"kill -{second_signal} $PPID; echo {name} >> {order}; exit"
+            start(processes, tmp_path, name, f"trap '{on_stop}' TERM; sleep 300 & echo ready; wait")
 
-
-def test_servers_end_last(tmp_path):
-    program = textwrap.dedent(
-        """
-        import pathlib, signal, sys, time
-        def end(*args):
-            time.sleep(float(sys.argv[2]))
-            with open("ended", "a") as file:
-                file.write(sys.argv[1])
-            sys.exit()
-        signal.signal(signal.SIGTERM, end)
-        pathlib.Path(sys.argv[1]).touch()
-        time.sleep(300)
-        """
-    )
-    with time_limit(PATIENCE), pytest.MonkeyPatch.context() as patch:
-        patch.setattr("example_project.processes.ROOT", tmp_path)
-        with Processes({}) as processes:
-            pid = processes.start_server("server", sys.executable, "-c", program, "s", "0")
-            processes.run("client", sys.executable, "-c", program, "c", "0.3")
-            for name in "sc":
-                processes.wait_for(tmp_path / name)
-            assert processes.running["server"].pid == pid
-
-    assert (tmp_path / "ended").read_text() == "cs"
+    assert order.read_text().split() == ["client", "server"]
 
 
-def test_a_process_that_ends_is_noticed_and_its_words_are_kept(sleeper, tmp_path):
-    environment, _ = sleeper
-    with time_limit(PATIENCE), Processes(environment, log_dir=tmp_path) as processes:
-        processes.start("tired sleeper", "sleeper", "--fail")
-        with pytest.raises(ProcessEnded, match=r"tired sleeper.*\b1\b"):
-            processes.wait_for(tmp_path / "never")
-
-    assert "about to sleep\nI have had enough" in processes.tails()
-
-
-def test_time_runs_out_wherever_one_waits():
-    with (
-        pytest.raises(DeadlinePassed, match=r"0\.05"),
-        time_limit(0.05),
-    ):
+def test_the_time_limit_interrupts_a_wait_and_is_then_cancelled():
+    with pytest.raises(DemoFailed, match=r"0\.05"), time_limit(0.05):
         time.sleep(30)
 
-    with time_limit(10_000):
-        pass
-    assert signal.getitimer(signal.ITIMER_REAL)[0] < 5000, "the timer was cancelled"
+    assert signal.getitimer(signal.ITIMER_REAL)[0] == 0
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_being_told_to_end_is_an_interrupt(number):
-    # Whoever runs the tests may ignore SIGHUP, as nohup does.
-    found = signal.signal(number, signal.SIG_DFL)
+def test_a_signal_becomes_an_interrupt(number):
+    original = signal.signal(number, signal.SIG_DFL)  # nohup ignores SIGHUP.
     try:
-        with pytest.raises(KeyboardInterrupt), signals_end_this_process():
+        with pytest.raises(KeyboardInterrupt), signals_as_interrupts():
             signal.raise_signal(number)
         assert signal.getsignal(number) is signal.SIG_DFL
     finally:
-        signal.signal(number, found)
-
-
-def test_an_impatient_user_leaves_nothing_behind(sleeper, tmp_path):
-    environment, started = sleeper
-    program = textwrap.dedent(
-        f"""
-        import pathlib, time
-        from example_project import processes
-        processes.STOP_SECONDS = 1.0
-        with processes.signals_end_this_process(), processes.Processes({environment!r}) as started:
-            started.start("sleeper", "sleeper", "--stubborn")
-            print("pid", started.wait_for(pathlib.Path({str(started)!r})), flush=True)
-            time.sleep(300)
-        """
-    )
-    with subprocess.Popen(
-        [sys.executable, "-c", program],
-        cwd=ROOT,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
-        text=True,
-    ) as parent:
-        assert parent.stdout is not None
-        pid = next(int(line[4:]) for line in parent.stdout if line.startswith("pid "))
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGTERM):
-            parent.send_signal(number)
-            time.sleep(0.1)
-
-    wait_until_gone(pid)
+        signal.signal(number, original)

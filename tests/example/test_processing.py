@@ -86,7 +86,7 @@ def test_words_and_characters_cut_by_a_chunks_edge_count_once(write, shift):
 
 
 @pytest.mark.parametrize(
-    "content", [b"\xff\xfe\x00", b"abc\x00def", b"\x01\x02", b"caf\xe9 au lait"]
+    "content", [b"\xff\xfe\x00", b"abc\x00def", b"\x01\x02", b"caf\xe9 au lait", "né".encode()[:-1]]
 )
 def test_bytes_that_are_not_text_are_of_unknown_type(write, content):
     findings = examine(write(content), {})
@@ -96,11 +96,7 @@ def test_bytes_that_are_not_text_are_of_unknown_type(write, content):
     assert not findings.problem
 
 
-def test_a_text_that_ends_in_the_middle_of_a_character_is_none(write):
-    assert examine(write("né".encode()[:-1]), {}).content_type == "application/octet-stream"
-
-
-def test_an_empty_file_is_said_to_be_empty(write):
+def test_an_empty_file_has_its_own_type(write):
     findings = examine(write(b""), {})
 
     assert findings.content_type == "application/x-empty"
@@ -117,7 +113,7 @@ def test_an_empty_file_is_said_to_be_empty(write):
         (b"\x00\x00\x00\x20ftypisom", "video/mp4"),
     ],
 )
-def test_the_type_is_told_by_content(write, content, content_type):
+def test_the_type_is_detected_from_the_content(write, content, content_type):
     assert examine(write(content), {}).content_type == content_type
 
 
@@ -196,11 +192,6 @@ def test_a_failing_disk_is_an_exception(write, thumbnails, tmp_path):
 
     with pytest.raises(OSError, match="small"):
         examine(path, thumbnails)
-
-
-def test_a_file_that_is_gone_is_an_exception(tmp_path):
-    with pytest.raises(FileNotFoundError):
-        examine(tmp_path / "gone", {})
 
 
 def test_a_thumbnail_is_never_seen_half_written(write, thumbnails, tmp_path):

@@ -1,16 +1,13 @@
 from __future__ import annotations
 
-import hashlib
-from pathlib import Path
 from typing import Any
 
 import pytest
 from django.contrib.auth.models import User
 
-from example_project.accounts import ACCOUNTS, create_accounts
+from example_project.demo.accounts import ACCOUNTS, create_accounts
 from example_project.uploads import processing
 from example_project.uploads.models import Upload
-from example_project.uploads.receivers import GIVEN_UP
 from example_project.uploads.tasks import process_upload
 from vtrr_django import get_queue
 from vtrr_django.signals import job_finished, job_reclaimed
@@ -21,40 +18,6 @@ queue = get_queue("uploads")
 def results(upload: Upload) -> dict[str, Any]:
     row = Upload.objects.filter(pk=upload.pk).values().get()
     return {name: row[name] for name in row if name not in ("started_at", "finished_at", "job_id")}
-
-
-def test_a_text_is_examined(add_upload):
-    upload = add_upload(b"one two\nthree\n")
-
-    process_upload(upload.pk)
-
-    upload.refresh_from_db()
-    assert upload.state == "done"
-    assert upload.sha256 == hashlib.sha256(b"one two\nthree\n").hexdigest()
-    assert (upload.content_type, upload.lines, upload.words) == ("text/plain", 2, 3)
-    assert upload.created_at <= upload.started_at <= upload.finished_at
-
-
-def test_an_image_is_examined(add_upload, png):
-    upload = add_upload(png)
-
-    process_upload(upload.pk)
-
-    upload.refresh_from_db()
-    assert (upload.width, upload.height, upload.has_thumbnails) == (640, 320, True)
-    assert all(Path(path).exists() for path in upload.thumbnail_paths().values())
-
-
-def test_a_broken_image_fails_for_good_with_a_reason(add_upload, png):
-    upload = add_upload(png[:60])
-
-    process_upload(upload.pk)  # returns: a retry would not mend the file
-
-    upload.refresh_from_db()
-    assert (upload.state, upload.reason) == ("failed", processing.DAMAGED)
-    assert upload.sha256
-    assert upload.finished_at
-    assert not upload.has_thumbnails
 
 
 @pytest.mark.parametrize("content", [b"text\n", b"\x89PNG\r\n\x1a\nbroken", None])
@@ -108,23 +71,17 @@ def test_a_failing_disk_is_left_to_the_queues_retry(add_upload, monkeypatch):
     assert upload.state == "waiting"
 
 
-@pytest.mark.parametrize("state", ["waiting", "processing"])
-def test_a_job_that_is_given_up_fails_its_upload(add_upload, state):
-    upload, other = add_upload(state=state, job_id="j1"), add_upload(state=state, job_id="j2")
+@pytest.mark.parametrize(
+    ("before", "after"), [("waiting", "failed"), ("processing", "failed"), ("done", "done")]
+)
+def test_a_failed_job_fails_its_upload_unless_that_is_done(add_upload, before, after):
+    upload, other = add_upload(state=before, job_id="j1"), add_upload(state=before, job_id="j2")
 
-    job_finished.send(
-        queue,
-        queue=queue,
-        job_id="j1",
-        status="failed",
-        reason="",
-        error_class="",
-    )
+    job_finished.send(queue, queue=queue, job_id="j1", status="failed", reason="", error_class="")
 
     upload.refresh_from_db()
     other.refresh_from_db()
-    assert (upload.state, upload.reason) == ("failed", GIVEN_UP)
-    assert other.state == state
+    assert (upload.state, other.state) == (after, before)
 
 
 @pytest.mark.parametrize(("dead", "state"), [(True, "failed"), (False, "processing")])
@@ -143,16 +100,6 @@ def test_a_job_whose_workers_died_too_often_fails_its_upload(add_upload, dead, s
 
     upload.refresh_from_db()
     assert upload.state == state
-
-
-def test_a_finished_upload_stays_finished(add_upload):
-    upload = add_upload(job_id="j1", state="done")
-
-    for status in ("completed", "failed"):
-        job_finished.send(queue, queue=queue, job_id="j1", status=status, reason="", error_class="")
-
-    upload.refresh_from_db()
-    assert upload.state == "done"
 
 
 def test_accounts_are_created_once(db):

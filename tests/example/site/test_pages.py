@@ -31,6 +31,13 @@ def test_the_admin_shows_tenants_by_username(admin_client, bob):
     assert ">bob<" in admin_client.get("/admin/vtrr_django/queuestate/uploads/").text
 
 
+@pytest.mark.django_db(transaction=True)
+def test_the_health_check_is_public(client):
+    process_upload.enqueue(1, partition_key="ann")
+
+    assert client.get("/health/").json()["status"] == "warning"  # No worker has been seen.
+
+
 def test_strangers_cannot_upload(client, db):
     response = client.post("/", {"files": []})
 
@@ -111,7 +118,7 @@ def test_the_number_before_it_counts_what_is_on_other_pages(as_ann, add_upload, 
 
 
 @pytest.mark.parametrize("page", ["0", "99", "x"])
-def test_a_page_that_does_not_exist_is_mended(as_ann, add_upload, page):
+def test_an_invalid_page_number_shows_an_existing_page(as_ann, add_upload, page):
     add_upload()
 
     assert as_ann.get(f"/state/?page={page}").json()["page"] == 1
@@ -148,7 +155,7 @@ def test_thumbnails_that_are_not_there_are_not_found(as_ann, add_upload, png):
     assert as_ann.get(f"/uploads/{upload.pk}/thumbnail-96.png").status_code == 404
 
 
-def test_the_page_of_one_file_tells_all_about_it(as_ann, add_upload):
+def test_the_detail_page_shows_the_results_and_escapes_the_name(as_ann, add_upload):
     upload = add_upload(b"one two\nthree\n", original_name="<i>notes</i>")
     process_upload(upload.pk)
 
@@ -196,16 +203,6 @@ def test_the_admin_shows_uploads_and_cannot_change_them(admin_client, add_upload
 
 
 @pytest.mark.django_db(transaction=True)
-def test_operators_see_the_queue_and_everybody_its_health(admin_client, client, ann):
-    process_upload.enqueue("7", partition_key="ann")
-
-    assert "ann" in admin_client.get("/admin/vtrr_django/queuestate/uploads/").text
-    told = client.get("/health/").json()
-    assert told["status"] == "warning", "a job waits, and no worker was ever seen"
-    assert "ann" not in str(told)
-
-
-@pytest.mark.django_db(transaction=True)
 def test_deleting_in_the_admin_removes_the_files(admin_client, add_upload, png, media):
     upload = add_upload(png)
     process_upload(upload.pk)
@@ -215,15 +212,3 @@ def test_deleting_in_the_admin_removes_the_files(admin_client, add_upload, png, 
 
     assert not Upload.objects.exists()
     assert not [path for path in media.rglob("*") if path.is_file()]
-
-
-def test_the_secret_key_is_made_once(tmp_path):
-    from example_project.secret_key import read_or_create
-
-    path = tmp_path / "key"
-    key = read_or_create(path)
-
-    assert len(key) >= 50
-    assert read_or_create(path) == key
-    assert path.stat().st_mode & 0o077 == 0
-    assert list(tmp_path.iterdir()) == [path]

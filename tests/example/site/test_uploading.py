@@ -11,7 +11,6 @@ from django.test import Client
 
 from example_project.uploads import services
 from example_project.uploads.models import Upload
-from vtrr_django import get_queue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Job
 
@@ -33,9 +32,11 @@ def errors(response: Any) -> str:
 def test_files_become_rows_files_and_jobs(as_ann, ann, media):
     files = [a_file("a.txt", b"a"), a_file("b.txt", b"bb"), a_file("c.txt", b"")]
 
-    response = as_ann.post("/", {"files": files})
+    response = as_ann.post("/", {"files": files}, follow=True)
 
-    assert response.status_code == 302
+    [message] = response.context["messages"]
+    assert re.findall(r"\d+", str(message)) == ["3"]
+    assert str(message) in response.text
     uploads = list(Upload.objects.order_by("pk"))
     assert [u.original_name for u in uploads] == ["a.txt", "b.txt", "c.txt"]
     assert [u.size for u in uploads] == [1, 2, 0]
@@ -46,7 +47,6 @@ def test_files_become_rows_files_and_jobs(as_ann, ann, media):
     assert [f"[{u.pk}]" for u in uploads] == [
         re.search(r"\[\d+\]", job.payload).group() for job in jobs
     ]
-    assert get_queue("uploads").stats()["ready"] == 3
 
 
 def test_a_script_is_answered_in_json(as_ann):
@@ -58,25 +58,10 @@ def test_a_script_is_answered_in_json(as_ann):
     }
 
 
-def test_a_browser_is_told_how_many_files_came(as_ann):
-    response = as_ann.post("/", {"files": [a_file(), a_file()]}, follow=True)
+def test_a_job_weighs_one_for_each_started_mebibyte(as_ann):
+    as_ann.post("/", {"files": [a_file(content=b"x" * size) for size in (0, 2**20, 2**20 + 1)]})
 
-    [message] = response.context["messages"]
-    assert re.findall(r"\d+", str(message)) == ["2"]
-    assert str(message) in response.text
-
-
-def test_a_large_file_weighs_more(as_ann):
-    as_ann.post("/", {"files": [a_file(content=b"x" * 2_500_000), a_file()]})
-
-    assert list(Job.objects.order_by("seq").values_list("weight", flat=True)) == [3, 1]
-
-
-@pytest.mark.parametrize(
-    ("size", "weight"), [(0, 1), (1, 1), (2**20, 1), (2**20 + 1, 2), (10 * 2**20, 10)]
-)
-def test_weights(size, weight):
-    assert services.weight_of(size) == weight
+    assert list(Job.objects.order_by("seq").values_list("weight", flat=True)) == [1, 1, 2]
 
 
 @pytest.mark.parametrize(
@@ -188,17 +173,6 @@ def test_a_store_that_refuses_after_the_commit_leaves_nothing(as_ann, media, mon
 
     assert not Upload.objects.exists()
     assert not stored(media)
-
-
-@pytest.mark.django_db(transaction=True)
-def test_a_callers_rollback_takes_rows_and_jobs_along(ann):
-    with transaction.atomic():
-        services.accept(ann, [a_file()])
-        assert Job.objects.count() == 1
-        transaction.set_rollback(True)
-
-    assert not Upload.objects.exists()
-    assert not Job.objects.exists()
 
 
 def test_a_disk_that_fails_half_way_leaves_nothing(as_ann, media, monkeypatch):

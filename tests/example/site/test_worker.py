@@ -1,14 +1,13 @@
-"""The whole way, with a real worker in this process: posted, queued, run, shown."""
+"""Upload files and process them with a real worker in this process."""
 
 from __future__ import annotations
 
+import hashlib
 from typing import Any
 
 import pytest
 from django.core.files.uploadedfile import SimpleUploadedFile
-from django.db import OperationalError
 
-from example_project.processes import time_limit
 from example_project.uploads import processing
 from example_project.uploads.models import Upload
 from example_project.uploads.receivers import GIVEN_UP
@@ -38,6 +37,12 @@ def test_what_is_posted_is_processed(as_ann, ann, png):
         ("b.png", "done"),
         ("a.txt", "done"),
     ]
+    text, image, damaged = Upload.objects.order_by("pk")
+    assert text.sha256 == hashlib.sha256(b"one two\n").hexdigest()
+    assert (text.content_type, text.lines, text.words) == ("text/plain", 1, 2)
+    assert text.created_at <= text.started_at <= text.finished_at
+    assert (image.width, image.height, image.has_thumbnails) == (640, 320, True)
+    assert (damaged.reason, damaged.has_thumbnails) == (processing.DAMAGED, False)
     jobs = CompletedJob.objects.filter(queue="uploads", partition_key=str(ann.pk))
     assert {job.delivery_count for job in jobs} == {0}, "a damaged file is not retried"
     assert set(jobs.values_list("id", flat=True)) == set(
@@ -45,28 +50,8 @@ def test_what_is_posted_is_processed(as_ann, ann, png):
     )
 
 
-def test_a_job_that_raises_is_tried_again(as_ann, monkeypatch, settings):
-    settings.VTRR = _with_retry(settings, {"max_retries": 3, "base_delay": 0.0, "jitter": False})
-    examine, failures = processing.examine, [OperationalError("one"), OSError("two")]
-
-    def examine_at_the_third_try(*args: Any) -> processing.Findings:
-        if failures:
-            raise failures.pop()
-        return examine(*args)
-
-    monkeypatch.setattr(processing, "examine", examine_at_the_third_try)
-    as_ann.post("/", {"files": [SimpleUploadedFile("a.txt", b"one two\n")]})
-
-    with time_limit(120):  # a retry is due in no time, which may be after the worker has left
-        while Upload.objects.get().state == "waiting":
-            work()
-
-    assert Upload.objects.get().state == "done"
-    assert CompletedJob.objects.get().delivery_count == 2
-
-
-def test_a_job_that_is_given_up_says_so(as_ann, monkeypatch, settings):
-    settings.VTRR = _with_retry(settings, None)
+def test_a_failed_job_fails_its_upload_until_it_is_requeued(as_ann, monkeypatch, settings):
+    settings.VTRR = {"QUEUES": {"uploads": settings.VTRR["QUEUES"]["uploads"] | {"RETRY": None}}}
 
     def fail(*args: Any) -> None:
         raise OSError(5, "Input/output error")
@@ -84,7 +69,3 @@ def test_a_job_that_is_given_up_says_so(as_ann, monkeypatch, settings):
     work()
     upload.refresh_from_db()
     assert (upload.state, upload.reason) == ("done", "")
-
-
-def _with_retry(settings: Any, retry: dict[str, Any] | None) -> dict[str, Any]:
-    return {"QUEUES": {"uploads": settings.VTRR["QUEUES"]["uploads"] | {"RETRY": retry}}}

@@ -1,16 +1,20 @@
-"""Files to upload, made from a seed: the same every time."""
+"""Generate files to upload. The same seed gives the same files."""
 
 from __future__ import annotations
 
 import io
 import random
+from typing import NamedTuple
 
 from PIL import Image, ImageDraw
 
-from example_project.browser import File
-
 WORDS = ["tenant", "queue", "fair", "share", "weight", "turn", "wait", "lease", "worker", "job"]
 PICTURE_SIZE = (800, 600)
+
+
+class File(NamedTuple):
+    name: str
+    content: bytes
 
 
 def text_file(rng: random.Random, name: str, lines: int) -> File:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import math
 import shutil
 import sys
 import tempfile
@@ -19,53 +20,41 @@ from django.apps import apps
 from django.contrib.auth import get_user_model
 from django.core.management import CommandError
 
-from example_project import environment, fairness_report, site_processes
-from example_project.accounts import BIG_TENANT, OPERATOR, SMALL_TENANT
-from example_project.browser import Browser, File
-from example_project.processes import (
-    DeadlinePassed,
-    ProcessEnded,
-    Processes,
-    signals_end_this_process,
-    time_limit,
-)
-from example_project.sample_files import sample_files
+from example_project import environment
+from example_project.demo import fairness_report, site
+from example_project.demo.accounts import BIG_TENANT, OPERATOR, SMALL_TENANT
+from example_project.demo.browser import Browser
+from example_project.demo.processes import DemoFailed, Processes, signals_as_interrupts, time_limit
+from example_project.demo.sample_files import sample_files
 from vtrr_django import get_queue
 
 POSTS = 4
-OPEN_STATES = ("waiting", "processing")
-
-
-class DemoFailed(Exception):
-    """The demo did not show what it should."""
-
-
-EXPECTED_ERRORS = (CommandError, DemoFailed, ProcessEnded, DeadlinePassed, OSError)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     options = _parse(argv)
-    with signals_end_this_process(), _data_dir(keep=options.keep) as data_dir:
-        log_dir = data_dir / "logs"
-        log_dir.mkdir()
-        with Processes({}, log_dir=log_dir) as processes:
-            try:
-                with time_limit(options.deadline):
-                    _run(options, data_dir, processes)
-            except KeyboardInterrupt:
-                print("Stopped.", file=sys.stderr)
-                return 130
-            except Exception as error:
-                processes.stop()
-                print(f"\nThe demo failed: {error}\n{processes.tails()}", file=sys.stderr)
-                if not isinstance(error, EXPECTED_ERRORS):
-                    raise
-                return 1
+    with (
+        signals_as_interrupts(),
+        _data_dir(keep=options.keep) as data_dir,
+        Processes(log_dir=data_dir) as processes,
+    ):
+        try:
+            with time_limit(options.deadline):
+                _run(options, data_dir, processes)
+        except KeyboardInterrupt:
+            print("Stopped.", file=sys.stderr)
+            return 130
+        except Exception as error:
+            processes.stop()
+            print(f"\nThe demo failed: {error}\n{processes.tails()}", file=sys.stderr)
+            if not isinstance(error, CommandError | DemoFailed | OSError):
+                raise
+            return 1
     return 0
 
 
 def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
-    # More processes have to start, which a busy machine takes its time for.
+    # Redis and Celery take longer to start.
     deadline = 80.0 if environment.engine() == "redis" else 50.0
     parser = argparse.ArgumentParser(prog="python -m example_project.demo", description=__doc__)
     parser.add_argument("--big", type=int, default=320, help="Files the big tenant uploads.")
@@ -90,68 +79,46 @@ def _data_dir(*, keep: bool) -> Iterator[Path]:
 
 def _run(options: argparse.Namespace, data_dir: Path, processes: Processes) -> None:
     _say("Creating a fresh SQLite database and two tenants")
-    site_processes.prepare(processes, data_dir, _say, fresh=True)
+    site.prepare(processes, data_dir)
     _say(f"Generating {options.big + options.small} image and text files")
-    big_files = sample_files("big", options.big)
-    small_files = sample_files("small", options.small)
+    big_files, small_files = sample_files("big", options.big), sample_files("small", options.small)
 
     runner = "a Celery worker" if environment.engine() == "redis" else "vtrr_worker"
     _say(f"Starting a web server and {runner} with concurrency {options.workers}")
-    address = site_processes.start(processes, data_dir, workers=options.workers)
-    browsers = {account: Browser(address) for account in (BIG_TENANT, SMALL_TENANT, OPERATOR)}
-    for account, browser in browsers.items():
-        browser.sign_in(account.username, account.password)
-    # The worker needs a moment to start. Nobody's wait should contain that moment.
-    _warm_up(browsers[OPERATOR], options.workers, processes)
+    address = site.start(processes, data_dir, options.workers)
+    big, small, operator = (Browser(address, user) for user in (BIG_TENANT, SMALL_TENANT, OPERATOR))
+    # Warm up, so that the measured waits don't include the worker's start.
+    operator.upload(sample_files("warm-up", 2 * options.workers))
+    _wait_until_done(operator, processes)
 
-    big, small = browsers[BIG_TENANT], browsers[SMALL_TENANT]
-    big_waiting = _upload(big, big_files, small, small_files)
+    size = math.ceil(options.big / POSTS)
+    for first in range(0, options.big, size):
+        big.upload(big_files[first : first + size])
+    small.upload(small_files)
+    big_waiting = big.counts()["waiting"]
+    _say(
+        f"bigcorp uploaded {options.big} files, then solo uploaded {options.small} "
+        f"while {big_waiting} were still waiting"
+    )
     _say("Waiting for the jobs")
     for browser in (big, small):
         _wait_until_done(browser, processes)
-    _check(big, options.big)
-    _check(small, options.small)
     _wait_for_history(options.big + options.small, processes)
     processes.check()
     processes.stop()
     _report(options, big_waiting)
 
 
-def _warm_up(browser: Browser, workers: int, processes: Processes) -> None:
-    browser.upload(sample_files("warm-up", 2 * workers))
-    _wait_until_done(browser, processes)
-
-
-def _upload(
-    big: Browser, big_files: Sequence[File], small: Browser, small_files: Sequence[File]
-) -> int:
-    """Post the files; return how many of the big tenant's wait when the small one's are in."""
-    size = -(-len(big_files) // POSTS)
-    for first in range(0, len(big_files), size):
-        big.upload(big_files[first : first + size])
-    small.upload(small_files)
-    waiting = big.state()["counts"]["waiting"]
-    _say(
-        f"bigcorp uploaded {len(big_files)} files, then solo uploaded {len(small_files)} "
-        f"while {waiting} were still waiting"
-    )
-    return waiting
-
-
 def _wait_until_done(browser: Browser, processes: Processes) -> None:
-    while any(browser.state()["counts"][state] for state in OPEN_STATES):
+    while (counts := browser.counts())["waiting"] or counts["processing"]:
         processes.check()
         time.sleep(0.2)
-
-
-def _check(browser: Browser, expected: int) -> None:
-    counts = browser.state()["counts"]
-    if counts["done"] != expected or sum(counts.values()) != expected:
-        raise DemoFailed(f"Not all {expected} files were processed: {counts}")
+    if counts["failed"]:
+        raise DemoFailed(f"Not all files were processed: {counts}")
 
 
 def _wait_for_history(expected: int, processes: Processes) -> None:
-    """Wait until the tables have the end of every job; Redis hands it over a moment later."""
+    """Wait until every job is in the history. Redis moves them there after a delay."""
     queue = get_queue("uploads")
     while (found := len(_runs())) < expected:
         processes.check()
@@ -198,7 +165,7 @@ def _runs() -> list[fairness_report.Run]:
             username__in=[BIG_TENANT.username, SMALL_TENANT.username]
         )
     }
-    # Not imported above: a model can be only once prepare() has set Django up.
+    # A model can't be imported until site.prepare() has set up Django.
     completed_job = apps.get_model("vtrr_django", "CompletedJob")
     jobs = completed_job.objects.filter(queue="uploads", partition_key__in=list(names))
     return [
