@@ -125,13 +125,13 @@ class Bench:
     def deploy_all(self, libraries: list[Library]) -> Iterator[dict[Library, Deployment]]:
         """Set up the libraries. On Redis, each gets one database of a new server."""
         with contextlib.ExitStack() as stack:
-            server = None
-            if self.store == "redis":
-                server = stack.enter_context(databases.redis_server())
-            yield {
-                library: Deployment(library, self.store, server and server.url(number), stack)
-                for number, library in enumerate(libraries)
-            }
+            on_redis = self.store == "redis"
+            server = stack.enter_context(databases.redis_server()) if on_redis else None
+            deployments = {}
+            for number, library in enumerate(libraries):
+                url = server.url(number) if server else None
+                deployments[library] = Deployment(library, self.store, url, stack)
+            yield deployments
 
     @contextlib.contextmanager
     def deploy(self, library: Library) -> Iterator[Deployment]:

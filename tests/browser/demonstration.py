@@ -61,7 +61,7 @@ _dice = random.Random(4)  # the same pictures each time
 
 def fill() -> None:
     """Fill the queues."""
-    _dead_letters()
+    _failed_jobs()
     for name in SETTINGS:
         queue = get_queue(name)
         _minutes(queue)
@@ -170,7 +170,7 @@ def _workers(queue: Queue) -> None:
     )
 
 
-def _dead_letters() -> None:
+def _failed_jobs() -> None:
     """Let jobs of all queues fail, one every twenty minutes or so."""
     names = ["uploads"] * 14 + ["emails"] * 7 + ["reports"] * 2
     _dice.shuffle(names)

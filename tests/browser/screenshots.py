@@ -1,7 +1,7 @@
 """Make the pictures of the README: ``python -m tests.browser.screenshots [FOLDER]``.
 
 It starts a site with queues in a database and in a Redis server of its own, and writes the
-pictures into ``docs``, or that folder, where ``--more`` puts views for a look as well.
+pictures into ``docs``, or that folder.
 """
 
 from __future__ import annotations
@@ -33,41 +33,21 @@ PICTURES = {
     "admin-failed": ("../failedjob/", "light", 1440, 900),
     "dashboard": (f"{DASHBOARD}uploads", "light", WIDTH, 1104),
 }
-MORE = {
-    "laptop-queue": ("uploads/", "light", 1366, 768),
-    "phone-queues": ("", "light", 390, 3000),
-    "phone-queue": ("uploads/", "light", 390, 5000),
-    "phone-queue-dark": ("uploads/", "dark", 390, 5000),
-    "phone-failed": ("../failedjob/", "light", 390, 3000),
-    "dark-queues": ("", "dark", WIDTH, 1200),
-    "dark-failed": ("../failedjob/", "dark", WIDTH, 1200),
-    "jobs": ("uploads/jobs/ready/", "light", WIDTH, 1000),
-    "partition": ("uploads/partition/?key=acme", "light", WIDTH, 1000),
-    "purge": ("uploads/purge/", "light", WIDTH, 800),
-    "phone-jobs": ("uploads/jobs/ready/", "dark", 390, 1500),
-    "phone-partition": ("uploads/partition/?key=acme", "light", 390, 2000),
-    "dashboard-queues": (DASHBOARD, "light", WIDTH, 600),
-    "dashboard-dark": (f"{DASHBOARD}uploads", "dark", WIDTH, 2400),
-    "phone-dashboard-queues": (DASHBOARD, "dark", 390, 1500),
-    "phone-dashboard": (f"{DASHBOARD}uploads", "light", 390, 3000),
-}
 
 
 def main() -> None:
     """Make them."""
-    arguments = [one for one in sys.argv[1:] if one != "--more"]
-    pictures = PICTURES | MORE if "--more" in sys.argv else PICTURES
-    folder = Path(arguments[0]) if arguments else ROOT / "docs"
+    folder = Path(sys.argv[1]) if sys.argv[1:] else ROOT / "docs"
     folder.mkdir(parents=True, exist_ok=True)
     redis = OwnRedis()
     try:
         with tempfile.TemporaryDirectory() as scratch:
-            _take(pictures, folder, redis, Path(scratch))
+            _take(folder, redis, Path(scratch))
     finally:
         redis.close()
 
 
-def _take(pictures: dict[str, Any], folder: Path, redis: OwnRedis, scratch: Path) -> None:
+def _take(folder: Path, redis: OwnRedis, scratch: Path) -> None:
     vtrr = _prepare(redis, scratch)
     from django.contrib.auth.models import User
 
@@ -83,7 +63,7 @@ def _take(pictures: dict[str, Any], folder: Path, redis: OwnRedis, scratch: Path
         browser.sign_in(User.objects.create_superuser("ada"))
         browser.open(urls.QUEUES)
         browser.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'false')")
-        for name, (path, scheme, width, height) in pictures.items():
+        for name, (path, scheme, width, height) in PICTURES.items():
             browser.resize(width)
             browser.prefer(scheme)
             demonstration.refresh()

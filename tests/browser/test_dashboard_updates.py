@@ -13,7 +13,7 @@ from tests.races.waiting import until
 SITE = {"DJANGO_SETTINGS_MODULE": "tests.browser.site.settings"}
 
 
-def test_it_leaves_alone_what_one_is_at(board, browser, queue):
+def test_updates_keep_the_focus_selection_and_scroll_position(board, browser, queue):
     complete(queue, *["acme"] * 20)
     put(queue, "acme", "globex")
     browser.resize(1200, 500)
@@ -49,7 +49,7 @@ def test_it_leaves_alone_what_one_is_at(board, browser, queue):
     assert browser.one("#key").get_property("value") == "half a ke"
 
 
-def test_nobody_looks_while_the_tab_is_hidden(board, browser, queue):
+def test_a_hidden_tab_does_not_poll(board, browser, queue):
     board.enter(queue.name)
     hide = """
     Object.defineProperty(document, "hidden", {configurable: true, value: arguments[0]});
@@ -76,7 +76,7 @@ def test_nobody_looks_while_the_tab_is_hidden(board, browser, queue):
     board.wait_for_facts(ready="1")
 
 
-def test_it_waits_for_a_server_that_is_gone(board, browser, queue, vtrr, tmp_path):
+def test_the_dashboard_recovers_after_a_server_restart(board, browser, queue, vtrr, tmp_path):
     browser.allow("ERR_CONNECTION_REFUSED")
     browser.allow("ERR_EMPTY_RESPONSE")
     browser.allow("ERR_CONNECTION_RESET")

@@ -42,7 +42,7 @@ def fill_stats(scale: float) -> None:
         QueueSample.objects.bulk_create(minutes, batch_size=500)
         samples = _samples(sampler, name, now, [one.dump() for one in histograms])
         PartitionSample.objects.bulk_create(samples, batch_size=500)
-        totals = {"waits": histograms[0].dump(), "runs": histograms[1].dump()}
+        totals: dict[str, Any] = {"waits": histograms[0].dump(), "runs": histograms[1].dump()}
         totals |= dict.fromkeys(COUNTERS, round(COMPLETED * scale))
         QueueTotals.objects.update_or_create(queue=name, defaults=totals)
         day: list[Any] = [now - n * RETENTION / _SEEN for n in range(_SEEN)]
