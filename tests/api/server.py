@@ -10,9 +10,9 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
+from tests import launcher
 from tests.api.api_client import Answer
 from tests.api.signing import SECRET, encoded, headers
-from tests.management.manage import manage
 from tests.races.waiting import PATIENCE, until
 
 VTRR = {"SECRET": SECRET, "QUEUES": {"default": {}}}
@@ -27,11 +27,14 @@ FOREVER = 3600
 def running_server(folder, *arguments, vtrr=VTRR, **instrumentation):
     """Run a server. See tests.api.instrumentation for the keyword arguments."""
     env = {
+        "DJANGO_SETTINGS_MODULE": "tests.management.settings",
+        "VTRR_TEST_SETTINGS": json.dumps(vtrr),
         "VTRR_TEST_EXTRA_APP": "tests.api.instrumentation.Instrumentation",
         "VTRR_TEST_INSTRUMENTATION": json.dumps({"folder": str(folder), **instrumentation}),
     }
+    command = ("-W", "error", "manage.py", "vtrr_serve", "--port", "0", *arguments)
     with (
-        manage(folder, "vtrr_serve", "--port", "0", *arguments, vtrr=vtrr, env=env) as process,
+        launcher.start(*command, env=env) as process,
         ExitStack() as sockets,
     ):
         yield Server(process, folder, sockets)

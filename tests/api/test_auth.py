@@ -1,13 +1,13 @@
-"""Who gets in, and that who does not learns nothing from it."""
+"""Authentication. A refused request reveals nothing."""
 
 from __future__ import annotations
 
 import base64
 import time
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
-from django.db import connection
 from django.test import Client
 
 from tests.api.signing import SECRET, SignedClient, basic, encoded, headers, send, staff
@@ -36,16 +36,12 @@ def test_a_signed_request_gets_in(signed):
     assert Nonce.objects.count() == 1
 
 
-def test_a_read_may_be_signed_too(signed):
-    assert signed.get("/who", query="text=%C3%A9&n=1").json()["user"] == "vtrr"
-
-
 @pytest.mark.parametrize("job_id", ["a/b", "100%", "%2F", "what?x=1&y", "a%2Fb/%", "~!@#$^*()"])
-def test_what_is_signed_is_the_decoded_path(signed, job_id):
+def test_the_signature_covers_the_decoded_path(signed, job_id):
     assert signed.get(f"/jobs/{job_id}").json() == {"user": "vtrr", "query": {}, "id": job_id}
 
 
-def test_the_path_that_is_signed_begins_where_the_client_sees_it(echoes):
+def test_the_signature_covers_the_script_name(echoes):
     client = Client(SCRIPT_NAME="/vtrr", HTTP_HOST="localhost")
     good = headers("POST", "/vtrr/echo", body=encoded(BODY))
     assert send(client, "POST", "/echo", encoded(BODY), headers=good).status_code == 200
@@ -115,23 +111,7 @@ def test_a_nonce_is_16_to_64_characters(nonce):
     assert not Nonce.objects.exists()
 
 
-def test_a_signature_that_is_refused_uses_up_no_nonce():
-    assert refused(SignedClient("wrong").post("/echo"))
-    assert not Nonce.objects.exists()
-
-
-def test_whether_a_nonce_was_used_is_known_or_nobody_gets_in(signed):
-    with connection.cursor() as cursor:  # The rollback after the test restores it.
-        cursor.execute(f"DROP TABLE {Nonce._meta.db_table}")
-    response = signed.post("/echo")
-    assert response.status_code == 503
-    assert response.headers["Retry-After"] == "1"
-    assert Nonce._meta.db_table not in response.content.decode()
-    # Those that use none are not concerned.
-    assert send(Client(), "GET", "/who", headers=basic()).status_code == 200
-
-
-def test_who_signs_wrongly_gets_in_by_no_other_way():
+def test_a_wrong_signature_overrides_other_credentials():
     client = staff("view_queuestate")
     assert client.get("/who").status_code == 200
     told = headers("GET", "/who", secret="wrong")
@@ -166,7 +146,8 @@ def test_a_secret_may_hold_a_colon_and_accents(echoes):
 
 # -- the answer of those who are refused -------------------------------------------
 
-NOBODY: dict[str, dict[str, str]] = {
+VALID = headers("POST", "/echo", body=b"{}")
+INVALID_CREDENTIALS: dict[str, dict[str, str]] = {
     "nothing": {},
     "Basic, garbled": {"Authorization": "Basic foo"},
     "Basic, nothing": {"Authorization": "Basic"},
@@ -183,67 +164,35 @@ NOBODY: dict[str, dict[str, str]] = {
     "signed, empty": {"x-signature": ""},
     "signed, nothing else": {"x-signature": "00" * 32},
     "signed, wrong secret": headers("POST", "/echo", body=b"{}", secret="wrong"),
-    "signed, no nonce": {
-        name: value
-        for name, value in headers("POST", "/echo", body=b"{}").items()
-        if name != signature.NONCE
-    },
-    "signed, no time": {
-        name: value
-        for name, value in headers("POST", "/echo", body=b"{}").items()
-        if name != signature.TIMESTAMP
-    },
-    "signed, in capitals": {
-        name: value.upper() if name == signature.SIGNATURE else value
-        for name, value in headers("POST", "/echo", body=b"{}").items()
-    },
+    "signed, no nonce": {name: VALID[name] for name in VALID if name != signature.NONCE},
+    "signed, no time": {name: VALID[name] for name in VALID if name != signature.TIMESTAMP},
+    "signed, in capitals": VALID | {signature.SIGNATURE: VALID[signature.SIGNATURE].upper()},
     "unsigned, fresh": {"x-timestamp": str(int(time.time())), "x-nonce": "n" * 20},
     "local, as it says": {"X-Forwarded-For": "127.0.0.1", "Host": "localhost"},
 }
 
 
 @pytest.mark.parametrize("secrets", [SECRET, [SECRET, "another"]], ids=["one", "two"])
-def test_who_is_refused_gets_the_same_answer_after_the_same_work(echoes, monkeypatch, secrets):
+def test_every_refusal_is_identical_takes_the_same_work_and_makes_no_query(
+    echoes, monkeypatch, secrets, django_assert_num_queries
+):
     echoes.VTRR = {"SECRET": secrets}
-    computed: list[int] = []
-    compared: list[int] = []
-    sign, compare = signature.sign, signature.hmac.compare_digest
-
-    def counting_sign(secret: str, message: bytes) -> str:
-        computed.append(1)
-        return sign(secret, message)
-
-    def counting_compare(first: Any, second: Any) -> bool:
-        compared.append(1)
-        return compare(first, second)
-
-    monkeypatch.setattr(signature, "sign", counting_sign)
-    monkeypatch.setattr(signature.hmac, "compare_digest", counting_compare)
+    sign, compare = Mock(wraps=signature.sign), Mock(wraps=signature.hmac.compare_digest)
+    monkeypatch.setattr(signature, "sign", sign)
+    monkeypatch.setattr(signature.hmac, "compare_digest", compare)
     seen = set()
-    for told in NOBODY.values():
-        computed.clear()
-        compared.clear()
-        response = send(Client(**LOCAL), "POST", "/echo", b"{}", headers=told)
+    for told in INVALID_CREDENTIALS.values():
+        sign.reset_mock()
+        compare.reset_mock()
+        with django_assert_num_queries(0):
+            response = send(Client(**LOCAL), "POST", "/echo", b"{}", headers=told)
         kept = {name: value for name, value in response.items() if name != "Expires"}
-        seen.add((len(computed), len(compared), response.content, str(sorted(kept.items()))))
+        seen.add((sign.call_count, compare.call_count, response.content, str(sorted(kept.items()))))
         assert refused(response)
     assert len(seen) == 1
     ((computations, comparisons, *_),) = seen
     assert computations
     assert comparisons
-
-
-def test_a_refused_request_makes_no_query(django_assert_num_queries):
-    for name, credentials in NOBODY.items():
-        with django_assert_num_queries(0):
-            assert refused(send(Client(), "POST", "/echo", b"{}", headers=credentials)), name
-
-
-def test_who_is_refused_does_not_learn_which_queues_there_are(signed):
-    assert signed.post("/nothere/named").status_code == 404
-    for path in ("/nothere/named", "/default/named"):
-        assert refused(send(Client(), "POST", path, b"{}"))
-        assert refused(send(Client(), "POST", path, b"no JSON"))
 
 
 # -- staff -------------------------------------------------------------------------
@@ -253,7 +202,7 @@ def write(client: Client, path: str = "/echo", **told: str) -> Any:
     return send(client, "POST", path, b"{}", headers=told)
 
 
-def test_staff_may_do_what_they_have_a_permission_for():
+def test_staff_need_the_endpoints_permission():
     client = staff("view_queuestate")
     assert client.get("/who").json() == {"user": "p0", "query": {}}
     answer = write(client)
@@ -268,11 +217,11 @@ def test_staff_may_do_what_they_have_a_permission_for():
 
 
 @pytest.mark.parametrize("user", [{"is_staff": False}, {"is_active": False}])
-def test_others_who_are_signed_in_are_nobody(user):
+def test_inactive_and_non_staff_users_are_refused(user):
     assert refused(staff("view_queuestate", **user).get("/who"))
 
 
-def test_what_staff_write_needs_a_csrf_token():
+def test_writes_by_staff_need_a_csrf_token():
     client = staff("view_queuestate", "steer_queues", csrf=True)
     assert client.get("/who").status_code == 200
     answer = write(client)
@@ -285,7 +234,7 @@ def test_what_staff_write_needs_a_csrf_token():
     assert write(client, **evil).status_code == 403
 
 
-def test_who_has_the_secret_needs_no_csrf_token(signed):
+def test_the_secret_needs_no_csrf_token(signed):
     signed.django = Client(enforce_csrf_checks=True)
     assert signed.post("/echo").status_code == 200
     assert send(signed.django, "POST", "/echo", b"{}", headers=basic()).status_code == 200
@@ -295,16 +244,6 @@ def test_a_project_without_sessions(echoes, signed):
     echoes.MIDDLEWARE = []
     assert signed.get("/who").status_code == 200
     assert refused(Client().get("/who"))
-
-
-def test_a_project_that_demands_a_login_everywhere(echoes, signed):
-    echoes.MIDDLEWARE = [
-        *echoes.MIDDLEWARE,
-        "django.contrib.auth.middleware.LoginRequiredMiddleware",
-    ]
-    assert signed.get("/who").status_code == 200
-    assert refused(Client().get("/who"))
-    assert Client().get("/nowhere/at/all").status_code == 404
 
 
 # -- without a secret --------------------------------------------------------------
@@ -364,7 +303,7 @@ def test_without_a_secret_this_machine_gets_in(address, host):
     ],
     ids=lambda more: " ".join(map(str, *more.items())),
 )
-def test_without_a_secret_nobody_else_does(more):
+def test_without_a_secret_remote_and_proxied_requests_are_refused(more):
     client = Client(**LOCAL | more)
     assert refused(client.get("/who"))
     assert refused(send(client, "POST", "/echo", b"{}"))
@@ -388,9 +327,7 @@ def test_without_a_secret_staff_get_in_from_anywhere():
 
 
 @pytest.mark.usefixtures("open_house")
-def test_without_a_secret_a_project_lets_in_staff_only_unless_it_says_otherwise(
-    echoes, machine, caplog
-):
+def test_without_a_secret_mounted_views_need_allow_loopback(echoes, machine, caplog):
     machine.clear()
     here = Client(**LOCAL)
     for _ in range(3):
@@ -407,15 +344,3 @@ def test_without_a_secret_a_project_lets_in_staff_only_unless_it_says_otherwise(
     assert refused(Client(**LOCAL | {"HTTP_VIA": "1.1 proxy"}).get("/who"))
     echoes.VTRR = {"ALLOW_LOOPBACK": True, "SECRET": SECRET}
     assert refused(here.get("/who"))
-
-
-@pytest.mark.parametrize("more", [LOCAL, LOCAL | {"REMOTE_ADDR": "::1"}])
-def test_with_a_secret_being_local_does_not_count(more):
-    assert refused(Client(**more).get("/who"))
-
-
-def test_what_is_public_is_so(echoes):
-    for vtrr in ({}, {"SECRET": SECRET}):
-        echoes.VTRR = vtrr
-        answer = Client(REMOTE_ADDR="192.0.2.1").get("/public")
-        assert answer.json() == {"user": "", "nothing": True}

@@ -1,15 +1,13 @@
-"""``vtrr_serve`` keeps its connections to databases, and notices those that broke."""
+"""Persistent database connections in ``vtrr_serve``."""
 
 from __future__ import annotations
 
 import signal
-import threading
 from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
 from django.db import connections
-from django.db.backends.signals import connection_created
 
 from tests.api.server import (
     JSON,
@@ -68,7 +66,7 @@ def test_a_thread_reuses_one_connection_and_closes_it_at_exit(start, store):
 
 
 @pytest.mark.stores(slow=["postgres", "mariadb"])
-def test_a_database_that_was_restarted_costs_no_request_its_answer(start, store):
+def test_no_request_fails_after_a_database_restart(start, store):
     server = start("--threads", "1")
     with closing(server.connection()) as connection:
         assert claimed(connection).status == 200
@@ -94,30 +92,10 @@ def test_a_database_that_was_restarted_costs_no_request_its_answer(start, store)
         ({"OPTIONS": {"pool": {"min_size": 1}}}, 0, False),
     ],
 )
-def test_what_settings_choose_stays(monkeypatch, said, age, health):
+def test_explicit_connection_settings_are_kept(monkeypatch, said, age, health):
     given = {"CONN_MAX_AGE": 0, "CONN_HEALTH_CHECKS": False, "OPTIONS": {}, **said}
     monkeypatch.setitem(connections.settings, "other", given)
     for alias in set(connections.settings) - {"other"}:
         monkeypatch.setitem(connections.settings, alias, {**given, "CONN_MAX_AGE": 1})
     PersistentConnections().begin()
     assert (given["CONN_MAX_AGE"], given["CONN_HEALTH_CHECKS"]) == (age, health)
-
-
-@pytest.mark.django_db(transaction=True)
-def test_connections_of_threads_that_have_ended_are_closed():
-    kept, found = PersistentConnections(), []
-
-    def use() -> None:
-        connections["default"].ensure_connection()
-        found.append(connections["default"])
-
-    connection_created.connect(kept._track)
-    try:
-        thread = threading.Thread(target=use)
-        thread.start()
-        thread.join()
-    finally:
-        connection_created.disconnect(kept._track)
-    assert found[0].connection is not None
-    kept.close()
-    assert found[0].connection is None

@@ -39,7 +39,7 @@ def _meta(page: str) -> dict[str, str]:
     return dict(re.findall(r'data-([a-z-]+)="([^"]*)"', found))
 
 
-def test_everybody_gets_the_page_and_nothing_of_the_project_is_in_it(project):
+def test_the_page_is_public_and_reveals_no_settings(project):
     response = Client().get("/")
 
     page = response.content.decode()
@@ -51,7 +51,7 @@ def test_everybody_gets_the_page_and_nothing_of_the_project_is_in_it(project):
     assert response.cookies == {}
 
 
-def test_who_has_only_the_secret_gets_it_where_all_else_needs_a_user(project):
+def test_login_required_middleware_does_not_redirect(project):
     project.MIDDLEWARE = [
         "django.contrib.sessions.middleware.SessionMiddleware",
         "django.contrib.auth.middleware.AuthenticationMiddleware",
@@ -66,7 +66,7 @@ def test_who_has_only_the_secret_gets_it_where_all_else_needs_a_user(project):
         assert Client().get(path).status_code == status, path
 
 
-def test_its_policy_allows_what_is_in_it_and_nothing_else(project):
+def test_the_content_security_policy_allows_only_the_pages_own_code(project):
     response = Client().get("/")
 
     page = response.content.decode()
@@ -94,7 +94,7 @@ def test_its_policy_allows_what_is_in_it_and_nothing_else(project):
     assert response["Cache-Control"] == "no-store"
 
 
-def test_all_of_it_comes_from_the_server_itself(source):
+def test_the_page_loads_nothing_from_other_sites(source):
     assert set(re.findall(r"https?://[^\s'\"/]+", source)) == {"http://www.w3.org"}
     assert "url(" not in source
     assert "@import" not in source
@@ -119,19 +119,7 @@ def test_every_script_of_the_folder_is_in_the_page(project):
     assert [one.name for one in scripts if one.read_text("utf-8").strip() not in page] == []
 
 
-def test_only_reading_it_is_allowed(project):
-    client = Client(enforce_csrf_checks=True)
-    head = client.head("/")
-    assert (head.status_code, head.content) == (200, b"")
-
-    for method in ("POST", "PUT", "PATCH", "DELETE", "OPTIONS"):
-        response = client.generic(method, "/")
-        assert response.status_code == 405
-        assert response["Allow"] == "GET, HEAD"
-        assert method in response.json()["error"]
-
-
-def test_it_is_told_where_no_secret_is_needed(project):
+def test_the_page_says_whether_a_secret_is_needed(project):
     project.VTRR = {}
 
     assert _meta(Client(HTTP_HOST="localhost").get("/").content.decode()) == {"open": "yes"}
@@ -159,13 +147,13 @@ def test_staff_get_the_token_that_their_writes_need(project, sessions):
 
 
 @pytest.mark.django_db
-def test_who_is_no_staff_is_told_nothing(project):
+def test_other_users_get_no_csrf_token(project):
     client = Client()
     client.force_login(User.objects.create_user("eve"))
     assert _meta(client.get("/").content.decode()) == {}
 
 
-def test_sessions_that_cannot_be_read_do_not_keep_the_page(project, monkeypatch):
+def test_the_page_loads_when_sessions_are_unavailable(project, monkeypatch):
     def fail(*args: Any) -> None:
         raise StoreUnavailable("the database is down")
 

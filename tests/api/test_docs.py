@@ -5,10 +5,9 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import sys
 from typing import Any
 
-from tests import services
+from tests import launcher, services
 from tests.docs.pages import blocks, read
 from vtrr_django.api.routes import ENDPOINTS
 from vtrr_django.domain.signature import canonical, sign
@@ -22,20 +21,20 @@ def test_the_curl_and_client_examples(serve):
         services.need_program(program)
     server = serve(vtrr={"SECRET": SECRET, "QUEUES": {"default": {}}})
 
-    def run(interpreter, script):
+    def with_address(script):
         assert script.count("http://127.0.0.1:8000") == 1
-        return subprocess.check_output(
-            [interpreter, "-c", script.replace("http://127.0.0.1:8000", server.address)],
-            env={"PATH": os.environ["PATH"], "SECRET": SECRET},
-            text=True,
-            timeout=120,
-        )
+        return script.replace("http://127.0.0.1:8000", server.address)
 
     script = "".join(blocks("http", "bash"))
     responses = re.findall(r"^# (.*)$", script, re.MULTILINE)
-    assert run("bash", script).replace("\n", "") == "".join(responses)
+    env = {"PATH": os.environ["PATH"], "SECRET": SECRET}
+    out = subprocess.check_output(
+        ["bash", "-c", with_address(script)], env=env, text=True, timeout=120
+    )
+    assert out.replace("\n", "") == "".join(responses)
     [client] = blocks("client", "python")
-    assert run(sys.executable, client) == "Emailing ann@example.com\n"
+    ended = launcher.run("-c", with_address(client), env=dict.fromkeys(os.environ) | env)
+    assert (ended.status, ended.out) == (0, "Emailing ann@example.com\n"), ended.err
 
 
 def test_the_worked_example_of_a_signature_is_right():

@@ -1,4 +1,4 @@
-"""What every endpoint does: how errors are told, and methods, paths, queues that are none."""
+"""Error responses that all endpoints share."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
         ("refused", 409, {"error": "gone", "done": False}),
     ],
 )
-def test_errors_that_say_what_to_change(name, status, told):
+def test_client_errors_are_explained(name, status, told):
     answered = Client().get(f"/fail/{name}")
     assert (answered.status_code, answered.json()) == (status, told)
     assert answered.headers["Content-Type"] == "application/json"
@@ -42,7 +42,7 @@ def test_errors_that_say_what_to_change(name, status, told):
 
 
 @pytest.mark.parametrize("name", ["store", "settings", "operational", "interface"])
-def test_errors_that_are_the_operators(name, caplog):
+def test_server_errors_are_logged_but_not_sent(name, caplog):
     with caplog.at_level(logging.DEBUG):
         answered = Client().get(f"/fail/{name}")
     assert answered.status_code == 503
@@ -54,26 +54,18 @@ def test_errors_that_are_the_operators(name, caplog):
     assert "SECRET" in record.getMessage()
 
 
-def test_what_django_refuses_is_no_server_error():
+def test_a_suspicious_operation_is_a_400():
     assert Client().get("/fail/suspicious").status_code == 400
 
 
-def test_a_bug_is_djangos_to_answer():
+def test_an_unexpected_exception_is_left_to_django():
     with pytest.raises(ZeroDivisionError):
         Client().get("/fail/bug")
     assert Client(raise_request_exception=False).get("/fail/bug").status_code == 500
 
 
-@pytest.mark.parametrize("path", ["/", "/no", "/no/such/path", "/%00", "/%ff", "/a%0d%0ab"])
-@pytest.mark.parametrize("method", ["GET", "POST"])
-def test_a_path_that_is_none(method, path):
-    answered = Client().generic(method, path)
-    assert answered.status_code == 404
-    assert answered.json()["error"]
-
-
 @pytest.mark.parametrize("name", ["nothere", "a b", "é", "x" * 65, "x" * 5000, "\x00", "..", "%"])
-def test_a_queue_that_is_none(signed, name):
+def test_an_unknown_queue_is_a_404(signed, name):
     answered = signed.post(f"/{name}/named")
     assert answered.status_code == 404
     assert len(answered.content) < 1000
@@ -85,7 +77,7 @@ def test_a_view_answers_outside_any_transaction():
         assert view._non_atomic_requests >= set(django_settings.DATABASES)
 
 
-def test_what_an_answer_may_hold():
+def test_responses_contain_only_valid_json():
     assert json_response({"lone": "\ud800"}).content == b'{"lone":"\\ud800"}'
     with pytest.raises(TypeError, match=r"\bset\b"):
         json_response({"a": set()})

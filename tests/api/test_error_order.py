@@ -1,4 +1,4 @@
-"""In which order requests are refused: who is not let in learns nothing."""
+"""The order of errors, which must reveal nothing to an unauthenticated client."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_every_unauthenticated_request_gets_the_same_401(known, path):
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_who_is_known_is_told_what_is_wrong(known, path):
+def test_a_wrong_method_is_a_405_after_authentication(known, path):
     here = {one.method for one in ENDPOINTS if one.path == path}
     here |= {"HEAD"} if "GET" in here else set()
     variants = itertools.cycle(itertools.product(addresses(path)[:2], (b"{}", None)))
@@ -60,12 +60,14 @@ def test_who_is_known_is_told_what_is_wrong(known, path):
 
 
 @pytest.mark.parametrize("path", PUBLIC)
-def test_of_what_is_public_the_methods_are_too(known, path):
-    answer = send(Client(), "DELETE", path)
+def test_public_paths_report_their_methods(known, path):
+    answer = send(Client(enforce_csrf_checks=True), "DELETE", path)
     assert (answer.status_code, answer.headers["Allow"]) == (405, "GET, HEAD")
+    assert "DELETE" in answer.json()["error"]
+    assert Client().head(path).status_code == 200
 
 
-def test_what_has_no_end_or_too_much_is_refused_unread(known):
+def test_chunked_and_oversized_bodies_are_refused_before_authentication(known):
     for more, status in [
         ({"HTTP_TRANSFER_ENCODING": "chunked"}, 411),
         ({"CONTENT_LENGTH": "99999999"}, 413),
@@ -75,7 +77,11 @@ def test_what_has_no_end_or_too_much_is_refused_unread(known):
             assert answer.status_code == status
 
 
-def test_a_path_of_another_shape_is_nobodys(known):
-    for path in ("/default/nothing", "/nothere/nothing", "/default/jobs/", "/a/b/c/d"):
-        answer = Client().get(path)
-        assert (answer.status_code, "openapi.json" in answer.json()["error"]) == (404, True)
+@pytest.mark.parametrize(
+    "path", ["/default/nothing", "/default/jobs/", "/a/b/c/d", "/%00", "/%ff", "/a%0d%0ab"]
+)
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_an_unknown_path_points_to_the_openapi_document(known, method, path):
+    answered = Client().generic(method, path)
+    assert answered.status_code == 404
+    assert "openapi.json" in answered.json()["error"]

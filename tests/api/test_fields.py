@@ -46,7 +46,7 @@ def test_a_number_in_a_query(signed, text, number):
     ],
     ids=lambda text: text[:10],
 )
-def test_what_is_none(signed, text):
+def test_an_invalid_number_is_refused(signed, text):
     answered = signed.delete("/jobs/x", query=f"n={text}")
     assert answered.status_code == 400
     assert answered.json()["path"] == "n"

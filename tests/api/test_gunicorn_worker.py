@@ -110,7 +110,7 @@ def test_a_request_that_arrives_a_byte_at_a_time_times_out(serve):
     ],
     ids=["too long", "chunked", "twice", "no end"],
 )
-def test_what_is_refused_before_it_has_come_costs_no_thread(server, begin, refusal):
+def test_a_request_that_is_refused_early_does_not_use_a_thread(server, begin, refusal):
     with connected(server, 3, begin) as clients, dribbling(clients, b"x" * 1000):
         assert server.signed("GET", "/queues").status == 200
         assert {status(received(client)) for client in clients} == {refusal}
@@ -118,7 +118,7 @@ def test_what_is_refused_before_it_has_come_costs_no_thread(server, begin, refus
 
 
 @pytest.mark.slow
-def test_who_does_not_read_costs_no_thread(serve):
+def test_a_client_that_does_not_read_does_not_use_a_thread(serve):
     server = serve("--threads", "1", write_timeout=FOREVER)
     many = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n" * 1000
     with connected(server, 5, b"") as clients:
@@ -135,7 +135,7 @@ def test_who_does_not_read_costs_no_thread(serve):
                 assert server.signed("GET", "/queues").status == 200
 
 
-def test_what_is_held_is_bounded_and_the_small_are_spared(server):
+def test_large_requests_are_dropped_when_the_buffer_is_full(server):
     large = HEAD + SIGNED + b"Content-Length: 16000000\r\n\r\n" + b"x" * 900_000
     with connected(server, 3, large) as clients:
         until(lambda: bool(select.select(clients, [], [], 0)[0]), "one to be given up")
@@ -158,20 +158,13 @@ def test_requests_may_come_together_and_in_pieces(server):
     assert server.send(raw).count(b"HTTP/1.1 401") == 3  # the same at once; nonces count once
 
 
-def test_half_a_request_and_no_more_is_answered(server):
+def test_a_truncated_request_is_a_400(server):
     with connected(server, 1, HEAD + b"Content-Length: 9\r\n\r\nx") as [client]:
         client.shutdown(socket.SHUT_WR)
         assert status(received(client)) == 400
 
 
 # -- the rules by themselves -------------------------------------------------------
-
-
-def fed(*pieces: bytes) -> RequestBuffer:
-    incoming = RequestBuffer()
-    for piece in pieces:
-        incoming.feed(piece)
-    return incoming
 
 
 def test_a_request_is_complete_with_its_last_byte():
@@ -185,17 +178,6 @@ def test_a_request_is_complete_with_its_last_byte():
     assert incoming.includes_body
     assert (incoming.take(), len(incoming)) == ((raw[:-3], b"abc"), 0)
     assert not incoming.complete
-
-
-def test_what_comes_after_it_is_the_next_one():
-    incoming = fed(HEAD + b"Content-Length: 3\r\n\r\nabcGET / HTTP/1.1\r\n\r\nGE")
-    assert incoming.take()[1] == b"abc"
-    incoming.feed(b"")
-    assert incoming.complete
-    assert incoming.take() == (b"GET / HTTP/1.1\r\n\r\n", b"")
-    incoming.feed(b"")
-    assert not incoming.complete
-    assert incoming.started
 
 
 @pytest.mark.parametrize(
@@ -212,21 +194,23 @@ def test_what_comes_after_it_is_the_next_one():
         b"Transfer-Encoding: chunked\r\nContent-Length: 3",
     ],
 )
-def test_a_body_whose_length_cannot_be_believed_is_not_waited_for(framing):
-    incoming = fed(HEAD + framing + b"\r\nExpect: 100-continue\r\n\r\n")
+def test_a_body_with_an_invalid_length_is_not_awaited(framing):
+    incoming = RequestBuffer()
+    incoming.feed(HEAD + framing + b"\r\nExpect: 100-continue\r\n\r\n")
     assert incoming.complete
     assert not incoming.includes_body
     assert not incoming.expects_continue
 
 
-def test_leave_to_send_is_given_once():
-    incoming = fed(HEAD + b"Expect: 100-Continue\r\nContent-Length: 3\r\n\r\n")
+def test_100_continue_is_sent_only_once():
+    incoming = RequestBuffer()
+    incoming.feed(HEAD + b"Expect: 100-Continue\r\nContent-Length: 3\r\n\r\n")
     assert incoming.expects_continue
     incoming.feed(b"abc")
     assert incoming.take() == (HEAD + b"Content-Length: 3\r\n\r\n", b"abc")
 
 
-def test_the_time_does_not_begin_anew_with_each_byte(monkeypatch):
+def test_new_bytes_do_not_restart_the_timeout(monkeypatch):
     now = 100.0
     monkeypatch.setattr(request_buffer, "time", SimpleNamespace(monotonic=lambda: now))
     incoming = RequestBuffer()

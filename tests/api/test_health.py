@@ -1,4 +1,4 @@
-"""Who is told what by ``GET /health``: everybody the status, who may read the rest everything."""
+"""``GET /health`` shows its status to anyone, and its findings only to authorized clients."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def is_full(told: dict[str, Any]) -> bool:
     return queue["queue"] == "default" and ids[:2] == ["store", "database"]
 
 
-def test_a_probe_needs_no_credentials_and_is_told_the_status_alone(settings):
+def test_a_probe_gets_the_status_without_credentials(settings):
     response = Client().get("/health")
     assert (response.status_code, response.json()) == (200, STATUS_ALONE)
     settings.VTRR = {"QUEUES": {"default": {"ENGINE": "no.such.Engine"}}, "SECRET": SECRET}
@@ -41,43 +41,36 @@ def test_a_probe_needs_no_credentials_and_is_told_the_status_alone(settings):
     "more",
     [basic(password=b"guessed"), headers("GET", "/health", secret="guessed"), {"cookie": "x=y"}],
 )
-def test_who_is_not_known_is_a_stranger(more):
+def test_wrong_credentials_get_only_the_status(more):
     response = Client().get("/health", headers=more)
     assert (response.status_code, response.json()) == (200, STATUS_ALONE)
 
 
-def test_who_has_the_secret_is_told_all():
-    assert is_full(SignedClient().request("GET", "/health").json())
-    assert is_full(Client().get("/health", headers=basic()).json())
-
-
-def test_a_signature_counts_once():
+def test_the_secret_gets_the_findings_and_a_signature_works_once():
     signed = headers("GET", "/health")
     assert is_full(Client().get("/health", headers=signed).json())
     assert Client().get("/health", headers=signed).json() == STATUS_ALONE
+    assert is_full(Client().get("/health", headers=basic()).json())
 
 
-def test_staff_who_may_view_queues_are_told_all():
+def test_staff_need_the_view_permission_for_the_findings():
     assert is_full(staff("view_queuestate").get("/health").json())
-
-
-def test_other_staff_are_not():
     assert staff("steer_queues").get("/health").json() == STATUS_ALONE
 
 
-def test_without_a_secret_who_is_on_this_machine_is_told_all(settings):
+def test_without_a_secret_loopback_gets_the_findings(settings):
     settings.VTRR = {"QUEUES": {"default": {}}}
     assert is_full(Client().get("/health", headers={"host": "localhost"}).json())
 
 
-def test_a_stranger_on_this_machine_is_not_called_refused(settings, machine, caplog):
+def test_a_local_probe_is_not_logged_as_refused(settings, machine, caplog):
     settings.VTRR = {"QUEUES": {"default": {}}}
     machine.clear()
     assert Client().get("/health", headers={"host": "localhost"}).json() == STATUS_ALONE
     assert not caplog.records
 
 
-def test_nonces_that_cannot_be_asked_for_are_no_error(monkeypatch, caplog):
+def test_a_nonce_outage_only_hides_the_findings(monkeypatch, caplog):
     def fail(nonce: str) -> bool:
         raise StoreUnavailable("CANARY")
 

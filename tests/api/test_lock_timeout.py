@@ -1,4 +1,4 @@
-"""A database that somebody else has locked holds no request, and none about other databases."""
+"""Requests don't wait long for a locked database."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def busy_timeout() -> int:
         return milliseconds
 
 
-def test_a_store_is_as_patient_as_its_caller_and_no_more_patient_later():
+def test_the_lock_timeout_applies_only_inside_its_block():
     before, store = busy_timeout(), Store("default")
     with locked(default_file()), lock_timeout(0.05):
         for write in (
@@ -119,7 +119,7 @@ def test_a_store_is_as_patient_as_its_caller_and_no_more_patient_later():
     get_queue("default").put_all([{"task": "t"}])
 
 
-def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written():
+def test_a_locked_database_gets_a_short_timeout_until_a_write_succeeds():
     store = Store("default")
 
     def waits() -> float | None:
@@ -141,7 +141,7 @@ def test_what_was_found_locked_is_waited_for_briefly_until_somebody_has_written(
     assert waits() == 5.0
 
 
-def test_chores_are_for_after_the_answer_and_wait_for_nobody(monkeypatch, caplog):
+def test_maintenance_runs_after_the_response_and_does_not_wait_for_locks(monkeypatch, caplog):
     queue, done = get_queue("default"), []
     monkeypatch.setattr(queue, "reclaim_and_dispatch", lambda: done.append("reclaim"))
     monkeypatch.setattr("vtrr_django.maintenance.FIRST_MEASURE", 0.0)

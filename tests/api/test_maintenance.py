@@ -1,4 +1,4 @@
-"""Requests look after the queue they are about."""
+"""Requests run the maintenance of their queue."""
 
 from __future__ import annotations
 
@@ -11,74 +11,38 @@ import pytest
 
 from tests.api.api_client import Api
 from tests.clock import Clock
-from tests.races.waiting import until
-from vtrr_django import Queue
 from vtrr_django import maintenance as schedule
 from vtrr_django.api import maintenance
 from vtrr_django.api.maintenance import RequestMaintenance
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution import logs
-from vtrr_django.models import CompletedJob
+from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = pytest.mark.stores("sqlite")
 
 
-@pytest.fixture
-def soon(monkeypatch):
-    """Let all that is done from time to time be done at once the first time."""
+@pytest.mark.stores("sqlite", "redis")
+def test_a_request_reclaims_archives_measures_and_prunes(make_queue, store, monkeypatch):
     monkeypatch.setattr(schedule, "FIRST_MEASURE", 0.0)
     monkeypatch.setattr(schedule, "FIRST_PRUNE", 0.0)
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_leases_that_ran_out_come_back(make_queue, store):
-    queue = make_queue(RECLAIM_INTERVAL=0.1)
-    api = Api(queue.name)
-    api.publish({})
-    api.claim()
-    store.advance(queue.name, 100)
-    until(lambda: api.get("stats").body["ready"] == 1, "the job to be ready again")
-
-
-@pytest.mark.stores("redis")
-def test_the_history_is_written(api, queue):
-    """Of Redis it lies on an outbox until somebody takes it from there."""
-    api.publish({})
-    [job] = api.claim()
-    api.ack(job)
-    rows = CompletedJob.objects.using(queue.config.database).filter(queue=queue.name)
-
-    def written() -> bool:
-        api.get("partitions")  # which by itself leaves the outbox alone
-        return rows.count() == 1
-
-    until(written, "the completed job in the history")
-
-
-@pytest.mark.usefixtures("soon")
-def test_figures_are_written_down(api, queue):
-    queue.put_all([{"task": "t"}])
-    queue.recorder.seen("elsewhere")
-    api.get("stats")
-    assert [one.worker_id for one in queue.figures.workers()] == ["elsewhere"]
-    [minute] = [one for one in queue.figures.minutes() if one.ready is not None]
-    assert minute.ready == 1
-
-
-@pytest.mark.usefixtures("soon")
-def test_the_history_is_pruned(make_queue, store):
     queue = make_queue(FAILED_RETENTION=1)
-    for _ in range(3):
-        queue.put_all([{"task": "t"}])
-        [job] = queue.lease()
+    queue.put_all([{"task": "t"}] * 4)
+    _, completed, *failed = queue.lease(4, "elsewhere")
+    for job in failed:
         queue.fail(job, "no")
-    assert len(store.history(queue.name)["failed"]) == 3
     store.age(queue.name)
+    queue.ack(completed)
+    store.advance(queue.name, 100)
+
     Api(queue.name).get("partitions")
-    assert len(store.history(queue.name)["failed"]) == 1
+
+    assert queue.depth().ready == 1
+    assert (CompletedJob.objects.count(), FailedJob.objects.count()) == (1, 1)
+    assert [one.worker_id for one in queue.figures.workers()] == ["elsewhere"]
+    assert [one.ready for one in queue.figures.minutes() if one.ready is not None] == [1]
 
 
-def test_what_was_counted_is_told_at_the_end(api, queue):
+def test_statistics_are_saved_at_shutdown(api, queue):
     api.publish({}, {})
     api.claim(2)
     maintenance.close()
@@ -129,7 +93,7 @@ def clock(monkeypatch):
     return clock
 
 
-def test_each_chore_is_done_as_often_as_a_worker_does_it(clock):
+def test_each_step_runs_as_often_as_in_a_worker(clock):
     queue = Fake()
     runner = RequestMaintenance(queue)
     for _ in range(1000):
@@ -143,7 +107,7 @@ def test_each_chore_is_done_as_often_as_a_worker_does_it(clock):
     assert counts["prune"] == 2
 
 
-def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, caplog):
+def test_an_outage_is_logged_once_and_backs_off(clock, caplog):
     queue = Fake()
     runner = RequestMaintenance(queue)
     queue.away = True
@@ -162,7 +126,7 @@ def test_a_store_that_is_away_is_said_once_and_left_alone_for_a_while(clock, cap
 
 
 @pytest.mark.parametrize("broken", ["reclaim_and_dispatch", "archive", "measure", "prune"])
-def test_a_failing_step_does_not_block_the_others(clock, broken):
+def test_a_failing_step_does_not_block_the_others(clock, caplog, broken):
     queue = Fake()
     setattr(queue, broken, None)
     runner = RequestMaintenance(queue)
@@ -170,18 +134,10 @@ def test_a_failing_step_does_not_block_the_others(clock, broken):
         runner.run_due()
         clock.now += 1
     assert len({step for step in queue.done if queue.done.count(step) >= 3}) == 3
+    assert caplog.records[0].exc_info
 
 
-def test_a_bug_does_not_fail_the_request(clock, caplog):
-    queue = Fake()
-    queue.archive = None
-    runner = RequestMaintenance(queue)
-    runner.run_due()
-    [said] = caplog.records
-    assert said.exc_info
-
-
-def test_one_thread_does_it_and_the_others_go_on():
+def test_other_threads_do_not_wait_for_running_maintenance():
     queue, began, go_on = Fake(), threading.Event(), threading.Event()
 
     def archive() -> None:
@@ -199,15 +155,3 @@ def test_one_thread_does_it_and_the_others_go_on():
         go_on.set()
         first.result(60)
     assert queue.done[:2] == ["reclaim", "archive"]
-
-
-@pytest.mark.stores("sqlite")
-def test_a_request_is_answered_though_upkeep_fails(api, monkeypatch, caplog):
-    def prune(self: Queue) -> None:
-        raise StoreUnavailable("no room")
-
-    monkeypatch.setattr(schedule, "FIRST_PRUNE", 0.0)
-    monkeypatch.setattr(Queue, "prune", prune)
-    for _ in range(3):
-        assert api.get("stats").status == 200
-    assert len([one for one in caplog.messages if "no room" in one]) == 1

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import Counter
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -12,7 +11,7 @@ import pytest
 from django.db import connections
 from django.test import Client
 
-from tests.api.signing import SECRET, SignedClient, headers, send
+from tests.api.signing import SECRET, SignedClient, basic, send
 from tests.contract.stores import SQL_STORES, OrmStore
 from tests.management.faults import missing_table
 from tests.races.threads import Background, together
@@ -53,25 +52,14 @@ def test_a_nonce_works_once(store):
     assert kept(store) == {NONCE, NONCE.upper(), NONCE + "_"}
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 @pytest.mark.usefixtures("queue")
-def test_of_many_threads_with_the_same_nonces_one_gets_in_with_each():
+def test_only_one_of_several_threads_can_use_a_nonce():
     def use() -> list[bool]:
         return [nonces.use(f"{NONCE}-{number}") for number in range(10)]
 
     answers = together(*[use] * 6)
     assert [sum(good) for good in zip(*answers, strict=True)] == [1] * 10
-
-
-@pytest.mark.stores("sqlite")
-@pytest.mark.usefixtures("queue")
-def test_of_many_threads_with_the_same_request_one_gets_in():
-    told = headers("POST", "/echo", body=b"{}")
-
-    def request() -> int:
-        status: int = send(Client(), "POST", "/echo", b"{}", headers=told).status_code
-        return status
-
-    assert Counter(together(*[request] * 6)) == {200: 1, 401: 5}
 
 
 # -- trimming ----------------------------------------------------------------------
@@ -90,7 +78,7 @@ def old(store, queue, monkeypatch):
     return names
 
 
-def test_what_is_too_old_to_be_accepted_is_forgotten(store, old, monkeypatch):
+def test_expired_nonces_are_pruned(store, old, monkeypatch):
     monkeypatch.setattr(nonces, "PRUNE_EVERY", 4)
     monkeypatch.setattr(nonces, "PRUNE_BATCH", 6)
     monkeypatch.setattr(nonces, "_used", iter(range(1, 1000)))
@@ -114,7 +102,7 @@ def test_a_process_trims_with_its_first_nonce(store, old, monkeypatch):
 
 
 @pytest.mark.stores("sqlite")
-def test_trimming_that_fails_refuses_nobody(store, old, monkeypatch, caplog):
+def test_a_pruning_error_does_not_refuse_the_request(store, old, monkeypatch, caplog):
     def fail(cursor: Any) -> None:
         raise StoreUnavailable("gone")
 
@@ -126,7 +114,8 @@ def test_trimming_that_fails_refuses_nobody(store, old, monkeypatch, caplog):
     assert "gone" in caplog.text
 
 
-def test_the_old_are_found_by_an_index(store, old, monkeypatch):
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+def test_expired_nonces_are_found_by_an_index(store, old, monkeypatch):
     connection = connections[store.alias]
     plans: list[str] = []
 
@@ -162,7 +151,7 @@ def test_the_old_are_found_by_an_index(store, old, monkeypatch):
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
-def test_while_the_database_is_away_nobody_gets_in(store, queue, signed, monkeypatch):
+def test_signed_requests_are_refused_during_a_database_outage(store, queue, signed, monkeypatch):
     options = connections.settings["default"]["OPTIONS"]
     monkeypatch.setitem(options, "timeout", 0.05)  # or SQLite waits for long, many times
     seen: list[Any] = []
@@ -182,13 +171,18 @@ def test_while_the_database_is_away_nobody_gets_in(store, queue, signed, monkeyp
     assert signed.post("/echo").status_code == 200
 
 
-def test_a_database_that_was_not_migrated_lets_nobody_in(store, signed, caplog):
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+def test_signed_requests_are_refused_without_the_nonce_table(store, signed, caplog):
     with missing_table(Nonce, store.alias):
-        assert signed.post("/echo").status_code == 503
+        response = signed.post("/echo")
+        assert send(Client(), "GET", "/who", headers=basic()).status_code == 200
+    assert response.status_code == 503
+    assert Nonce._meta.db_table not in response.text
     assert re.search(f"migrate --database.{store.alias}", caplog.text)
     assert signed.post("/echo").status_code == 200
 
 
+@pytest.mark.stores("postgres")
 @pytest.mark.parametrize("names", [("other", "default"), ("zulu", "other")])
 def test_nonces_are_stored_with_the_default_queue_or_else_the_first(store, signed, settings, names):
     queues = {

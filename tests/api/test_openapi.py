@@ -1,4 +1,4 @@
-"""The OpenAPI document tells of what there is, and of all of it."""
+"""The OpenAPI document matches the API."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_every_route_is_described_but_those_of_the_page_and_the_document():
 
 
 @pytest.mark.parametrize("operation", ENDPOINTS, ids=lambda one: one.name)
-def test_what_is_described_is_what_is_done(operation):
+def test_each_operation_matches_its_endpoint(operation):
     described = DOCUMENT["paths"][operation.path][operation.method.lower()]
     query = {one["name"] for one in described.get("parameters", []) if one["in"] == "query"}
     assert set(operation.query.required) <= query == set(operation.query.fields)
@@ -65,12 +65,12 @@ def test_every_field_has_a_description():
     assert list(undescribed(DOCUMENT)) == []
 
 
-def test_names_are_given_once():
+def test_operation_names_are_unique():
     names = [one.name for one in ENDPOINTS]
     assert len(names) == len(set(names))
 
 
-def test_every_schema_is_one_and_every_reference_leads_to_one(jsonschema_rs):
+def test_schemas_and_references_are_valid(jsonschema_rs):
     schemas = DOCUMENT["components"]["schemas"]
     for schema in schemas.values():
         jsonschema_rs.meta.validate(schema)
@@ -110,7 +110,7 @@ def test_schemas_say_what_the_api_does(jsonschema_rs, name, good, bad):
 
 
 @pytest.mark.stores("sqlite")
-def test_everybody_may_read_it_and_it_tells_nothing_of_the_project(api, settings):
+def test_the_document_is_public_and_reveals_no_settings(api, settings):
     settings.VTRR = {**settings.VTRR, "SECRET": "hush-hush"}
     found = api.send("GET", "/openapi.json")
     assert found.status == 200
@@ -119,7 +119,7 @@ def test_everybody_may_read_it_and_it_tells_nothing_of_the_project(api, settings
     assert "hush-hush" not in json.dumps(found.body)
 
 
-def test_its_paths_begin_where_the_api_is(settings):
+def test_the_server_url_is_where_the_api_is_mounted(settings):
     settings.ROOT_URLCONF = __name__
     settings.MIDDLEWARE = []
     client = Client(HTTP_HOST="localhost")

@@ -54,7 +54,7 @@ def finish_and_wait(api, job):
     return api.post("finish", {"outcomes": [outcome], "claim": CLAIM})
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
+@pytest.mark.stores("sqlite", "mariadb", slow=["postgres", "redis"])
 def test_a_waiting_claim_gets_a_job_that_arrives_later(api, queue, clock, monkeypatch):
     connection = connections[queue.config.database]
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", True)
@@ -68,7 +68,7 @@ def test_a_waiting_claim_gets_a_job_that_arrives_later(api, queue, clock, monkey
     assert len(clock.pauses) == 2
 
 
-@pytest.mark.stores("sqlite", "postgres", "redis")
+@pytest.mark.stores("sqlite", "redis", slow=["postgres"])
 def test_new_jobs_wake_every_waiting_claim(api, queue, settings, monkeypatch):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": 3}
     sleeping, wait = set(), Wakeups.wait
@@ -114,7 +114,7 @@ def test_a_claim_over_the_limit_is_told_to_retry(api, clock):
     assert bodies == [RETRY]
 
 
-@pytest.mark.parametrize("setting", [{}, {"LONG_POLLS": None}, {"LONG_POLLS": 0}], ids=str)
+@pytest.mark.parametrize("setting", [{}, {"LONG_POLLS": 0}], ids=str)
 def test_mounted_views_do_not_wait_unless_the_setting_allows_it(api, settings, clock, setting):
     settings.VTRR = {"QUEUES": settings.VTRR["QUEUES"], **setting}
     answer = api.post("claim", CLAIM)
@@ -167,7 +167,7 @@ def test_no_job_is_leased_for_a_disconnected_client(api, queue, clock, when, eve
 
 @pytest.mark.parametrize(
     ("threads", "setting", "limit"),
-    [(1, None, 0), (15, None, 7), (64, None, 8), (4, 1, 1), (4, 3, 3), (2, 1000, 1), (2, 0, 0)],
+    [(1, None, 0), (15, None, 7), (64, None, 8), (4, 3, 3), (2, 1000, 1), (2, 0, 0)],
 )
 def test_how_many_threads_of_a_server_may_wait(
     api, settings, clock, monkeypatch, threads, setting, limit

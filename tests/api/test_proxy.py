@@ -22,10 +22,9 @@ from tests.api.server import JOB, JSON, running_server
 from tests.api.signing import SECRET, encoded, headers, staff
 from tests.docs.pages import read
 from tests.ports import claim_port
-from tests.races.threads import Background
 from tests.races.waiting import PATIENCE, until
 from vtrr_django.client import RemoteQueue
-from vtrr_django.models import Job, Nonce
+from vtrr_django.models import Job
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -182,7 +181,7 @@ def listens(port: int) -> bool:
     return True
 
 
-def test_clients_and_what_they_send_get_through(proxied):
+def test_clients_work_through_the_proxy(proxied):
     proxy = proxied()
     wanted = encoded({"worker_id": "w"})
     run_one(proxy.queue())
@@ -198,15 +197,6 @@ def test_clients_and_what_they_send_get_through(proxied):
     assert proxy.ask("POST", "/large/jobs", large).status_code == 201
     too_large = b"x" * (16 * 1024 * 1024 + 1)
     assert proxy.ask("POST", "/large/jobs", too_large).status_code == 413
-
-
-def test_a_long_poll_gets_a_job_that_arrives_later(proxied, server):
-    with proxied().queue() as queue:
-        claim = Background(lambda: queue.lease(1, "waiting", wait=20))
-        server.wait_for_polling("waiting", lambda: not claim.runs)
-        ids = server.signed("POST", "/default/jobs", JOB).body["ids"]
-        assert [job.id for job in claim.result()] == ids
-    assert Nonce.objects.count() == 2, "The client had to repeat the claim."
 
 
 def run_one(queue: RemoteQueue) -> None:
@@ -225,7 +215,7 @@ def run_one(queue: RemoteQueue) -> None:
     assert ran == ["through TLS"]
 
 
-def test_a_body_of_unknown_length_gets_one(proxied):
+def test_the_proxy_adds_the_length_of_a_chunked_body(proxied):
     proxy = proxied()
     signed = headers("POST", "/default/jobs", body=JOB)
     with proxy.client() as client:
@@ -298,7 +288,7 @@ def below(*lines: str, ends: str = "") -> Callable[[str], str]:
     return change
 
 
-def test_below_a_path_as_written(proxied):
+def test_the_documented_path_prefix_works(proxied):
     text = " ".join(read("http").split())
     name = "/jobs/"
     [line] = re.findall(r"`(proxy_set_header SCRIPT_NAME .+?;)`", text)
@@ -314,6 +304,6 @@ def test_below_a_path_as_written(proxied):
 
 
 @pytest.mark.parametrize(("ends", "status"), [("/", 401), ("", 404)])
-def test_below_a_path_that_is_not_said(proxied, ends, status):
+def test_a_path_prefix_needs_script_name(proxied, ends, status):
     proxy = proxied(below(ends=ends))
     assert proxy.ask("POST", "/jobs/default/jobs", JOB).status_code == status

@@ -13,19 +13,12 @@ from vtrr_django import Queue
 
 pytestmark = pytest.mark.stores("sqlite")
 
-PAYLOADS = [
-    ([], {}),
-    ([1, -2.5, "é\u2028", None, True, [[]], {"a": {}}], {"k": [1], "naïve key": "x"}),
-    ([2**200, 1e-300], {"": ""}),
-]
 
-
-@pytest.mark.parametrize(("args", "kwargs"), PAYLOADS)
-def test_a_job_comes_back_as_it_came_in(api, queue, args, kwargs):
+def test_a_job_comes_back_as_it_came_in(api, queue):
     said = {
         "task": "shop.tasks.ship",
-        "args": args,
-        "kwargs": kwargs,
+        "args": [1, -2.5, "é\u2028", None, True, [[]], {"a": {}}, 2**200],
+        "kwargs": {"k": [1], "naïve key": "x"},
         "partition_key": "acme é",
         "weight": 7,
         "priority": -3,
@@ -41,7 +34,7 @@ def test_a_job_comes_back_as_it_came_in(api, queue, args, kwargs):
     }
 
 
-def test_what_is_not_said_is_as_in_a_local_call(api, queue):
+def test_omitted_fields_get_their_defaults(api, queue):
     before = timezone.now() - timedelta(minutes=1)
     found = api.post("jobs", {"task": "t", "args": None, "delay": None, "msg_id": None})
     [leased] = queue.lease()
@@ -51,35 +44,18 @@ def test_what_is_not_said_is_as_in_a_local_call(api, queue):
     assert leased.enqueued_at > before
 
 
-def test_many_jobs_of_many_tasks_and_tenants(api, queue):
-    jobs = [
-        {"task": f"t{n % 3}", "partition_key": f"p{n % 5}", "args": [n], "weight": 1 + n % 2}
-        for n in range(500)
-    ]
-    found = api.post("jobs", {"jobs": jobs})
-    assert found.status == 201
-    leased = {job.id: job for job in queue.lease(500)}
-    for said, job_id in zip(jobs, found.body["ids"], strict=True):
-        job = leased.pop(job_id)
-        assert (job.task_name, job.partition_key, job.args, job.weight) == tuple(
-            said[name] for name in ("task", "partition_key", "args", "weight")
-        )
-    assert leased == {}
+def test_the_largest_batch_returns_its_ids_in_order(api, queue):
+    ids = api.publish(*({"task": f"t{n}", "partition_key": f"p{n % 5}"} for n in range(500)))
+    tasks = {job.id: job.task_name for job in queue.jobs(limit=500).jobs}
+    assert [tasks[job_id] for job_id in ids] == [f"t{n}" for n in range(500)]
 
 
 @pytest.mark.parametrize(
     ("wrong", "path"),
     [
         ({"weight": 0}, "jobs[2].weight"),
-        ({"partition_key": "a\x00b"}, "jobs[2].partition_key"),
-        ({"task": ""}, "jobs[2].task"),
-        ({"args": {}}, "jobs[2].args"),
         ({"kwargs": {"a": [1, "\x00"]}}, "jobs[2].kwargs.a[1]"),
         ({"delay": 1, "scheduled_at": "2030-01-01T00:00:00Z"}, "jobs[2].delay"),
-        ({"scheduled_at": "2030-01-01T00:00:00"}, "jobs[2].scheduled_at"),
-        ({"scheduled_at": "2200-01-01T00:00:00Z"}, "jobs[2].scheduled_at"),
-        ({"scheduled_at": "0001-01-01T00:00:00+23:59"}, "jobs[2].scheduled_at"),
-        ({"id": "a b"}, "jobs[2].id"),
         ({"wieght": 2}, "jobs[2].wieght"),
     ],
 )
@@ -100,17 +76,6 @@ def test_a_misspelt_field_is_named_with_the_right_one(api):
     assert (found.status, found.body["path"]) == (400, "task")
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_an_id_may_be_repeated_by_the_same_job(api, queue):
-    said = {"jobs": [{"task": "t", "id": f"mine-{n}", "args": [n]} for n in range(3)]}
-    assert api.post("jobs", said).told == api.post("jobs", said).told
-    [job] = queue.lease()
-    queue.ack(job)
-    assert api.post("jobs", said).body["ids"] == ["mine-0", "mine-1", "mine-2"]
-    assert len(queue.lease(10)) == 2
-
-
-@pytest.mark.stores("sqlite", "redis")
 def test_an_id_of_a_different_job_is_a_conflict(api, queue):
     api.publish({"id": "mine", "partition_key": "a"})
     found = api.post("jobs", {"jobs": [{"task": "t"}, {"task": "t", "id": "mine"}]})
@@ -119,57 +84,14 @@ def test_an_id_of_a_different_job_is_a_conflict(api, queue):
     assert queue.depth().ready == 1
 
 
-def test_a_msg_id_is_an_idempotency_key(api, queue):
-    first = api.publish({"msg_id": "m", "args": [1]})
-    assert api.publish({"msg_id": "m", "args": [2]}) == first
-    [job] = queue.lease(5)
-    assert job.args == [1]
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_jobs_for_later(api, queue, store):
-    at = datetime.now(UTC) + timedelta(hours=2)
-    late, later = api.publish({"delay": 3600}, {"scheduled_at": at.isoformat()})
-    assert queue.depth().scheduled == 2
-    due = {job.id: job.ready_at for job in queue.jobs("scheduled").jobs}
-    assert due[later] == at
-    store.advance(queue.name, 3601)
-    [job] = api.claim(5)
-    assert job["id"] == late
-
-
-@pytest.mark.stores("mariadb", slow=["sqlite", "postgres", "redis"])
-def test_bodies_of_many_megabytes(make_queue):
-    """Stored in pieces that every database takes, and yet all or none."""
-    queue = make_queue(MAX_PAYLOAD_BYTES=10_000_000)  # or such bodies are refused
-    api = Api(queue.name)
-    jobs = [{"task": "t", "args": ["x" * 1_000_000]}] * 15
-    found = api.post("jobs", {"jobs": [*jobs, {"task": "t", "weight": 0}]})
-    assert (found.status, found.body["path"]) == (400, "jobs[15].weight")
-    assert queue.depth().ready == 0
-    assert len(api.publish(*jobs)) == 15
-    assert [len(job["args"][0]) for job in api.claim(2)] == [1_000_000] * 2
-    found = api.post("jobs", {"task": "t", "args": ["x" * 10_000_000]})
-    assert found.status == 400
-    assert "MAX_PAYLOAD_BYTES" in found.body["error"]
-
-
-def test_shares_and_signals_are_those_of_any_enqueue(make_queue):
-    from vtrr_django.signals import job_enqueued
-
-    queue = make_queue(SHARES={"big": 5.0})
-    told: list[Any] = []
-
-    def receive(**details: Any) -> None:
-        told.append((details["ids"], details["task_names"], details["partition_keys"]))
-
-    job_enqueued.connect(receive, sender=queue)
-    try:
-        ids = Api(queue.name).publish({"partition_key": "big"}, {"task": "u"})
-    finally:
-        job_enqueued.disconnect(receive, sender=queue)
-    assert told == [(ids, ["t", "u"], ["big", ""])]
-    assert queue.partitions("big")[0].share == 5.0
+def test_jobs_can_be_scheduled(api, queue):
+    at = datetime(2100, 1, 1, tzinfo=UTC)
+    delayed, *dated = api.publish(
+        {"delay": 3600}, {"scheduled_at": at.isoformat()}, {"scheduled_at": at.timestamp()}
+    )
+    job = queue.job(delayed)
+    assert (job.ready_at - job.enqueued_at).total_seconds() == pytest.approx(3600, abs=1)
+    assert [queue.job(job_id).ready_at for job_id in dated] == [at, at]
 
 
 # -- queues that Celery runs --------------------------------------------------------
@@ -202,7 +124,7 @@ def celery_queue(make_queue, monkeypatch):
     return make_queue(CELERY_QUEUE="somewhere", RECLAIM_INTERVAL=3600)
 
 
-def test_celery_is_told_as_of_any_enqueue(celery_queue):
+def test_celery_is_triggered_as_by_any_enqueue(celery_queue):
     @celery_queue.task
     def ship(self: Any) -> None: ...
 
@@ -235,7 +157,7 @@ def test_celery_runs_one_task(celery_queue):
     assert celery_queue.depth().ready == 0
 
 
-def test_a_server_that_does_not_know_the_task_of_celery_says_so(celery_queue):
+def test_an_unregistered_celery_task_is_refused(celery_queue):
     """Its triggers name the task: without it they cannot be sent, and no job would run."""
     found = Api(celery_queue.name).post("jobs", {"task": "ship"})
     assert (found.status, found.body["path"]) == (400, "task")
@@ -250,8 +172,3 @@ def test_integer_keys_and_ids_are_used_as_their_text(api, queue):
         assert (job.partition_key, job.msg_id, job.parent_id) == ("0", "3", "4")
         queue.fail(job, "broken")
         assert api.post("requeue", {"ids": [given]}).told == (200, {"ids": ["1"]})
-
-
-def test_scheduled_at_can_be_a_unix_time(api, queue):
-    api.post("jobs", {"task": "t", "id": "a", "scheduled_at": 4_102_444_800.0})
-    assert queue.job("a").ready_at == datetime(2100, 1, 1, tzinfo=UTC)

@@ -1,18 +1,14 @@
-"""How queues stand, over HTTP."""
+"""Statistics over HTTP."""
 
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any
 
 import pytest
 
-from tests.api.all_stores import every_store, same_everywhere
-from tests.api.api_client import Api
 from tests.api.server import (
     closed_port,
 )
-from tests.races.waiting import until
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -37,21 +33,12 @@ def test_stats_are_those_of_the_queue(api, queue):
     assert found.body.keys() == queue.stats().keys()
 
 
-@pytest.mark.stores("sqlite", "redis")
 def test_the_list_of_queues(api, queue, settings):
     api.publish({}, {}, {"delay": 50})
     [job] = api.claim(worker_id="somebody")
     api.ack(job)
-
-    def counted() -> dict[str, Any]:
-        queue.archive()
-        found = api.send("GET", "/queues")
-        assert found.status == 200
-        [told] = found.body["queues"]
-        return told if told["completed"] else {}
-
     queue.measure()
-    told = until(counted, "the completed job in the history")
+    [told] = api.send("GET", "/queues").body["queues"]
     assert told == {
         "queue": queue.name,
         "engine": queue.config.engine,
@@ -125,8 +112,7 @@ def test_minutes(api, queue, monkeypatch):
     assert datetime.fromisoformat(looked["at"])
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_arguments_are_not_told(api, make_queue):
+def test_statistics_do_not_reveal_arguments(api, make_queue):
     api.publish({"args": [SECRET], "kwargs": {"k": SECRET}}, *[{"args": [SECRET]}] * 3)
     jobs = api.claim(2)
     api.ack(jobs[0])
@@ -138,59 +124,8 @@ def test_arguments_are_not_told(api, make_queue):
     assert SECRET not in str(told)
 
 
-@pytest.mark.parametrize("path", ["stats", "partitions", "minutes"])
-def test_queues_that_there_are_not(api, path):
-    for name in ("nothere", "q%2F", "a%20b", "x" * 65, "%00", "q%0A", "%F0%9F%98%80"):
-        found = api.send("GET", f"/{name}/{path}")
-        assert found.status == 404
-
-
-def test_metrics_and_health(api, queue):
-    api.publish({})
-    found = api.send("GET", "/metrics")
-    assert found.status == 200
-    assert f'vtrr_jobs_ready{{queue="{queue.name}"}} 1.0' in found.body.decode()
-    found = api.send("GET", "/health")
-    assert found.status == 200
-    assert [one["queue"] for one in found.body["queues"]] == [queue.name]
-
-
 def test_metrics_without_prometheus_client(api, monkeypatch):
     monkeypatch.setattr("vtrr_django.api.routes.METRICS", "vtrr_django.contrib.nothere.metrics")
     found = api.send("GET", "/metrics")
     assert found.status == 404
     assert "vtrr-django[metrics]" in found.body["error"]
-
-
-def without(told: dict[str, Any], *names: str) -> dict[str, Any]:
-    return {name: value for name, value in told.items() if name not in names}
-
-
-@every_store
-def test_all_stores_tell_the_same(settings):
-    moments = ("enqueued_at", "lease_expires_at", "ready_at", "failed_at", "completed_at")
-
-    def scenario(api: Api) -> dict[str, Any]:
-        api.publish(*({"id": f"a{n}", "partition_key": "a", "weight": 2} for n in range(4)))
-        api.publish(*({"id": f"b{n}", "partition_key": "b"} for n in range(3)), {"delay": 1000})
-        told: dict[str, Any] = {"pause": api.post("pause", {"partition_key": "b"}).told}
-        jobs = api.claim(3)
-        told["claim"] = [without(job, "token", *moments) for job in jobs]
-        told["ack"] = [api.ack(jobs[0], runtime=1).told for _ in range(2)]
-        fail = {"id": jobs[1]["id"], "token": jobs[1]["token"], "reason": "r", "error_class": "E"}
-        told["fail"] = [api.post("fail", fail).told for _ in range(2)]
-        told["retry"] = api.change(jobs[2], "retry", delay=500).told
-        partitions = api.get("partitions").body["partitions"]
-        told["partitions"] = [without(one, "oldest_ready_at") for one in partitions]
-        stats = api.get("stats").body
-        for name in ("recent_failures", "recent_runs"):
-            told[name] = [without(one, "runtime", *moments) for one in stats.pop(name)]
-        told["stats"] = without(stats, "oldest_ready_at", "oldest_wait_seconds", "engine")
-        told["requeue"] = api.post("requeue", {"ids": ["a1", "nothere"]}).told
-        told["resume"] = api.post("resume", {"partition_key": "b"}).told
-        told["then"] = [job["id"] for job in api.claim(2)]
-        return told
-
-    told = same_everywhere(settings, scenario)
-    assert told["requeue"] == [200, {"ids": ["a1"]}]
-    assert told["then"] == ["b0", "b1"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.api.api_client import Api
+from tests.admin.helpers import fail_jobs
 from tests.management.faults import fail_after
 from vtrr_django import Queue
 
@@ -14,32 +14,22 @@ pytestmark = pytest.mark.stores("sqlite")
 DONE = (200, {"done": True})
 
 
-@pytest.mark.parametrize("body", [{}, {"partition_key": None}])
-def test_a_queue_is_paused_and_resumed(api, queue, body):
-    api.publish({})
+@pytest.mark.parametrize(
+    ("body", "unpaused"),
+    [
+        ({}, []),
+        ({"partition_key": None}, []),
+        ({"partition_key": "acme"}, [""]),
+        ({"partition_key": ""}, ["acme"]),
+    ],
+)
+def test_a_queue_or_tenant_is_paused_and_resumed(api, body, unpaused):
+    api.publish({"partition_key": "acme"}, {})
     assert api.post("pause", body).told == api.post("pause", body).told == DONE
-    assert api.get("stats").body["paused"] is True
-    assert api.claim() == []
+    assert api.get("stats").body["paused"] is (not unpaused)
+    assert [job["partition_key"] for job in api.claim(5)] == unpaused
     assert api.post("resume", body).told == DONE
-    assert len(api.claim()) == 1
-
-
-@pytest.mark.parametrize("key", ["acme", ""])
-def test_a_partition_is_paused_and_resumed(api, key):
-    api.publish({"partition_key": key}, {"partition_key": "other"})
-    assert api.post("pause", {"partition_key": key}).told == DONE
-    assert [job["partition_key"] for job in api.claim(5)] == ["other"]
-    assert api.post("resume", {"partition_key": key}).told == DONE
-    assert [job["partition_key"] for job in api.claim(5)] == [key]
-
-
-def dead(api: Api, count: int) -> list[str]:
-    api.publish(*({"id": f"d{n}"} for n in range(count)))
-    jobs = api.claim(count)
-    for job in jobs:
-        lease = {"id": job["id"], "token": job["token"]}
-        assert api.post("fail", lease | {"reason": "no"}).status == 200
-    return [job["id"] for job in jobs]
+    assert len(api.claim(5)) == 2 - len(unpaused)
 
 
 @pytest.mark.parametrize(
@@ -58,9 +48,8 @@ def test_progress_before_a_store_failure_is_reported(api, monkeypatch, verb, bod
     assert answer.body.get("done") == (done or None)
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_dead_letters_come_back(api, queue, store):
-    ids = dead(api, 4)
+def test_failed_jobs_are_requeued(api, queue):
+    ids = fail_jobs(queue, 4)
     found = api.post("requeue", {"ids": [ids[2], "nothere", ids[0], ids[2]]})
     assert found.status == 200
     assert sorted(found.body["ids"]) == [ids[0], ids[2]]
@@ -82,8 +71,8 @@ def test_dead_letters_come_back(api, queue, store):
         ({"all": True}, "all"),
     ],
 )
-def test_what_may_be_asked_for(api, body, path):
-    dead(api, 1)
+def test_an_invalid_requeue_is_refused(api, queue, body, path):
+    fail_jobs(queue, 1)
     found = api.post("requeue", body)
     assert (found.status, found.body["path"]) == (400, path)
     assert api.get("stats").body["failed"] == 1

@@ -64,7 +64,9 @@ def test_a_result_that_is_too_large_fails_its_job(api, settings):
 
 
 @pytest.mark.stores("mariadb")
-@pytest.mark.parametrize("claim", [{}, {"claim": {"worker_id": "w"}}])
+@pytest.mark.parametrize(
+    "claim", [pytest.param({}, marks=pytest.mark.slow), {"claim": {"worker_id": "w"}}]
+)
 def test_a_result_that_the_store_rejects_fails_only_its_job(api, settings, claim):
     settings.VTRR = settings.VTRR | {"MAX_PAYLOAD_BYTES": 2**23, "MAX_RESULT_BYTES": 2**24}
     ids = api.publish({}, {}, {})

@@ -29,7 +29,7 @@ def post(client: Client, path: str, body: Any) -> int:
 ALL = ("view_queuestate", "see_payloads", "steer_queues", "requeue_jobs", "purge_queues")
 
 
-def test_what_workers_do_is_no_business_of_theirs():
+def test_staff_cannot_use_the_worker_endpoints():
     """A claim shows arguments and an ack makes a job gone: no permission of the admin says so."""
     get_queue().put_all([{"task": "t"}])
     client = staff(*ALL, "enqueue_jobs")

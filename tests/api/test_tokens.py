@@ -1,4 +1,4 @@
-"""What a client's token says, and what it cannot be made to say."""
+"""Encoding and decoding the lease tokens of HTTP clients."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def leased(token="abc-17", partition_key="acme"):
     return SimpleNamespace(token=token, partition_key=partition_key)
 
 
-def test_a_token_says_when_and_whose():
+def test_a_token_contains_the_claim_time_and_tenant():
     text = encode_token(leased(), now=1_796_083_200.1234)
     assert text == "abc-17~1796083200123~YWNtZQ"
     assert decode_token(text) == ClientToken(
@@ -32,7 +32,7 @@ keys = st.text(st.characters(exclude_categories=("Cc", "Cs")), min_size=1, max_s
         st.characters(codec="ascii", exclude_categories=("C", "Z")), min_size=1, max_size=64
     ),
 )
-def test_what_goes_in_comes_out(key, token):
+def test_a_token_round_trips(key, token):
     text = encode_token(leased(partition_key=key, token=token))
     told = decode_token(text)
     assert told is not None
@@ -71,11 +71,11 @@ def test_what_goes_in_comes_out(key, token):
     ],
     ids=lambda text: repr(text[:20]),
 )
-def test_what_is_no_token(text):
+def test_an_invalid_token_is_rejected(text):
     assert decode_token(text) is None
 
 
 @given(st.text())
-def test_no_text_is_an_error(text):
+def test_decoding_never_raises(text):
     decode_token(text)
     decode_token(f"abc~1~{text}")

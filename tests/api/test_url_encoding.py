@@ -36,7 +36,7 @@ def test_a_url_that_is_not_utf8_is_refused(bad):
 
 
 @pytest.mark.parametrize("name", ["RAW_URI", "REQUEST_URI"])
-def test_where_the_address_is_known_as_it_was_sent_a_percent_sign_is_one(signed, name):
+def test_the_raw_uri_distinguishes_an_encoded_percent_sign(signed, name):
     def ask(address: str) -> Any:
         return Client(headers=BASIC, **{name: address}).get(address)
 

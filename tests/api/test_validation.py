@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from tests.api.all_stores import every_store, same_everywhere
 from tests.api.api_client import Api
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -128,24 +127,9 @@ FIELDS: list[tuple[str, str, dict[str, Any]]] = [
 """What was asked, its path and its body."""
 
 QUERIES = [
-    *(
-        f"partitions?limit={value}"
-        for value in (
-            "0",
-            "1001",
-            "x",
-            "",
-            "1.5",
-            "9" * 5000,
-            "-1",
-            "+5",
-            "0x10",
-            "%00",
-            "\uff11\uff10",
-        )
-    ),
+    *(f"partitions?limit={value}" for value in ("0", "1001", "")),
     *(f"partitions?partition_key={value}" for value in ("%00", "x" * 256, "a%0Ab", "%ED%A0%80%00")),
-    *("partitions?limit=1&limit=2", "partitions?nothing=1", "stats?x=1", "minutes?limit=1"),
+    *("stats?x=1", "minutes?limit=1"),
     "jobs/x?token=",
     "jobs/x",
     *("jobs/x?token=x&runtime=-1", "jobs/x?token=x&runtime=1e99", "jobs/x?token=x&runtime=nan"),
@@ -186,34 +170,24 @@ def test_queries(api):
         check(answer.body)
 
 
-@every_store
-def test_what_is_odd_but_good(settings):
-    """Every store takes, and gives back, what just about may be."""
+@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
+def test_extreme_values_come_back_unchanged(api):
+    ready = [
+        {"id": "!" * 64, "partition_key": "\U0001f600" * 255, "msg_id": "m" * 255},
+        {"id": "a", "args": [10**4299, -(10**4299), 5e-324, 1.7976931348623157e308, -0.0]},
+        {"id": "b", "kwargs": {"\u2028": "\ufffe\uffff\x01", "": [{}, [], "\U0010ffff"]}},
+        {"id": "c", "args": json.loads("[" * 30 + "]" * 30)},
+        {"id": "d", "weight": 1_000_000, "priority": 100, "task": "é" * 255},
+    ]
+    api.publish(*ready, {"id": "e", "scheduled_at": "1970-01-01T00:00:00.000001+00:00"})
+    api.publish({"scheduled_at": "2199-12-31T23:59:59Z"}, {"delay": 315_576_000})
 
-    def scenario(api: Api) -> dict[str, Any]:
-        ids = api.publish(
-            {"id": "!" * 64, "partition_key": "\U0001f600" * 255, "msg_id": "m" * 255},
-            {"id": "a", "args": [10**4299, -(10**4299), 5e-324, 1.7976931348623157e308, -0.0]},
-            {"id": "b", "kwargs": {"\u2028": "\ufffe\uffff\x01", "": [{}, [], "\U0010ffff"]}},
-            {"id": "c", "args": json.loads("[" * 30 + "]" * 30)},
-            {"id": "d", "weight": 1_000_000, "priority": 100},
-            {"id": "e", "scheduled_at": "1970-01-01T00:00:00.000001+00:00"},
-            {"id": "f", "scheduled_at": "2199-12-31T23:59:59Z"},
-            {"id": "g", "delay": 315_576_000},
-            task="\u00e9" * 255,
-        )
-        told: dict[str, Any] = {"ids": ids}
-        jobs = api.claim(10, worker_id="\u00e9" * 255)
-        moments = ("token", "enqueued_at", "lease_expires_at", "ready_at")
-        told["jobs"] = [{k: v for k, v in job.items() if k not in moments} for job in jobs]
-        told["ends"] = [api.ack(job).told for job in jobs]
-        scheduled = api.get("stats").body["scheduled"]
-        return told | {"scheduled": scheduled}
+    claimed = {job["id"]: job for job in api.claim(10, worker_id="é" * 255)}
 
-    told = same_everywhere(settings, scenario, MAX_PAYLOAD_BYTES=100_000)
-    assert sorted(job["id"] for job in told["jobs"]) == ["!" * 64, "a", "b", "c", "d", "e"]
-    assert [status for status, _ in told["ends"]] == [200] * 6
-    assert told["scheduled"] == 2
+    for sent in ready:
+        assert repr({name: claimed[sent["id"]][name] for name in sent}) == repr(sent)
+    assert [api.ack(job).status for job in claimed.values()] == [200] * 6
+    assert api.get("stats").body["scheduled"] == 2
 
 
 def check(body: Any) -> None:

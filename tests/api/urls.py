@@ -45,10 +45,6 @@ def named(call: ApiCall) -> dict[str, Any]:
     return {"queue": call.queue.name}
 
 
-def public(call: ApiCall) -> dict[str, Any]:
-    return {"user": call.caller.name if call.caller else "", "nothing": not hasattr(call, "queue")}
-
-
 def fail(call: ApiCall, name: str) -> dict[str, Any]:
     raise ERRORS[name]
 
@@ -61,7 +57,6 @@ OPTIONS = {
         "query": Object(n=integer(1, 10, "", default=1), seconds=seconds("")),
     },
     named: {"permission": "vtrr_django.requeue_jobs", "body": Field({})},
-    public: {"public": True},
     fail: {"public": True},
 }
 
@@ -77,7 +72,6 @@ def view(**handlers):
 urlpatterns = [
     path("echo", view(POST=echo, PATCH=echo)),
     path("who", view(GET=who, POST=echo)),
-    path("public", view(GET=public)),
     path("fail/<str:name>", view(GET=fail)),
     path("<str:queue>/named", view(POST=named, PATCH=named)),
     path("jobs/<path:id>", view(GET=who, DELETE=remove)),
