@@ -1,4 +1,4 @@
-"""Fixtures of the client's tests: the API in memory, and servers in processes of their own."""
+"""Fixtures of the client's tests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from tests.api.server import (
     closed_port,
 )
 from tests.client.fakes import FakeApi
-from tests.client.processes import Server
 from vtrr_django.client import transport
 
 
@@ -21,18 +20,8 @@ def api(monkeypatch):
 
 
 @pytest.fixture
-def start_server(tmp_path, settings):
-    """Return what starts ``vtrr_serve`` with the settings of the test; it ends with the test."""
-    servers: list[Server] = []
-
-    def start() -> Server:
-        servers.append(Server(tmp_path, settings.VTRR))
-        servers[-1].start()
-        return servers[-1]
-
-    yield start
-    for server in servers:
-        server.close()
+def queue(api):
+    return api.queue()
 
 
 @pytest.fixture

@@ -21,6 +21,17 @@ Answer = Callable[[], httpx.Response]
 Fault = Callable[[Answer], httpx.Response]
 
 
+@dataclass
+class Note:
+    text: str = ""
+
+
+@dataclass
+class Mail:
+    to: str
+    copies: int = 1
+
+
 def lost(answer: Answer) -> httpx.Response:
     """Do what was asked; the answer gets lost."""
     answer()
@@ -165,6 +176,8 @@ class FakeApi:
         if self.leases.pop(outcome["token"], None) != outcome["id"]:
             return False
         self.outcomes.append(outcome)
+        if outcome["kind"] == "release":
+            self.ready.appendleft(outcome["id"])
         return True
 
     def _renew(self, queue: str, body: Any) -> Any:

@@ -12,12 +12,11 @@ import sys
 import threading
 import time
 import warnings
-from dataclasses import dataclass
 from typing import Any
 
 import httpx
 
-from tests.client.fakes import SECRET, FakeApi
+from tests.client.fakes import SECRET, FakeApi, Note
 from tests.client.proxies import proxy_before
 from vtrr_django.client import RemoteQueue
 
@@ -26,11 +25,6 @@ warnings.simplefilter("ignore", DeprecationWarning)
 
 PATIENCE = 20
 """Seconds after which a child that hangs is killed, and the parent sees it."""
-
-
-@dataclass
-class Note:
-    text: str
 
 
 def fork_and_publish(queue: RemoteQueue, text: str) -> int:

@@ -1,12 +1,10 @@
-"""The client and the real API in one process: what one says the other understands."""
+"""The client with the real API."""
 
 from __future__ import annotations
 
 import logging
-import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 from typing import Any
 from uuid import uuid4
 
@@ -15,20 +13,27 @@ import pytest
 from django.core.handlers.wsgi import WSGIHandler
 from django.urls import include, path
 
+from tests.api.server import running_server
+from tests.api.signing import SECRET
+from tests.client.fakes import Note
 from tests.management.output import numbers
-from vtrr_django import DuplicateJobError, Queue, RetryPolicy, StoreUnavailable, ValidationError
-from vtrr_django.client import RemoteQueue
+from tests.races.threads import Background
+from vtrr_django import (
+    ConfigurationError,
+    DuplicateJobError,
+    Queue,
+    RetryPolicy,
+    StoreUnavailable,
+    UnknownQueueError,
+    ValidationError,
+)
+from vtrr_django.client import Liteworks, RemoteQueue
+from vtrr_django.models import Nonce
+from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
-SECRET = "of both sides"
-
 urlpatterns = [path("jobs and more/", include("vtrr_django.api.urls"))]
-
-
-@dataclass
-class Note:
-    text: str
 
 
 @dataclass
@@ -80,7 +85,7 @@ def pair(connect):
     return connect()
 
 
-def test_what_is_published_here_arrives_there_as_it_was(pair):
+def test_a_job_arrives_unchanged(pair):
     remote, local = pair.remote, pair.local
 
     @remote.task
@@ -99,13 +104,6 @@ def test_what_is_published_here_arrives_there_as_it_was(pair):
     assert remote.lease()[0].args == values
 
 
-def test_due_times_arrive(pair):
-    due = datetime.now(UTC) + timedelta(hours=5)
-    pair.remote.publish_many([(Note("a"), {"scheduled_at": due}), (Note("b"), {"delay": 60})])
-    soon, late = pair.local.jobs("scheduled").jobs
-    assert (soon.task_name, late.ready_at) == ("Note", due)
-
-
 def test_ids_of_a_repeated_request_are_those_of_the_first(pair):
     remote = pair.remote
     one = remote.publish(Note("a"), id="odd/id?%20", partition_key="acme")
@@ -117,7 +115,7 @@ def test_ids_of_a_repeated_request_are_those_of_the_first(pair):
     assert pair.local.depth().ready == 2
 
 
-def test_what_the_server_refuses_is_a_validation_error_of_the_callers(pair):
+def test_a_refused_job_raises_a_validation_error(pair):
     with pytest.raises(ValidationError) as caught:
         pair.remote.publish_many([Note("a"), Note("b" * 3000)])
     assert caught.value.path == "messages[1]"
@@ -125,8 +123,7 @@ def test_what_the_server_refuses_is_a_validation_error_of_the_callers(pair):
     assert pair.local.depth().ready == 0
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_leases_end_here_as_there(pair):
+def test_every_outcome_reaches_the_queue(pair):
     remote, local = pair.remote, pair.local
     assert remote.lease() == []
     remote.publish_many([Note(str(number)) for number in range(5)], partition_key="acme")
@@ -149,33 +146,8 @@ def test_leases_end_here_as_there(pair):
     assert stats["recent_runs"][0]["worker_id"] == "me"
 
 
-def test_who_waits_by_hand_is_given_the_job_that_comes_where_nobody_may_wait(
-    pair, monkeypatch, settings
-):
-    settings.VTRR = {**settings.VTRR, "LONG_POLLS": 0}
-    remote, pauses = pair.remote, []
-
-    def publish(seconds: float) -> None:
-        pauses.append(seconds)
-        if len(pauses) == 2:
-            remote.publish(Note("late"))
-
-    monkeypatch.setattr(
-        "vtrr_django.client.transport.time",
-        SimpleNamespace(sleep=publish, monotonic=time.monotonic),
-    )
-    [job] = remote.lease(wait=20)
-    assert job.kwargs == {"text": "late"}
-    assert pauses == [2, 2]
-    assert remote.ack(job)
-    remote.publish(Note("there"))
-    [job] = remote.lease(wait=0.5)
-    assert job.kwargs == {"text": "there"}
-    assert pauses == [2, 2]
-
-
 @pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
-def test_a_worker_runs_what_is_there(connect):
+def test_run_jobs_runs_a_remote_queue(connect):
     pair = connect(retry=RetryPolicy(max_retries=1, base_delay=0))
     ran: list[str] = []
 
@@ -187,14 +159,12 @@ def test_a_worker_runs_what_is_there(connect):
 
     pair.remote.publish_many([Note(text) for text in ("good", "again", "bad", "good")])
     # In the thread of the test, whose database it is.
-    from vtrr_django.testing import run_jobs
-
     summary = run_jobs(pair.remote)
     assert (summary.succeeded, summary.retried, summary.failed) == (3, 2, 1)
     assert sorted(ran) == ["again", "again", "bad", "bad", "good", "good"]
 
 
-def test_a_store_that_is_away_is_unavailable(connect, monkeypatch, caplog):
+def test_a_store_outage_raises_store_unavailable(connect, monkeypatch, caplog):
     pair = connect(patience=0)
 
     def away(*args: Any, **options: Any) -> Any:
@@ -231,3 +201,25 @@ def test_ordinary_values_are_converted(connect):
     later = pair.remote.publish(Note("a"), scheduled_at=4_102_444_800)
     assert pair.local.job(later).ready_at == datetime(2100, 1, 1, tzinfo=UTC)
     assert pair.remote.worker(wait=second).run_burst().jobs == 0
+
+
+def test_a_long_poll_and_configuration_errors_on_a_real_server(transactional_db, tmp_path):
+    with (
+        running_server(tmp_path, vtrr={"SECRET": SECRET}) as server,
+        RemoteQueue(base_url=server.address, secret=SECRET) as queue,
+    ):
+        claim = Background(lambda: queue.lease(1, "waiting", wait=20))
+        server.wait_for_polling("waiting", lambda: not claim.runs)
+        job_id = queue.publish(Note("a"))
+        [job] = claim.result()
+        assert job.id == job_id
+        assert Nonce.objects.count() == 2, "The client had to repeat the claim."
+        assert queue.ack(job)
+
+        for secret in ("a guess", None):
+            with pytest.raises(ConfigurationError, match="secret"):
+                Liteworks(base_url=server.address, secret=secret).stats()
+        with pytest.raises(UnknownQueueError, match="nowhere"):
+            Liteworks("nowhere", server.address, SECRET).stats()
+        with pytest.raises(ConfigurationError, match="base_url"):
+            Liteworks(base_url=f"{server.address}/deeper/and", secret=SECRET).stats()

@@ -1,22 +1,26 @@
-"""The life of connections: threads, forks, event loops, and whoever forgets to close."""
+"""The client's connections across threads, forks and event loops."""
 
 from __future__ import annotations
 
 import asyncio
 import gc
 import os
-import subprocess
-import sys
 import weakref
-from pathlib import Path
 
 import httpx
 import pytest
 
+from tests import launcher
 from vtrr_django.client import RemoteQueue
 from vtrr_django.client.connections import Connections
 
-ROOT = Path(__file__).resolve().parents[2]
+
+@pytest.fixture(autouse=True)
+def _fast_garbage_collection():
+    """Let ``gc.collect()`` skip the objects that existed before the test."""
+    gc.freeze()
+    yield
+    gc.unfreeze()
 
 
 def connections_of(queue: RemoteQueue) -> Connections:
@@ -28,43 +32,29 @@ def connections_of(queue: RemoteQueue) -> Connections:
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")
 def test_a_process_that_is_forked_during_the_first_use_has_connections_of_its_own():
-    ended = subprocess.run(
-        [sys.executable, "-W", "error", "-m", "tests.client.forked"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    assert ended.returncode == 0, ended.stderr
+    ended = launcher.run("-W", "error", "-m", "tests.client.forked")
+    assert ended.status == 0, ended.err
     published = ["child of its end", "child of the first use", "first use", "parent"]
-    assert ended.stdout == f"[0, 0] {published} 3\n", ended.stderr
+    assert ended.out == f"[0, 0] {published} 3\n", ended.err
 
 
 # -- closing ---------------------------------------------------------------------------
 
 
-def test_it_can_be_used_again_after_it_was_closed(api):
-    with api.queue() as queue:
-        queue.stats()
-        client = connections_of(queue).sync_client()
-    assert client.is_closed
-    assert queue.stats()["queue"] == "default"
-    queue.close()
-
-
-def test_what_was_closed_is_let_go(api):
-    queue = api.queue()
+def test_a_closed_queue_releases_its_client_and_can_be_used_again(queue):
     clients = []
     for _ in range(3):
         with queue:
             queue.stats()
-            clients.append(weakref.ref(connections_of(queue).sync_client()))
+            client = connections_of(queue).sync_client()
+        assert client.is_closed
+        clients.append(weakref.ref(client))
+    del client
     gc.collect()
     assert [one() for one in clients] == [None] * 3
 
 
-def test_a_queue_that_nobody_closed_closes_its_connections(api):
+def test_garbage_collection_closes_the_connections(api):
     queue = api.queue()
     queue.stats()
     client = connections_of(queue).sync_client()
@@ -74,7 +64,7 @@ def test_a_queue_that_nobody_closed_closes_its_connections(api):
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_whoever_is_about_to_send_when_it_is_closed_opens_new_ones(api, how, monkeypatch):
+def test_a_request_reconnects_if_the_client_was_just_closed(api, how, monkeypatch):
     queue = api.queue(patience=0)
     to_close = [queue]
     send, asend = httpx.Client.send, httpx.AsyncClient.send
@@ -98,7 +88,7 @@ def test_whoever_is_about_to_send_when_it_is_closed_opens_new_ones(api, how, mon
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_other_trouble_is_not_taken_for_that(how):
+def test_other_runtime_errors_are_raised(how):
     def broken(request: httpx.Request) -> httpx.Response:
         raise RuntimeError("a fault of a transport")
 
@@ -116,8 +106,7 @@ async def look(queue: RemoteQueue) -> httpx.AsyncClient:
     return await connections_of(queue).async_client()
 
 
-def test_each_event_loop_has_a_client_that_ends_with_it(api):
-    queue = api.queue()
+def test_each_event_loop_has_a_client_that_ends_with_it(queue):
     one, other = asyncio.run(look(queue)), asyncio.run(look(queue))
     assert one is not other
     assert one.is_closed
@@ -125,8 +114,7 @@ def test_each_event_loop_has_a_client_that_ends_with_it(api):
 
 
 @pytest.mark.parametrize("how", ["by the next loop", "by close()"])
-def test_a_loop_that_was_closed_without_ado_is_let_go(api, how):
-    queue = api.queue()
+def test_a_closed_event_loop_is_released(queue, how):
     loop = asyncio.new_event_loop()
     loop.run_until_complete(queue.astats())
     loop.close()
@@ -139,7 +127,7 @@ def test_a_loop_that_was_closed_without_ado_is_let_go(api, how):
     assert loop() is None
 
 
-def test_an_event_loop_may_close_what_is_its_own(api):
+def test_aclose_closes_the_sync_and_async_clients(api):
     async def main() -> None:
         async with api.queue() as queue:
             client = await look(queue)
@@ -153,7 +141,7 @@ def test_an_event_loop_may_close_what_is_its_own(api):
     asyncio.run(main())
 
 
-def test_a_queue_that_nobody_closed_closes_those_of_a_loop_that_goes_on(api):
+def test_garbage_collection_closes_the_client_of_a_running_loop(api):
     async def main() -> None:
         queue = api.queue()
         client = await look(queue)

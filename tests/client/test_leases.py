@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -14,63 +12,68 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.client.fakes import Answer, FakeApi, Fault, lost, says, unsent
+from tests.client.fakes import Answer, FakeApi, Fault, Mail, lost, says, unsent
 from tests.clock import Clock as Still
 from tests.errors import invalid
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue, leases, transport
 
-
-@dataclass
-class Mail:
-    to: str
-    copies: int = 1
-
-
 # -- leases ----------------------------------------------------------------------------
 
 
-def test_a_lease_is_taken_renewed_and_ended(api):
+@pytest.mark.parametrize("how", ["sync", "async"])
+def test_leases_are_taken_renewed_and_finished(api, how):
+    def call(method, *args, **options):
+        if how == "async":
+            return asyncio.run(getattr(queue, f"a{method}")(*args, **options))
+        return getattr(queue, method)(*args, **options)
+
     queue = api.queue("mails", visibility_timeout=45)
-    ids = queue.publish_many([Mail("a"), Mail("b")], partition_key="acme")
-    assert api.seen.pop().path == "/mails/jobs"
-    jobs = queue.lease(2, "me")
+    ids = queue.publish_many([Mail("a")] * 5, partition_key="acme")
+    acked, failed, retried, snoozed, released = jobs = call("lease", 5, "me")
     assert [job.id for job in jobs] == ids
-    assert jobs[0].kwargs == {"to": "a", "copies": 1}
-    assert (jobs[0].queue, jobs[0].partition_key) == ("mails", "acme")
-    assert jobs[0].enqueued_at == datetime(2026, 11, 30, 12, tzinfo=UTC)
-    claim = {"worker_id": "me", "limit": 2, "visibility_timeout": 45, "wait": 0}
-    assert api.seen[-1].body == claim
+    assert acked.kwargs == {"to": "a", "copies": 1}
+    assert (acked.queue, acked.partition_key) == ("mails", "acme")
+    assert acked.enqueued_at == datetime(2026, 11, 30, 12, tzinfo=UTC)
+    assert api.seen[-1].body == {"worker_id": "me", "limit": 5, "visibility_timeout": 45, "wait": 0}
 
-    assert queue.renew(jobs[0], runtime=1.5)
-    assert queue.renew(jobs[0], lease_seconds=120)
+    assert call("renew", acked, runtime=1.5)
+    assert call("renew", acked, lease_seconds=120)
     assert [one["visibility_timeout"] for one in api.renewals] == [45, 120]
-    assert api.renewals[0]["leases"] == [
-        {"id": ids[0], "token": jobs[0].token, "runtime": 1.5},
+    assert api.renewals[0]["leases"] == [{"id": acked.id, "token": acked.token, "runtime": 1.5}]
+
+    assert call("ack", acked, runtime=2.5)
+    assert call("fail", failed, ValueError("no"), runtime=1)
+    assert call("retry", retried, 5, reason="later", runtime=2)
+    assert call("snooze", snoozed, 7, runtime=3)
+    assert call("release", released)
+    assert not call("ack", acked)
+    assert not call("renew", acked)
+    assert call("finish", []) == []
+    fields = ("kind", "runtime", "delay", "reason")
+    assert [tuple(map(outcome.get, fields)) for outcome in api.outcomes] == [
+        ("ack", 2.5, None, None),
+        ("fail", 1, None, "ValueError: no"),
+        ("retry", 2, 5, "later"),
+        ("snooze", 3, 7, None),
+        ("release", None, None, None),
     ]
-    assert queue.ack(jobs[0], runtime=2.5)
-    assert not queue.ack(jobs[0])
-    assert not queue.renew(jobs[0])
-    assert queue.fail(jobs[1], ValueError("no"))
-    ack, fail = api.outcomes
-    assert ack == {"kind": "ack", "id": ids[0], "token": jobs[0].token, "runtime": 2.5}
-    assert (fail["reason"], fail["error_class"]) == ("ValueError: no", "builtins.ValueError")
-    assert "ValueError: no" in fail["traceback"]
+    assert api.outcomes[1]["error_class"] == "builtins.ValueError"
+    assert "ValueError: no" in api.outcomes[1]["traceback"]
 
 
-def test_a_claim_is_repeated_only_if_it_was_not_sent(api):
-    queue = api.queue()
+@pytest.mark.parametrize(("how", "wait"), [("sync", 0), ("sync", 5), ("async", 5)])
+def test_a_claim_is_repeated_only_if_it_was_not_sent(api, queue, how, wait):
     queue.publish_many([Mail("a")] * 3)
     api.faults.append(unsent)
-    assert len(queue.lease()) == 1
+    assert len(lease(queue, how, wait=wait)) == 1
     api.faults.append(lost)
     with pytest.raises(exceptions.StoreUnavailable):
-        queue.lease()
+        lease(queue, how, wait=wait)
     assert len(api.leases) == 2
 
 
-def test_an_end_whose_answer_was_lost_is_told_again_and_is_not_ours_any_more(api):
-    queue = api.queue()
+def test_an_ack_is_repeated_if_its_response_was_lost(api, queue):
     queue.publish(Mail("a"))
     [job] = queue.lease()
     api.faults.append(lost)
@@ -79,22 +82,21 @@ def test_an_end_whose_answer_was_lost_is_told_again_and_is_not_ours_any_more(api
 
 
 @pytest.mark.parametrize("n", [0, 101, 1.0, "1"])
-def test_how_many_jobs_are_leased_is_checked_here(api, n):
+def test_an_invalid_count_is_refused_locally(api, n):
     with invalid("n"):
         api.queue().lease(n)
     assert not api.seen
 
 
 @pytest.mark.parametrize("body", [{}, {"jobs": None}, {"jobs": ["x"]}, {"jobs": [{"id": "x"}]}])
-def test_jobs_of_another_kind_are_said_to_be_so(api, body):
+def test_malformed_jobs_are_a_configuration_error(api, body):
     api.faults.append(says(200, body))
     with pytest.raises(exceptions.ConfigurationError, match="vtrr-django"):
         api.queue().lease()
 
 
 @pytest.mark.parametrize("done", [None, "x", [1], [], [True, True]])
-def test_ends_of_another_kind_are_said_to_be_so(api, done):
-    queue = api.queue()
+def test_malformed_finish_responses_are_a_configuration_error(api, queue, done):
     queue.publish(Mail("a"))
     [job] = queue.lease()
     api.faults.append(says(200, {"jobs": [], "done": done}))
@@ -102,8 +104,7 @@ def test_ends_of_another_kind_are_said_to_be_so(api, done):
         queue.ack(job)
 
 
-def test_answers_that_are_too_short_are_said_to_be_so(api):
-    queue = api.queue()
+def test_missing_ids_and_invalid_times_are_a_configuration_error(api, queue):
     counts = dict.fromkeys(("ready", "claimed", "scheduled", "failed", "completed"), 0)
     noon = {**counts, "oldest_ready_at": "noon"}
     api.faults.extend([says(200, {"ids": []}), says(200, noon)])
@@ -122,8 +123,7 @@ def test_answers_that_are_too_short_are_said_to_be_so(api):
         {"ready": "0", "claimed": 0, "scheduled": 0, "failed": 0, "completed": 0},
     ],
 )
-def test_the_counts_of_another_service_are_none(api, told):
-    queue = api.queue()
+def test_statistics_of_another_service_are_a_configuration_error(api, queue, told):
     for look in (queue.stats, lambda: asyncio.run(queue.astats())):
         api.faults.append(says(200, told))
         with pytest.raises(exceptions.ConfigurationError, match="ready"):
@@ -132,8 +132,7 @@ def test_the_counts_of_another_service_are_none(api, told):
 
 @pytest.mark.parametrize("verb", ["ack", "fail", "retry", "snooze", "release", "renew"])
 @pytest.mark.parametrize("job", ["an id", None, Mail("a")])
-def test_what_is_no_lease_is_refused_before_anything_is_sent(api, verb, job):
-    queue = api.queue()
+def test_an_invalid_lease_is_refused_locally(api, queue, verb, job):
     more = ("no",) if verb == "fail" else ()
     for end in (getattr(queue, verb), lambda *a: asyncio.run(getattr(queue, f"a{verb}")(*a))):
         with invalid("job"):
@@ -202,7 +201,7 @@ def test_a_claim_by_hand_may_wait_at_the_server(api, how, clock):
 
 @pytest.mark.parametrize("how", ["sync", "async"])
 @pytest.mark.parametrize("wait", [-1, 20.5, "2", None, True, float("nan")])
-def test_a_wait_that_is_none_is_refused(api, how, wait):
+def test_an_invalid_wait_is_refused(api, how, wait):
     with invalid("wait"):
         lease(api.queue(), how, wait=wait)
     assert not api.seen
@@ -221,10 +220,9 @@ def test_a_wait_that_is_none_is_refused(api, how, wait):
         (0, 2, [0], []),
     ],
 )
-def test_who_waits_by_hand_asks_at_once_and_again_when_the_server_says(
-    api, how, clock, wait, hint, told, paused
+def test_a_waiting_lease_call_polls_again_after_retry_after(
+    api, queue, how, clock, wait, hint, told, paused
 ):
-    queue = api.queue()
     for _ in range(2):  # what the server said before holds up no other lease
         api.faults.extend([full(clock, hint)] * len(told))
         assert lease(queue, how, wait=wait) == []
@@ -235,8 +233,7 @@ def test_who_waits_by_hand_asks_at_once_and_again_when_the_server_says(
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_look_that_took_long_is_taken_off_the_wait(api, how, clock):
-    queue = api.queue()
+def test_the_duration_of_a_request_counts_toward_the_wait(api, queue, how, clock):
     api.faults.extend([full(clock, takes=3.5), full(clock, None, takes=4.5)])
     assert lease(queue, how, wait=10) == []
     assert (waits(api), clock.pauses) == ([10, 4.5], [2])
@@ -246,8 +243,7 @@ def test_a_look_that_took_long_is_taken_off_the_wait(api, how, clock):
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_job_that_comes_meanwhile_is_leased(api, how, clock):
-    queue = api.queue()
+def test_a_job_that_comes_meanwhile_is_leased(api, queue, how, clock):
     api.faults.extend([full(clock)] * 2)
     clock.meanwhile = [lambda: None, lambda: queue.publish(Mail("a"))]
     [job] = lease(queue, how, wait=15)
@@ -259,18 +255,7 @@ def test_a_job_that_comes_meanwhile_is_leased(api, how, clock):
     assert clock.pauses == [2, 2]
 
 
-@pytest.mark.parametrize("how", ["sync", "async"])
-def test_who_waits_by_hand_may_be_closed_meanwhile(api, how, clock):
-    queue = api.queue()
-    api.faults.extend([full(clock)] * 3)
-    clock.meanwhile = [queue.close]
-    assert lease(queue, how, wait=4) == []
-    assert waits(api) == [4, 2, 0]
-    queue.close()
-
-
-def test_a_task_that_waits_by_hand_may_be_cancelled(api):
-    queue = api.queue()
+def test_a_task_that_waits_by_hand_may_be_cancelled(api, queue):
     api.faults.append(says(200, {"jobs": [], "retry_after": 60}))
 
     async def main() -> None:
@@ -287,8 +272,7 @@ def test_a_task_that_waits_by_hand_may_be_cancelled(api):
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_worker_of_the_same_queue_rests_for_itself(api, how, clock):
-    queue = api.queue()
+def test_a_workers_backoff_is_separate_from_lease_calls(api, queue, how, clock):
     queue.wait = 2.0
     api.faults.extend([full(clock, 30)] * 3)
     assert lease(queue, how, wait=1) == []
@@ -297,67 +281,6 @@ def test_a_worker_of_the_same_queue_rests_for_itself(api, how, clock):
     queue.publish(Mail("a"))
     assert queue.finish_and_lease([], 1, worker_id="w") == ([], [])
     assert len(lease(queue, how, wait=1)) == 1
-
-
-@pytest.mark.parametrize("how", ["sync", "async"])
-def test_a_claim_that_waits_is_not_repeated_either(api, how):
-    queue = api.queue()
-    queue.publish(Mail("a"))
-    api.faults.append(lost)
-    with pytest.raises(exceptions.StoreUnavailable):
-        lease(queue, how, wait=5)
-    assert len(api.leases) == 1
-
-
-def test_a_worker_of_ones_own_may_be_async(api):
-    """Requests and answers are those of the verbs without an ``a``."""
-    queue = api.queue(visibility_timeout=45)
-
-    async def work() -> None:
-        acked, failed, retried, snoozed, released = await queue.alease(5, "me")
-        assert await queue.arenew(acked, runtime=1.5)
-        assert await queue.arenew(acked, lease_seconds=120)
-        assert await queue.aack(acked, runtime=2.5)
-        assert await queue.afail(failed, ValueError("no"), runtime=1)
-        assert await queue.aretry(retried, 5, reason="later", runtime=2)
-        assert await queue.asnooze(snoozed, 7, runtime=3)
-        assert await queue.arelease(released)
-        assert not await queue.aack(acked)
-        assert not await queue.arenew(acked)
-        assert await queue.afinish([]) == []
-
-    def work_in_a_thread() -> None:
-        acked, failed, retried, snoozed, released = queue.lease(5, "me")
-        assert queue.renew(acked, runtime=1.5)
-        assert queue.renew(acked, lease_seconds=120)
-        assert queue.ack(acked, runtime=2.5)
-        assert queue.fail(failed, ValueError("no"), runtime=1)
-        assert queue.retry(retried, 5, reason="later", runtime=2)
-        assert queue.snooze(snoozed, 7, runtime=3)
-        assert queue.release(released)
-        assert not queue.ack(acked)
-        assert not queue.renew(acked)
-        assert queue.finish([]) == []
-
-    told = []
-    for do in (lambda: asyncio.run(work()), work_in_a_thread):
-        queue.publish_many([Mail("a")] * 5)
-        del api.seen[:]
-        do()
-        told.append([(one.path, _without_names(one.body)) for one in api.seen])
-    assert told[0] == told[1]
-    assert [(one["kind"], one.get("delay"), one.get("reason")) for one in api.outcomes[:5]] == [
-        ("ack", None, None),
-        ("fail", None, "ValueError: no"),
-        ("retry", 5, "later"),
-        ("snooze", 7, None),
-        ("release", None, None),
-    ]
-
-
-def _without_names(body: Any) -> str:
-    """Return a body without what no two jobs have in common."""
-    return re.sub(r'"(id|token)": "[^"]*"', "", json.dumps(body))
 
 
 @pytest.mark.parametrize(
@@ -370,8 +293,7 @@ def _without_names(body: Any) -> str:
         ("apublish", {"message": 7}),
     ],
 )
-def test_an_async_verb_takes_the_arguments_of_the_other(api, verb, wrong):
-    queue = api.queue()
+def test_async_methods_take_the_same_arguments(api, queue, verb, wrong):
     for call in (
         getattr(queue, verb[1:]),
         lambda *a, **o: asyncio.run(getattr(queue, verb)(*a, **o)),

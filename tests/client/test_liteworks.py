@@ -3,24 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
 from typing import Any
 
 import httpx
 import pytest
 from django.test import override_settings
 
-from tests.client.fakes import SECRET, no_thread, silent
+from tests.client.fakes import SECRET, Mail, no_thread, silent
 from tests.errors import invalid
 from vtrr_django import ConfigurationError, StoreUnavailable, get_queue
 from vtrr_django.client import Liteworks, RemoteQueue
 
 VTRR = {"MAX_PAYLOAD_BYTES": 500, "QUEUES": {"declared": {"LEASE_SECONDS": 7}}}
-
-
-@dataclass
-class Parcel:
-    to: str
 
 
 def test_settings_win_over_the_arguments_where_they_declare_the_queue():
@@ -50,8 +44,8 @@ def test_a_local_queue_publishes_and_runs(name):
         works, sent = Liteworks(name), []
 
         @works.handler
-        def send(parcel: Parcel) -> None:
-            sent.append(parcel.to)
+        def send(mail: Mail) -> None:
+            sent.append(mail.to)
 
         @works.task
         def note(self: Any, what: str) -> None:
@@ -61,17 +55,17 @@ def test_a_local_queue_publishes_and_runs(name):
         def note_more(self: Any, what: str) -> None:
             sent.append(what)
 
-        first = works.publish(Parcel("a"), msg_id="a")
-        assert works.publish_many([(Parcel("b"), {"msg_id": "a"}), Parcel("c")])[0] == first
-        asyncio.run(works.apublish(Parcel("d")))
-        asyncio.run(works.apublish_many(Parcel("e") for _ in range(1) if works.stats()))
+        first = works.publish(Mail("a"), msg_id="a")
+        assert works.publish_many([(Mail("b"), {"msg_id": "a"}), Mail("c")])[0] == first
+        asyncio.run(works.apublish(Mail("d")))
+        asyncio.run(works.apublish_many(Mail("e") for _ in range(1) if works.stats()))
         note.enqueue("f", partition_key="acme")
         note_more.enqueue("g", partition_key="acme")
         with invalid("messages[1].weight"):
-            works.publish_many([Parcel("x"), (Parcel("y"), {"weight": 0})])
-        for wrong, path in [(Parcel(7), "messages[1].to"), ("no message", "messages[1]")]:
+            works.publish_many([Mail("x"), (Mail("y"), {"weight": 0})])
+        for wrong, path in [(Mail(7), "messages[1].to"), ("no message", "messages[1]")]:
             with invalid(path):
-                works.publish_many([Parcel("x"), wrong])
+                works.publish_many([Mail("x"), wrong])
         assert works.worker().run_burst().succeeded == 6
         assert sorted(sent) == ["a", "c", "d", "e", "f", "g"]
         assert works.stats()["completed"] == asyncio.run(works.astats())["completed"] == 6
@@ -96,17 +90,17 @@ def test_with_a_base_url_it_is_a_remote_queue(api, monkeypatch):
     sent = []
 
     @works.handler
-    def send(parcel: Parcel) -> None:
-        sent.append(parcel.to)
-        if parcel.to == "d":
+    def send(mail: Mail) -> None:
+        sent.append(mail.to)
+        if mail.to == "d":
             raise ValueError
 
-    works.publish(Parcel("a"))
-    works.publish_many([Parcel("b")])
+    works.publish(Mail("a"))
+    works.publish_many([Mail("b")])
 
     async def publish_without_a_thread() -> None:
-        await works.apublish(Parcel("c"))
-        await works.apublish_many([(Parcel("d"), {"msg_id": "d"})], partition_key="acme")
+        await works.apublish(Mail("c"))
+        await works.apublish_many([(Mail("d"), {"msg_id": "d"})], partition_key="acme")
         assert (await works.astats())["ready"] == 4
 
     with monkeypatch.context() as patched:
@@ -125,7 +119,7 @@ def test_with_a_base_url_it_is_a_remote_queue(api, monkeypatch):
 @pytest.mark.parametrize(
     "option", [{"timeout": 3}, {"patience": 0}, {"retry": None}, {"http_options": None}]
 )
-def test_what_is_about_requests_needs_a_base_url(option):
+def test_http_options_need_a_base_url(option):
     [name] = option
     with pytest.raises(ConfigurationError, match=name):
         Liteworks(**option)
@@ -133,7 +127,7 @@ def test_what_is_about_requests_needs_a_base_url(option):
 
 @pytest.mark.parametrize("base_url", [None, "https://jobs.test"])
 @pytest.mark.parametrize("name", ["colour", "name", "path"])
-def test_an_argument_that_there_is_not_is_refused(base_url, name):
+def test_an_unknown_argument_is_refused(base_url, name):
     with pytest.raises(TypeError, match=f"unexpected keyword argument '{name}'"):
         Liteworks(base_url=base_url, **{name: 1})
 

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-from pathlib import Path
-
-ROOT = Path(__file__).resolve().parents[2]
+from tests import launcher
 
 RUN = """
 from dataclasses import dataclass
@@ -68,18 +63,11 @@ except ImportError as error:
 
 
 def python(code: str) -> str:
-    env = {name: value for name, value in os.environ.items() if name != "DJANGO_SETTINGS_MODULE"}
-    ended = subprocess.run(
-        [sys.executable, "-W", "error", "-c", code],
-        cwd=ROOT,
-        env=env,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
+    ended = launcher.run(
+        "-W", "error", "-c", code, env={"DJANGO_SETTINGS_MODULE": None}, fresh=True
     )
-    assert ended.returncode == 0, ended.stderr
-    return ended.stdout
+    assert ended.status == 0, ended.err
+    return ended.out
 
 
 def test_all_works_without_settings():
@@ -92,7 +80,7 @@ def test_all_works_without_settings():
     ]
 
 
-def test_what_is_missing_is_said():
+def test_missing_httpx_and_settings_are_explained():
     no_httpx, no_settings, import_error = python(NO_HTTPX).splitlines()
     assert import_error == no_httpx
     assert "vtrr-django[client]" in no_httpx

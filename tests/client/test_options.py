@@ -1,4 +1,4 @@
-"""``http_options``: what is wrong with them is said, at once where that can be known."""
+"""The ``http_options`` argument."""
 
 from __future__ import annotations
 
@@ -6,20 +6,14 @@ import asyncio
 import json
 import threading
 import traceback
-from dataclasses import dataclass
 
 import httpx
 import pytest
 
-from tests.client.fakes import SECRET
+from tests.client.fakes import SECRET, Note
 from tests.client.proxies import proxy_before
 from vtrr_django import ConfigurationError
 from vtrr_django.client import RemoteQueue
-
-
-@dataclass
-class Note:
-    text: str = ""
 
 
 @pytest.mark.parametrize(
@@ -74,7 +68,7 @@ def test_headers_are_added_to_those_that_are_sent_anyway(api):
         {"mounts": {"all://[::": None}},
     ],
 )
-def test_what_httpx_can_make_no_client_of_is_told_as_such(options, closed_url):
+def test_options_that_httpx_rejects_are_a_configuration_error(options, closed_url):
     queue = RemoteQueue(base_url=closed_url, http_options=options)
     for call in (queue.stats, lambda: asyncio.run(queue.astats()), queue.worker().run):
         with pytest.raises(ConfigurationError, match="http_options"):

@@ -1,15 +1,14 @@
-"""What stands between the client and the API: its limits, and its pages instead of answers."""
+"""A proxy's size limit and error pages."""
 
 from __future__ import annotations
 
 import asyncio
 import ssl
-from dataclasses import dataclass
 
 import httpx
 import pytest
 
-from tests.client.fakes import SECRET, FakeApi, says
+from tests.client.fakes import SECRET, FakeApi, Note, says
 from tests.client.proxies import LARGEST, page, proxy_before
 from tests.management.output import numbers
 from vtrr_django import ConfigurationError, StoreUnavailable
@@ -17,11 +16,6 @@ from vtrr_django.client import RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind
 
 HTML = {"content_type": "text/html"}
-
-
-@dataclass
-class Scan:
-    image: str
 
 
 @pytest.fixture
@@ -34,20 +28,20 @@ def queue(api):
         yield queue
 
 
-def test_bulks_pass_a_proxy_that_nobody_has_configured(api, queue):
-    scans = [Scan("x" * size) for size in [3_000] * 700 + [600_000] * 3 + [1_040_000]]
-    ids = queue.publish_many(scans, partition_key="acme")
+def test_bulk_publishing_stays_within_the_default_nginx_limit(api, queue):
+    notes = [Note("x" * size) for size in [3_000] * 700 + [600_000] * 3 + [1_040_000]]
+    ids = queue.publish_many(notes, partition_key="acme")
     assert list(api.jobs) == ids
     assert len(api.seen) < 10
 
     async def publish_more() -> list[str]:
-        return await queue.apublish_many(scans[-5:])
+        return await queue.apublish_many(notes[-5:])
 
     assert len(asyncio.run(publish_more())) == 5
 
 
-def test_ends_pass_it_too(api, queue):
-    ids = queue.publish_many([Scan("x")] * 100)
+def test_outcomes_stay_within_the_default_nginx_limit(api, queue):
+    ids = queue.publish_many([Note("x")] * 100)
     ends = [
         Outcome(kind=OutcomeKind.FAIL, job_id=job.id, token=job.token, traceback="é" * 16_000)
         for job in queue.lease(100)
@@ -56,10 +50,10 @@ def test_ends_pass_it_too(api, queue):
     assert [one["id"] for one in api.outcomes] == ids
 
 
-def test_a_job_that_it_does_not_let_pass_is_told_with_the_setting(queue):
-    for publish in (queue.publish, lambda scan: asyncio.run(queue.apublish(scan))):
+def test_an_oversized_job_names_the_nginx_setting(queue):
+    for publish in (queue.publish, lambda note: asyncio.run(queue.apublish(note))):
         with pytest.raises(ConfigurationError, match="client_max_body_size") as caught:
-            publish(Scan("x" * LARGEST))
+            publish(Note("x" * LARGEST))
         assert max(numbers(caught.value)) > LARGEST
         assert "base_url" not in str(caught.value)
 
@@ -73,7 +67,7 @@ def test_a_temporary_proxy_error_is_reported_with_its_status(api, status):
     assert ("proxy_read_timeout" in str(caught.value)) == (status == 504)
 
 
-def test_what_the_api_says_itself_is_told_as_it_is(api):
+def test_an_error_from_the_api_keeps_its_message(api):
     api.faults.append(says(503, {"error": "the store does not answer"}))
     with pytest.raises(StoreUnavailable, match="the store does not answer"):
         api.queue(patience=0).stats()
@@ -89,7 +83,7 @@ def test_what_the_api_says_itself_is_told_as_it_is(api):
         (says(404, page("404 Not Found")), "base_url"),
     ],
 )
-def test_a_page_that_says_no_is_told_with_the_cure(api, fault, cure):
+def test_an_error_page_is_reported_with_a_hint(api, fault, cure):
     api.faults.append(fault)
     with pytest.raises(ConfigurationError, match=cure):
         api.queue().stats()
@@ -107,7 +101,7 @@ def test_a_page_that_says_no_is_told_with_the_cure(api, fault, cure):
         ("https://[", "vtrr_serve"),
     ],
 )
-def test_a_redirect_is_told_with_the_base_url_that_it_means_if_any(location, cure):
+def test_a_redirect_suggests_a_base_url(location, cure):
     api = FakeApi(prefix="/site")
     api.faults.append(says(301, page("301 Moved Permanently"), location=location))
     with pytest.raises(ConfigurationError) as caught:
@@ -124,7 +118,7 @@ def test_a_redirect_is_told_with_the_base_url_that_it_means_if_any(location, cur
         (OSError("refused"), "refused"),
     ],
 )
-def test_trouble_with_tls_is_told_with_the_cure(api, error, cure):
+def test_a_tls_error_is_reported_with_a_hint(api, error, cure):
     def fail(answer: object) -> httpx.Response:
         raise httpx.ConnectError(str(error)) from error
 

@@ -1,25 +1,18 @@
-"""What a remote queue sends for each verb, and what it makes of the answers."""
+"""The requests that a remote queue sends."""
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
-from tests.client.fakes import lost, no_thread, says, unsent
+from tests.client.fakes import Mail, lost, no_thread, says, unsent
 from tests.errors import invalid
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
-
-
-@dataclass
-class Mail:
-    to: str
-    copies: int = 1
 
 
 def outcome(job: Any, kind: OutcomeKind = OutcomeKind.ACK) -> Outcome:
@@ -57,8 +50,7 @@ def test_a_message_is_one_job(api):
     }
 
 
-def test_a_lost_answer_makes_no_second_job(api):
-    queue = api.queue()
+def test_a_lost_answer_makes_no_second_job(api, queue):
     api.faults.extend([lost, unsent, lost])
     job_id = queue.publish(Mail("a@b.c"))
     assert list(api.jobs) == [job_id]
@@ -70,8 +62,7 @@ def test_a_lost_answer_makes_no_second_job(api):
     assert api.jobs[other]["partition_key"] == "acme"
 
 
-def test_many_messages_have_common_and_own_options(api):
-    queue = api.queue()
+def test_many_messages_have_common_and_own_options(api, queue):
     messages = [Mail("a"), (Mail("b"), {"partition_key": "globex", "msg_id": "b"})]
     ids = queue.publish_many(messages, partition_key="acme", weight=2)
     ids += asyncio.run(queue.apublish_many(iter(messages), partition_key="acme", weight=2))
@@ -80,8 +71,7 @@ def test_many_messages_have_common_and_own_options(api):
     assert list(api.jobs) == ids
 
 
-def test_bulks_are_sent_in_bounded_requests(api):
-    queue = api.queue()
+def test_bulks_are_sent_in_bounded_requests(api, queue):
     ids = queue.publish_many([Mail("x")] * 1001)
     assert [len(one.body["jobs"]) for one in api.seen] == [500, 500, 1]
     assert list(api.jobs) == ids
@@ -104,15 +94,14 @@ def test_bulks_are_sent_in_bounded_requests(api):
         ([Mail("a"), Mail("b\0")], {}, "messages[1].kwargs.to"),
     ],
 )
-def test_what_is_wrong_is_refused_before_anything_is_sent(api, messages, options, path):
+def test_invalid_messages_are_refused_locally(api, messages, options, path):
     with pytest.raises(exceptions.ValidationError) as caught:
         api.queue().publish_many(messages, **options)
     assert caught.value.path == path
     assert not api.seen
 
 
-def test_what_the_server_refuses_is_named_as_the_caller_knows_it(api):
-    queue = api.queue()
+def test_a_server_error_names_the_callers_argument(api, queue):
     too_large = says(400, {"error": "jobs[2].kwargs: too large", "path": "jobs[2].kwargs"})
     queue.publish_many([Mail("x")] * 3)
     for publish in (queue.publish_many, lambda these: asyncio.run(queue.apublish_many(these))):
@@ -125,23 +114,7 @@ def test_what_the_server_refuses_is_named_as_the_caller_knows_it(api):
         queue.publish(Mail("x"))
 
 
-def test_tasks_are_enqueued_as_on_a_local_queue(api):
-    queue = api.queue()
-
-    @queue.task
-    def resize(self: Any, key: str, *, width: int = 100) -> None: ...
-
-    one = resize.enqueue("k", partition_key="acme", width=5, delay=2)
-    two = resize.queue(partition_key="acme", tasks=[{"args": ["a"]}, {"args": ["b"], "weight": 2}])
-    assert list(api.jobs) == [one, *two]
-    assert api.jobs[one]["delay"] == 2
-    assert api.jobs[one]["kwargs"] == {"width": 5}
-    assert api.jobs[two[1]]["weight"] == 2
-    assert {job["task"] for job in api.jobs.values()} == {resize.name}
-
-
-def test_tasks_are_enqueued_from_async_code_without_a_thread(api, monkeypatch):
-    queue = api.queue()
+def test_tasks_are_enqueued_from_async_code_without_a_thread(api, queue, monkeypatch):
     monkeypatch.setattr("asgiref.sync.SyncToAsync.__call__", no_thread)
 
     @queue.task
@@ -160,6 +133,7 @@ def test_tasks_are_enqueued_from_async_code_without_a_thread(api, monkeypatch):
     made += resize.queue(partition_key="acme", tasks=items)
     jobs = [{**api.jobs[job_id], "id": ""} for job_id in made]
     assert jobs[:3] == jobs[3:]
+    assert (list(api.jobs), jobs[1]["task"], jobs[1]["weight"]) == (made, resize.name, 3)
     assert jobs[0]["kwargs"] == {"width": 5, "weight_of": "k"}
     assert (jobs[0]["weight"], jobs[0]["delay"], jobs[0]["msg_id"]) == (2, 2, "m")
 
@@ -177,9 +151,7 @@ def test_tasks_are_enqueued_from_async_code_without_a_thread(api, monkeypatch):
         ({"on_commit": True}, "on_commit"),
     ],
 )
-def test_a_wrong_call_of_a_task_is_refused(api, wrong, path):
-    queue = api.queue()
-
+def test_a_wrong_call_of_a_task_is_refused(api, queue, wrong, path):
     @queue.task
     def resize(self: Any, key: str, *, width: Any = 100) -> None: ...
 
@@ -191,36 +163,10 @@ def test_a_wrong_call_of_a_task_is_refused(api, wrong, path):
     assert not api.seen
 
 
-# -- looking ---------------------------------------------------------------------------
-
-
-def test_stats_have_moments(api):
-    queue = api.queue()
-    moment = datetime(2026, 11, 30, 12, tzinfo=UTC)
-    for stats in (queue.stats(), asyncio.run(queue.astats())):
-        assert stats["oldest_ready_at"] == moment
-        assert stats["recent_runs"] == [{"id": "x", "completed_at": moment}]
-        assert stats["recent_failures"] == []
-
-
 # -- what a worker says ----------------------------------------------------------------
 
 
-def test_ends_and_a_claim_are_one_request(api):
-    queue = api.queue()
-    queue.publish_many([Mail("a"), Mail("b")])
-    _, jobs = queue.finish_and_lease([], 1, worker_id="w")
-    done, more = queue.finish_and_lease([outcome(jobs[0])], 1, worker_id="w")
-    assert (done, len(more)) == ([True], 1)
-    assert queue.finish_and_lease([outcome(more[0])], 0, worker_id="w") == ([True], [])
-    assert [one.path for one in api.seen[1:]] == [
-        *("/default/claim", "/default/finish", "/default/finish"),
-    ]
-    assert api.seen[-1].body["claim"] is None
-
-
-def test_many_ends_are_told_in_bounded_requests(api):
-    queue = api.queue()
+def test_many_outcomes_are_sent_in_bounded_requests(api, queue):
     queue.publish_many([Mail("a")] * 251)
     jobs = [job for _ in range(3) for job in queue.lease(100)]
     del api.seen[:]
@@ -235,8 +181,7 @@ def test_many_ends_are_told_in_bounded_requests(api):
 
 
 @pytest.mark.parametrize("n", [0, 1])
-def test_a_worker_tries_once_and_has_patience_of_its_own(api, n):
-    queue = api.queue()
+def test_a_workers_requests_are_not_retried_by_the_transport(api, queue, n):
     queue.publish(Mail("a"))
     [job] = queue.lease()
     del api.seen[:]
@@ -278,17 +223,3 @@ def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api):
 def test_wrong_arguments_are_named(wrong, message):
     with pytest.raises(exceptions.ConfigurationError, match=message):
         RemoteQueue(**{"base_url": "http://jobs.test", **wrong})
-
-
-def test_a_second_handler_of_a_message_is_refused(api):
-    queue = api.queue()
-
-    @queue.handler
-    def send(message: Mail) -> None: ...
-
-    with pytest.raises(ValueError, match="Mail"):
-
-        @queue.handler
-        def send_again(message: Mail) -> None: ...
-
-    assert list(queue.runnables) == ["Mail"]

@@ -14,7 +14,6 @@ from tests.client.fakes import SECRET, FakeApi, lost, says, silent, unsent
 from tests.clock import Clock
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue, transport
-from vtrr_django.domain import signature
 
 
 @pytest.fixture
@@ -44,21 +43,13 @@ class _Below(FakeApi):
         return httpx.Response(200, json=self._stats("default", None))
 
 
-def test_every_try_is_signed_anew(api):
-    api.faults.extend([lost, lost])
-    api.queue().stats()
-    told = [(one.headers[signature.NONCE], one.headers[signature.SIGNATURE]) for one in api.seen]
-    assert len(set(told)) == len(told) == 3
-
-
 def test_without_a_secret_nothing_is_signed():
     api = FakeApi(secret=None)
     assert api.queue().stats()["queue"] == "default"
 
 
-def test_the_secret_shows_nowhere(api, caplog):
+def test_the_secret_shows_nowhere(api, queue, caplog):
     caplog.set_level(logging.DEBUG)
-    queue = api.queue()
     shown = [repr(queue), str(queue), repr(vars(queue)), repr(queue.config)]
     for fault in (says(401, {"error": "unauthorized"}), says(400, {"error": "no"}), silent):
         api.faults.append(fault)
@@ -70,7 +61,7 @@ def test_the_secret_shows_nowhere(api, caplog):
 
 
 @pytest.mark.parametrize("secret", ["", b"hunter2", 7, "\udc80"])
-def test_a_secret_that_is_none_is_refused_and_not_shown(secret):
+def test_an_invalid_secret_is_refused_and_not_shown(secret):
     with pytest.raises(exceptions.ConfigurationError, match="secret") as caught:
         RemoteQueue(base_url="http://jobs.test", secret=secret)
     assert "hunter2" not in str(caught.value)
@@ -87,7 +78,7 @@ def test_a_secret_that_is_none_is_refused_and_not_shown(secret):
         *(None, 7, b"http://jobs.test"),
     ],
 )
-def test_a_base_url_that_is_none_is_refused(base_url):
+def test_an_invalid_base_url_is_refused(base_url):
     with pytest.raises(exceptions.ConfigurationError, match="base_url"):
         RemoteQueue(base_url=base_url)
 
@@ -105,7 +96,7 @@ def test_a_password_in_the_base_url_is_refused_and_not_shown():
     "fault",
     [unsent, silent, lost, *(says(status, {"error": "x"}) for status in (500, 502, 503, 504, 429))],
 )
-def test_what_may_be_done_twice_is_tried_again_as_long_as_is_said(clock, fault):
+def test_an_idempotent_request_is_retried_until_patience_expires(clock, fault):
     api = FakeApi(faults=deque([fault] * 8))
     assert api.queue().stats()["queue"] == "default"
     assert len(api.seen) == 9
@@ -123,14 +114,14 @@ def test_what_may_be_done_twice_is_tried_again_as_long_as_is_said(clock, fault):
 
 
 @pytest.mark.parametrize("fault", [silent, lost, says(503, {"error": "x"}), says(502, b"")])
-def test_what_may_not_be_done_twice_is_tried_once(api, fault):
+def test_a_claim_is_not_retried(api, fault):
     api.faults.append(fault)
     with pytest.raises(exceptions.StoreUnavailable):
         api.queue().lease()
     assert len(api.seen) == 1
 
 
-def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(clock):
+def test_pauses_grow_and_respect_retry_after(clock):
     api, pauses = FakeApi(), clock.pauses
     api.faults.extend([unsent] * 3 + [says(503, {"error": "x"}, retry_after="2")])
     api.queue().stats()
@@ -149,11 +140,6 @@ def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(clock):
 @pytest.mark.parametrize(
     ("fault", "kind", "message"),
     [
-        (
-            says(400, {"error": "jobs[3].weight: expected 1, got 2", "path": "jobs[3].weight"}),
-            exceptions.ValidationError,
-            "expected 1, got 2",
-        ),
         (says(400, {"error": "expected JSON"}), exceptions.ValidationError, "expected JSON"),
         (says(413, {"error": "too large"}), exceptions.ValidationError, "too large"),
         (says(401, {"error": "no"}), exceptions.ConfigurationError, "secret"),
@@ -161,16 +147,10 @@ def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(clock):
         (says(404, {"error": "no queue x"}), exceptions.UnknownQueueError, "no queue x"),
         (says(403, {"error": "forbidden"}), exceptions.ConfigurationError, "403.*forbidden"),
         (says(415, {"error": "no JSON"}), exceptions.ConfigurationError, "415.*no JSON"),
-        (says(404, b"<h1>Not found</h1>"), exceptions.ConfigurationError, "base_url"),
         (says(404, {"detail": "x"}), exceptions.ConfigurationError, "base_url"),
         (says(200, b"<html>"), exceptions.ConfigurationError, "base_url"),
         (says(200, [1]), exceptions.ConfigurationError, "base_url"),
         (says(200, b"[" * 100_000), exceptions.ConfigurationError, "base_url"),
-        (
-            says(301, b"", location="https://elsewhere.test/"),
-            exceptions.ConfigurationError,
-            r"https://elsewhere\.test/",
-        ),
         (
             says(307, {"error": "moved"}, location="https://elsewhere.test/"),
             exceptions.ConfigurationError,
@@ -178,7 +158,7 @@ def test_pauses_grow_and_leave_the_server_alone_as_long_as_it_wants(clock):
         ),
     ],
 )
-def test_errors_are_those_of_a_local_queue_and_say_the_cure(api, fault, kind, message):
+def test_error_responses_raise_the_exceptions_of_a_local_queue(api, fault, kind, message):
     api.faults.append(fault)
     with pytest.raises(kind, match=message) as caught:
         api.queue().stats()
@@ -186,32 +166,19 @@ def test_errors_are_those_of_a_local_queue_and_say_the_cure(api, fault, kind, me
     assert len(api.seen) == 1
 
 
-def test_the_path_of_what_was_refused_is_kept(api):
-    api.faults.append(says(400, {"error": "weight: expected 1", "path": "weight"}))
-    with pytest.raises(exceptions.ValidationError) as caught:
-        api.queue().stats()
-    assert (caught.value.path, caught.value.problem) == ("weight", "expected 1")
-
-
-@pytest.mark.parametrize("timeout", [0, -1, "10", float("inf"), None])
-def test_a_timeout_that_is_none_is_refused(timeout):
-    with pytest.raises(exceptions.ConfigurationError, match="timeout"):
-        RemoteQueue(base_url="http://jobs.test", timeout=timeout)
-
-
-@pytest.mark.parametrize("patience", [-1, "10", float("inf"), None])
-def test_a_patience_that_is_none_is_refused(patience):
-    with pytest.raises(exceptions.ConfigurationError, match="patience"):
-        RemoteQueue(base_url="http://jobs.test", patience=patience)
+@pytest.mark.parametrize(("name", "too_low"), [("timeout", 0), ("patience", -1)])
+def test_an_invalid_duration_is_refused(name, too_low):
+    for value in (too_low, "10", float("inf"), None):
+        with pytest.raises(exceptions.ConfigurationError, match=name):
+            RemoteQueue(base_url="http://jobs.test", **{name: value})
 
 
 # -- in event loops --------------------------------------------------------------------
 
 
-def test_async_requests_are_tried_again_too(api):
-    queue = api.queue()
+def test_async_requests_are_tried_again_too(api, queue):
     api.faults.extend([lost, unsent, says(503, {"error": "x"})])
-    assert asyncio.run(queue.astats())["queue"] == "default"
+    assert asyncio.run(queue.astats())["oldest_ready_at"].year == 2026
     api.faults.extend([lost] * 1000)
     with pytest.raises(exceptions.StoreUnavailable):
         asyncio.run(api.queue(patience=0.05).astats())

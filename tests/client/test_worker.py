@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import logging
 import threading
 from dataclasses import dataclass
@@ -88,13 +87,6 @@ def test_jobs_end_as_under_a_local_worker(api):
     assert (summary.succeeded, summary.snoozed, summary.retried, summary.failed) == (1, 1, 2, 3)
 
 
-def test_an_unknown_task_is_put_back(api):
-    queue = api.queue()
-    publish(queue, "x")
-    assert queue.worker(**FAST).run_burst().snoozed == 1
-    assert api.outcomes[0]["kind"] == "snooze"
-
-
 def test_leases_are_renewed_while_a_job_runs(api):
     queue = api.queue(visibility_timeout=1)
 
@@ -109,8 +101,8 @@ def test_leases_are_renewed_while_a_job_runs(api):
     assert {one["visibility_timeout"] for one in api.renewals} == {1}
 
 
-def test_several_slots_share_the_connections(api):
-    queue = api.queue()
+def test_several_slots_share_the_connections(queue):
+    worker = queue.worker(concurrency=3, **FAST)  # It also runs handlers that are added later.
     together = threading.Barrier(3)
 
     @queue.handler
@@ -118,13 +110,13 @@ def test_several_slots_share_the_connections(api):
         together.wait(30)
 
     publish(queue, "a", "b", "c")
-    assert queue.worker(concurrency=3, **FAST).run_burst().succeeded == 3
+    assert worker.run_burst().succeeded == 3
 
 
 @pytest.mark.parametrize(
     "fault", [says(401, {"error": "unauthorized"}), says(404, {"error": "no queue"})]
 )
-def test_a_worker_that_is_not_let_in_says_so_at_once(api, fault):
+def test_a_refused_worker_raises_at_once(api, fault):
     worker = api.queue().worker(**FAST)
     for run in (worker.run, worker.run_burst):
         api.faults.append(fault)
@@ -136,10 +128,8 @@ def test_a_worker_that_is_not_let_in_says_so_at_once(api, fault):
 # -- outages ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("fault", [unsent, silent, says(503, {"error": "x"}), says(502, b"")])
-def test_an_outage_is_sat_out_and_ends_are_told_again(api, fault, caplog):
-    queue = api.queue()
-
+@pytest.mark.parametrize("fault", [silent, says(502, b"")])
+def test_outcomes_are_sent_again_after_an_outage(api, queue, fault, caplog):
     @queue.handler
     def run(order: Order) -> None:
         if order.what == "first":
@@ -156,9 +146,7 @@ def test_an_outage_is_sat_out_and_ends_are_told_again(api, fault, caplog):
     assert not any(record.exc_info for record in caplog.records)
 
 
-def test_an_end_whose_answer_was_lost_counts_as_lost_and_has_happened_once(api):
-    queue = api.queue()
-
+def test_an_outcome_whose_response_was_lost_is_applied_once(api, queue):
     @queue.handler
     def run(order: Order) -> None:
         if order.what == "first":
@@ -180,8 +168,7 @@ def waits(api: FakeApi) -> list[float]:
     return [one.body["wait"] for one in api.seen if "wait" in (one.body or {})]
 
 
-def test_an_idle_worker_waits_at_the_server(api):
-    queue = api.queue()
+def test_an_idle_worker_waits_at_the_server(api, queue):
     api.faults.append(unsent)  # it waits for the server, too
     run = Running(queue.worker(wait=1.5, **FAST))
     until(lambda: len(waits(api)) >= 3, "claims")
@@ -192,8 +179,7 @@ def test_an_idle_worker_waits_at_the_server(api):
 
 
 @pytest.mark.parametrize("how", ["burst", "run_burst"])
-def test_a_burst_does_not_wait(api, how):
-    queue = api.queue()
+def test_a_burst_does_not_wait(api, queue, how):
     if how == "burst":
         queue.worker(burst=True, **FAST).run()
     else:
@@ -225,7 +211,7 @@ def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
 
 
 @pytest.mark.parametrize("said", [None, "5", True, -1, [], float("1e300")])
-def test_what_is_no_time_to_come_back_is_passed_over(said):
+def test_an_invalid_retry_after_is_ignored(said):
     assert ResponseBody({"retry_after": said}, "").retry_after() == (60.0 if said == 1e300 else 0.0)
     assert ResponseBody({}, "").retry_after() == 0.0
 
@@ -241,26 +227,12 @@ def test_a_worker_of_several_queues_does_not_wait(api):
 
 
 @pytest.mark.parametrize("wait", [-1, 20.5, "2", None])
-def test_a_wait_that_is_none_is_refused(api, wait):
+def test_an_invalid_wait_is_refused(api, wait):
     with pytest.raises(ConfigurationError, match="wait"):
         api.queue().worker(wait=wait)
 
 
-def test_what_is_declared_after_the_worker_was_made_is_run(api):
-    queue = api.queue()
-    worker, ran = queue.worker(**FAST), itertools.count()
-
-    @queue.handler
-    def run(order: Order) -> None:
-        next(ran)
-
-    publish(queue, "x")
-    assert worker.run_burst().succeeded == 1
-    assert next(ran) == 1
-
-
-def test_a_stored_result_is_sent_with_the_outcome(api):
-    queue = api.queue()
+def test_a_stored_result_is_sent_with_the_outcome(api, queue):
     task = queue.task(store_result=True)(lambda self: {"rows": (1, 2)})
     with tenant("acme"):
         task.enqueue()

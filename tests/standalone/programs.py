@@ -1,13 +1,15 @@
-"""Run the console script and Python programs in an empty directory, without Django settings."""
+"""Run the console script and Python programs in an empty directory, without Django settings.
+
+Each gets a new interpreter, because these tests cover what an installed package does on import.
+"""
 
 import sys
-import tempfile
 import textwrap
 from contextlib import ExitStack
 from pathlib import Path
 
+from tests import launcher
 from tests.api.server import announced_url
-from tests.management.manage import Process
 
 VTRR = str(Path(sys.executable).with_name("vtrr"))
 
@@ -33,10 +35,10 @@ class Programs(ExitStack):
         self.data = folder / "data"
 
     def start(self, *arguments, **env):
-        logs = Path(tempfile.mkdtemp(dir=self.folder))
-        process = Process(logs, arguments, {"DJANGO_SETTINGS_MODULE": "", **env}, self.folder)
-        self.callback(process.kill)
-        return process
+        env = {"DJANGO_SETTINGS_MODULE": None, **env}
+        return self.enter_context(
+            launcher.start("-W", "error", *arguments, env=env, cwd=self.folder, fresh=True)
+        )
 
     def python(self, code, **env):
         return self.start("-c", IMPORTS + textwrap.dedent(code), **env)
