@@ -15,6 +15,12 @@ def _urls():
         yield
 
 
+@pytest.fixture(autouse=True)
+def _sessions_in_memory(settings):
+    """Save the queries that load and store the session, a tenth of the time of these tests."""
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+
+
 @pytest.fixture
 def queue(make_queue):
     return make_queue()

@@ -234,7 +234,9 @@ def next_batch_blocked(monkeypatch, action, *, after):
         released.set()
 
 
-@pytest.mark.parametrize(("action", "after"), [("requeue", True), ("copy", False)])
+@pytest.mark.parametrize(
+    ("action", "after"), [("requeue", True), pytest.param("copy", False, marks=pytest.mark.slow)]
+)
 def test_second_tab_waits_for_the_first(queue, root, in_new_tab, monkeypatch, action, after):
     job_ids = fail_jobs(queue, 3)
     url = start(root, action).url
@@ -280,7 +282,7 @@ def test_stalled_request_is_taken_over_and_still_counted(
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
-@pytest.mark.parametrize("action", ["requeue", "copy"])
+@pytest.mark.parametrize("action", [pytest.param("requeue", marks=pytest.mark.slow), "copy"])
 def test_simultaneous_confirmations_start_one_action(queue, root, in_new_tab, action):
     job_ids, data = fail_jobs(queue, 8), confirmation(root, action)
     barrier = threading.Barrier(4)

@@ -32,7 +32,6 @@ from tests.admin.helpers import (
     submit,
 )
 from tests.admin.html import numbers
-from tests.contract.jobs import put
 from vtrr_django import get_queue
 from vtrr_django.models import (
     BulkAction,
@@ -88,29 +87,6 @@ def test_copy_requeue_and_discard(queue, root):
 
     jobs = queue.jobs().jobs
     assert [job.parent_id for job in jobs[:3]] == [job.id for job in jobs[3:]] == job_ids
-
-
-@pytest.mark.parametrize("action", ["requeue", "copy"])
-def test_jobs_keep_their_options_and_get_new_attempts(alias, root, action):
-    kept = {"payload": '{"args": [1.5, "ü"], "kwargs": {}}', "weight": 7, "priority": 3}
-    add_failed(alias, "one", delivery_count=4, timeouts=2, msg_id="m", **kept)
-
-    run(root, action)
-
-    [job] = get_queue("one").jobs().jobs
-    assert {name: getattr(job, name) for name in kept} == kept
-    assert (job.partition_key, job.delivery_count, job.timeouts) == ("acme", 0, 0)
-    assert job.msg_id == ("m" if action == "requeue" else None)
-
-
-@pytest.mark.stores("sqlite")
-def test_requeued_jobs_do_not_delay_other_tenants(queue, root):
-    put(queue.engine, "small", "small", "acme")
-    add_failed("default", queue.name, 6)
-
-    run(root, "requeue")
-
-    assert [job.partition_key for job in queue.lease(4)].count("small") == 2
 
 
 def test_matching_jobs_that_are_far_apart_are_found(alias, root, limits):

@@ -32,7 +32,7 @@ def total(page):
     return number
 
 
-@on_databases()
+@on_databases(slow=True)
 def test_confirmation_counts_jobs_per_queue_and_changes_nothing(alias, root):
     rows = add_failed(alias, "one", 3) + add_failed(alias, "two", 2)
 

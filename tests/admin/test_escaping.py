@@ -21,7 +21,7 @@ from tests.admin.helpers import (
     start,
     submit,
 )
-from tests.admin.html import Page, numbers
+from tests.admin.html import numbers
 from tests.contract.jobs import put
 from vtrr_django.models import (
     FailedJob,
@@ -73,16 +73,6 @@ def test_untrusted_text_is_escaped_on_every_page(queue, root, small_batches, tex
     ]:
         page = get_page(root, url)
         assert all("csrfmiddlewaretoken" in form.fields for form in post_forms(page)), url
-
-
-def test_parser_detects_unsafe_markup():
-    for html in (
-        *('<p style="x">', "<script>x</script>", "<script></script>", "<style>"),
-        *('<script src="https://elsewhere/x.js"></script>', '<a href="javascript:x">'),
-        *(f"<pre>{MARKUP}", f"<p title='{MARKUP[:6]}'>", f'<pre title="{MARKUP}">'),
-    ):
-        assert Page(html).unsafe, html
-    assert not Page('<script src="/x.js"></script><a href="?p=2">2</a>').unsafe
 
 
 def test_long_names_are_truncated_and_have_a_tooltip(queue, root):

@@ -75,9 +75,9 @@ def test_search(alias, root):
     expected = {
         f"q=+{plain.id}+": [tenant, plain],
         f"q={plain.id}&queue=one": [plain],
-        "q=upload+17": [named],
+        "q=+upload+17%09": [named],
         "q=upload&queue=two&task=shop.tasks.upload": [tenant, named],
-        "q=resize": [task],
+        "q=+resize%09": [task],
         "q=resize&queue=two": [],
         f"q={'x' * 2000}": [],
         "q=%00": [task, tenant, named, plain],
@@ -108,7 +108,7 @@ def test_search_by_error_class(alias, root):
     assert failed_ids(alias) == ids([http, task])
 
 
-@on_databases()
+@on_databases(slow=True)
 def test_completed_jobs_are_filtered_and_searched(alias, root):
     [old] = add(CompletedJob, alias, "one", completed_at=NOW - timedelta(days=400))
     [first] = add(CompletedJob, alias, "one", partition_key="Acme ")

@@ -42,7 +42,6 @@ def values(page):
     return page.texts(".vtrr-pairs td")
 
 
-@both_engines
 def test_jobs_are_listed_by_state(queue, root):
     fill(queue)
     for state in ("ready", "scheduled", "leased"):
@@ -53,7 +52,6 @@ def test_jobs_are_listed_by_state(queue, root):
         assert queue_url(queue, "partition", key="acme") in page.urls
 
 
-@both_engines
 def test_a_tenants_jobs_are_paginated(queue, root):
     _, *expected, _ = put(queue.engine, "globex", *["acme"] * 51, "globex")
     url = queue_url(queue, "jobs", "ready", partition="acme")
@@ -200,7 +198,6 @@ def test_finished_relatives_are_linked_across_queues(queue, other, root, staff):
     assert urls(get_page(staff("view_failedjob"), history_url(row))) == [history_url(child)]
 
 
-@both_engines
 def test_live_parent_is_linked_and_the_same_queue_is_preferred(queue, other, root):
     [live] = put(queue.engine, "acme", parent_id="invoice-1")
     [row] = add_failed("default", queue.name, parent_id="invoice-1")

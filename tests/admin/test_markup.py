@@ -53,3 +53,8 @@ def test_a_name_is_escaped_however_it_is_cut():
         f'<bdi dir="auto" title="&lt;b&gt;{"x" * 60}\\u202e">&lt;b&gt;{"x" * 21}…{"x" * 22}'
         '<span class="vtrr-escape">\\u202e</span></bdi>'
     )
+
+
+def test_the_empty_name_is_visible():
+    assert markup.name("") == markup.EMPTY
+    assert markup.plain_name("") == '\u2068""\u2069'

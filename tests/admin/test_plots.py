@@ -99,7 +99,7 @@ def test_lying_bars_have_an_inner_part_and_a_mark():
 
 
 @pytest.mark.parametrize("hostile", ["</desc><script>alert(1)</script>", '"><img onerror=x>', "&"])
-def test_a_drawing_says_what_it_is_to_those_who_do_not_see_it(hostile):
+def test_a_plot_has_an_escaped_accessible_description(hostile):
     series = [Series(label=hostile, values=[1], css="a")]
 
     svg = Plot("p", f"Title {hostile}", f"Words {hostile}").columns(["0:00"], series).svg
@@ -129,7 +129,7 @@ def test_nothing_is_drawn_where_there_is_nothing():
 # -- what is drawn -----------------------------------------------------------------
 
 
-def test_the_longest_lines_have_a_colour_and_the_rest_is_together():
+def test_the_largest_backlogs_have_a_colour_and_the_rest_are_combined():
     lines = {f"t{n}": 100 - n for n in range(charts.MAX_SERIES)} | {"small": 1, "-": 5}
 
     plot = charts.backlog(minutes(lines, None, {"t0": 7}), TenantNames())
@@ -142,7 +142,7 @@ def test_the_longest_lines_have_a_colour_and_the_rest_is_together():
     assert len({css for css, _ in plot.legend}) == charts.MAX_SERIES + 1
 
 
-def test_a_line_that_was_too_short_to_be_kept_is_not_known_to_be_empty():
+def test_a_backlog_that_was_not_sampled_is_shown_as_unknown():
     others = {f"o{n}": 50 for n in range(TOP_BACKLOGS)}
     known = {"acme": 9_000}
 
@@ -167,7 +167,7 @@ def test_those_who_waited_longest_have_the_bars():
     assert plot.rows[1][3] == "9"
 
 
-def test_worker_time_is_set_against_what_is_due():
+def test_worker_time_is_compared_with_the_fair_share():
     rows = [row("a", 60, 100, 0.25), row("b", 30, 100, 0.75)]
     last_hour = {"a": Tenant(worker_seconds=60), "b": Tenant(worker_seconds=30)}
 

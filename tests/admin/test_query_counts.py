@@ -60,7 +60,8 @@ def few_queries(store):
 
 
 @pytest.fixture
-def client(staff):
+def client(staff, settings):
+    settings.SESSION_ENGINE = "django.contrib.sessions.backends.db"  # Its queries count too.
     return staff(*PERMISSIONS)
 
 

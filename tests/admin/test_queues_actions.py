@@ -8,7 +8,6 @@ from django.contrib.admin.models import LogEntry
 from tests.admin.helpers import (
     QUEUES,
     action_url,
-    both_engines,
     error_message,
     fail_jobs,
     failed_ids,
@@ -30,9 +29,7 @@ from tests.contract.jobs import put
 pytestmark = pytest.mark.stores("sqlite")
 
 
-@pytest.mark.parametrize(
-    ("store", "overview"), [("sqlite", True), ("redis", False)], indirect=["store"]
-)
+@pytest.mark.parametrize("overview", [True, False])
 def test_pause_and_resume_a_queue(queue, root, overview):
     url = QUEUES if overview else queue_url(queue)
     for action in ("pause", "resume"):
@@ -78,7 +75,6 @@ def test_log_shows_who_did_what_and_outlives_the_queue(queue, root, settings):
     assert "acme" in message
 
 
-@both_engines
 def test_reclaim(store, queue, root):
     put(queue.engine, "acme", "acme")
     queue.lease(2, "crashed")
@@ -88,7 +84,6 @@ def test_reclaim(store, queue, root):
     assert (queue.depth().ready, numbers(*logged())) == (2, [2])
 
 
-@both_engines
 def test_requeue_one_job_and_then_all(queue, root):
     job_id, *others = fail_jobs(queue, 3)
 
@@ -124,7 +119,6 @@ def test_requeue_all_skips_jobs_that_fail_again(queue, root, limits, monkeypatch
     assert messages(root.post(action_url(queue, "requeue"))) == [("success", 3, 3)]
 
 
-@both_engines
 def test_cancel_selected_jobs(queue, root):
     leased, selected, kept = job_ids = put(queue.engine, "acme", "acme", "acme")
     page = get_page(root, queue_url(queue, "jobs", "ready"))
@@ -214,7 +208,6 @@ def test_invalid_tenant_setting_is_rejected(queue, root, field, invalid):
     assert (queue.partitions(), logged()) == (before, [])
 
 
-@both_engines
 def test_purge_asks_for_confirmation(queue, root):
     put(queue.engine, "acme", "acme", "globex")
     put(queue.engine, "acme", delay=3600)

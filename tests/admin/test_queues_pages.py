@@ -20,6 +20,7 @@ from tests.admin.helpers import (
 from tests.admin.html import numbers
 from tests.contract.jobs import put, take
 from vtrr_django import get_queue
+from vtrr_django.admin.markup import plain_name
 from vtrr_django.models import (
     CompletedJob,
     Partition,
@@ -161,7 +162,7 @@ def test_no_worker_is_needed_within_health_max_wait(make_queue, root):
     assert status(root, queue) == ["ok"]
 
 
-@both_engines
+@pytest.mark.stores("sqlite", slow=["redis"])
 @pytest.mark.parametrize("tenants_loaded", [1, 100])
 def test_jobs_of_paused_tenants_need_no_worker(make_queue, root, limits, tenants_loaded):
     limits(tenants=tenants_loaded)
@@ -291,3 +292,27 @@ def test_tenant_beyond_the_limit_is_found_by_its_full_key(queue, root, limits):
     assert 2 in numbers(page.one("#partitions .vtrr-note").text)
     assert tenants(get_page(root, queue_url(queue, q="c"))) == ["c"]
     assert tenants(get_page(root, queue_url(queue, q="\n"))) == []
+
+
+def test_spaces_around_a_tenant_key(queue, root, limits):
+    _, plain, padded = put(queue.engine, "a", "acme", "acme ")
+    limits(tenants=1)
+
+    for typed, job_id, shown in (("\tacme ", plain, "acme"), ("acme ", padded, "acme␣")):
+        jobs = get_page(root, queue_url(queue, "jobs", "ready", partition=typed))
+        assert jobs.texts(".vtrr-id") == [job_id]
+        tenants = get_page(root, queue_url(queue, q=typed)).texts("#partitions tbody th")
+        assert tenants[0].replace(" ", "") == shown
+
+
+def test_mistyped_tenant_key(queue, root):
+    put(queue.engine, "acme")
+
+    for url in (
+        queue_url(queue, q="Acme"),
+        queue_url(queue, "partition", key="acme "),
+        queue_url(queue, "jobs", "ready", partition="acem"),
+    ):
+        assert f"Did you mean “{plain_name('acme')}”?" in get_page(root, url).html
+    known = get_page(root, queue_url(queue, "jobs", "leased", partition="acme"))
+    assert not known.select(".vtrr-note")

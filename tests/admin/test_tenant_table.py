@@ -1,4 +1,4 @@
-"""The rows of the partitions table: what is due to whom, sorting, words for numbers."""
+"""The rows of the tenant table, and the formatting of their values."""
 
 from __future__ import annotations
 
@@ -24,11 +24,7 @@ def stats(key: str, **more: Any) -> PartitionStats:
     return PartitionStats(partition_key=key, **more)
 
 
-def by_key(rows: list[TenantRow]) -> dict[str, TenantRow]:
-    return {row.key: row for row in rows}
-
-
-def test_due_is_what_a_share_is_among_those_that_were_active(make_queue):
+def test_the_fair_share_is_relative_to_active_tenants(make_queue):
     queue = make_queue(SHARES={"gone": 4}, PARTITION_LIMIT=9)
     found = [stats("a", share=3), stats("b", share=1), stats("idle", share=100)]
     last_hour = {
@@ -39,7 +35,7 @@ def test_due_is_what_a_share_is_among_those_that_were_active(make_queue):
         OTHER_TENANTS: Tenant(worker_seconds=10, leases=1),
     }
 
-    rows = by_key(tenant_rows(queue, found, last_hour, NOW))
+    rows = {row.key: row for row in tenant_rows(queue, found, last_hour, NOW)}
 
     assert {key: row.used for key, row in rows.items()} == {
         "a": 0.6,
@@ -98,7 +94,7 @@ def test_the_unknown_comes_last_whichever_way_one_sorts():
     ("sort", "keys"),
     [("-p95", ["slow", "fast"]), ("-seconds", ["slow", "fast"]), ("-lag", ["fast", "slow"])],
 )
-def test_figures_of_the_hour_can_be_sorted_by(sort, keys):
+def test_tenants_can_be_sorted_by_hourly_statistics(sort, keys):
     slow, fast = Histogram(), Histogram()
     slow.add(60)
     fast.add(0.1)
@@ -136,7 +132,7 @@ def test_numbers_are_grouped_and_parts_are_percents():
     ]
 
 
-def test_moments_are_those_of_the_readers_clock(settings):
+def test_timestamps_use_the_current_time_zone(settings):
     settings.TIME_ZONE = "Europe/Berlin"
 
     assert markup.timestamp(NOW) == "2026-11-30 18:00:00"
@@ -154,13 +150,3 @@ def test_without_time_zones_the_history_is_of_the_projects_zone(settings):
     assert markup.aware(datetime(2026, 11, 30, 18)) == NOW  # noqa: DTZ001
     assert markup.aware(NOW) is NOW
     assert markup.aware(None) is None
-
-
-def test_names_stand_for_themselves():
-    assert markup.name("") == markup.EMPTY
-    assert markup.name("<b>") == '<bdi dir="auto">&lt;b&gt;</bdi>'
-    long = "a" * 60 + "z" * 60
-    assert f'title="{long}"' in markup.name(long)
-    assert len(markup.truncate_middle(long)) == markup.MAX_NAME_LENGTH
-    assert markup.truncate_middle(long).endswith("zz")
-    assert markup.plain_name("") == '\u2068""\u2069'

@@ -1,0 +1,129 @@
+"""Translation and number formats."""
+
+import re
+
+import pytest
+from django.utils import translation
+from django.utils.formats import localize
+from django.utils.translation.trans_real import DjangoTranslation
+
+from tests.admin.helpers import (
+    QUEUE_ACTIONS,
+    action_url,
+    add,
+    add_failed,
+    add_worker,
+    all_urls,
+    choose,
+    error_message,
+    fill,
+    finish,
+    get_page,
+    messages,
+    parse,
+    queue_url,
+    start,
+    submit,
+    tenant_stats,
+)
+from tests.contract.jobs import put
+from vtrr_django.models import CompletedJob, FailedJob, WorkerSighting
+
+pytestmark = pytest.mark.stores("sqlite")
+
+
+@pytest.mark.parametrize("language", ["de", pytest.param("fa", marks=pytest.mark.slow)])
+def test_numbers_are_not_localized(queue, root, settings, limits, small_batches, language):
+    # These formats put "¤" into every localized number that has two or more digits.
+    settings.FORMAT_MODULE_PATH = "tests.admin.formats"
+    settings.LANGUAGE_CODE, settings.USE_THOUSAND_SEPARATOR = language, True
+    assert "¤" in localize(10)
+    limits(workers=1, history_listed=10)
+    for model in (FailedJob, CompletedJob):
+        add(model, "default", queue.name, pk=12345, weight=12345)
+        add(model, "default", queue.name, 10)
+    fill(queue, priority=42, weight=12345)
+    put(queue.engine, *["acme"] * 10)
+    queue.set_partition("acme", share=1234.5, limit=12345)
+    for n in range(10):
+        add_worker(queue, f"extra-{n}")
+
+    urls = [url for url in all_urls(queue) if not url.endswith("/history/")]
+    pages = [get_page(root, url) for url in [*urls, queue_url(queue, "purge")]]
+    pages += [parse(choose(root, "copy")), get_page(root, start(root, "copy").url)]
+
+    for page in pages:
+        if page.select("#changelist"):  # Django localizes its own counters there.
+            assert "¤" not in page.one(".vtrr-listed").text
+            for element in page.descendants:
+                assert "¤" not in str(element.attrs | {"data-actions-icnt": ""})
+        else:
+            assert "¤" not in page.html, page.url
+    inputs = [
+        one["value"] for page in pages for one in page.select(".vtrr-setting input", type="text")
+    ]
+    assert inputs == ["1234.5", "12345"]
+
+
+def test_purge_count_has_no_thousands_separator(queue, root):
+    put(queue.engine, *["acme"] * 1000)
+    assert messages(submit(root, get_page(root, queue_url(queue, "purge")))) == [("success", 1000)]
+
+
+@pytest.mark.parametrize(("language", "ambiguous"), [("en", "1,500"), ("de", "1.500")])
+def test_share_is_read_in_the_users_number_format(queue, root, settings, language, ambiguous):
+    settings.LANGUAGE_CODE, settings.USE_THOUSAND_SEPARATOR = language, True
+
+    def post(share):
+        return root.post(action_url(queue, "share"), {"partition": "acme", "share": share})
+
+    with translation.override(language):
+        assert "Write 1500" in error_message(post(ambiguous))
+        post("1,5")
+        assert tenant_stats(queue).share == 1.5
+        post("1,1250")
+        page = get_page(root, queue_url(queue, "partition", key="acme"))
+        post("2")
+        submit(root, page, "share")
+        assert tenant_stats(queue).share == 1.125
+
+
+# Test data, identifiers and unit symbols.
+UNTRANSLATED = {"acme", "root", "orm", "msg_id", "min"}
+
+
+def shout(message):
+    """Translate to upper case, except for placeholders, tags and entities."""
+    parts = re.split(r"(%\(\w+\)\w|%\w|\{\w*\}|<.*?>|&\w+;)", message)
+    return "".join(part if n % 2 else part.upper() for n, part in enumerate(parts))
+
+
+def test_pages_are_translated(queue, root, small_batches, monkeypatch):
+    fill(queue, worker="W", reason="R", task_name="T")
+    FailedJob.objects.update(parent_id=CompletedJob.objects.get().id)
+    add_failed("default", queue.name, 2)
+    monkeypatch.setattr(DjangoTranslation, "gettext", lambda self, text: shout(text))
+    monkeypatch.setattr(DjangoTranslation, "ngettext", lambda self, one, many, n: shout(many))
+
+    pages = [get_page(root, url) for url in [*all_urls(queue), queue_url(queue, "purge")]]
+    started = start(root, "copy")
+    pages += [parse(choose(root, "discard")), get_page(root, started.url)]
+    pages.append(get_page(root, finish(root, started).url))
+    WorkerSighting.objects.all().delete()
+    data = {"partition": "acme", "share": 2, "limit": 1, "seen": 99}
+    pages += [parse(root.post(action_url(queue, one), data, follow=True)) for one in QUEUE_ACTIONS]
+    pages.append(get_page(root, queue_url(queue, "history")))
+
+    for page in pages:
+        content = page.one("#content")
+        texts = [content.text, *page.texts(".messagelist"), *page.texts(".breadcrumbs")]
+        for name in ("title", "aria-label"):
+            texts += [one.attrs.get(name, "") for one in content.descendants]
+        data = [queue.name, page.url]
+        for selector in ("bdi", "pre", ".field-job", "#changelist-filter li", "#change-history th"):
+            data += page.texts(selector)
+        assert words(texts) - words(data) <= UNTRANSLATED, page.url
+
+
+def words(texts):
+    return set(re.findall(r"\b[A-Za-z][a-z_]{2,}\b", " ".join(texts)))
