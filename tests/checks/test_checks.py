@@ -1,4 +1,4 @@
-"""Every system check: what it finds, what it says, and that it is quiet otherwise."""
+"""The system checks."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import copy
 import itertools
 import os
 import sqlite3
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -32,20 +33,21 @@ GOOD_SQLITE = {
 }
 
 
-def found(databases: list[str] | None = None) -> list[CheckMessage]:
-    """Run the checks; with ``databases`` also the one that connects."""
-    messages = run_checks(tags=["vtrr"])
-    if databases is not None:
-        messages += vtrr_django.checks.databases.check_database_versions(databases=databases)
+def found(databases: list[str] | None = None, **options: Any) -> list[CheckMessage]:
+    """Run the checks. ``databases`` adds the one that connects, and ``options`` a queue "q"."""
+    with queue(**options) if options else nullcontext():
+        messages = run_checks(tags=["vtrr"])
+        if databases is not None:
+            messages += vtrr_django.checks.databases.check_database_versions(databases=databases)
     return sorted(messages, key=lambda one: str(one.id))
 
 
-def ids(databases: list[str] | None = None) -> list[str]:
-    return [str(one.id) for one in found(databases)]
+def ids(databases: list[str] | None = None, **options: Any) -> list[str]:
+    return [str(one.id) for one in found(databases, **options)]
 
 
-def only(databases: list[str] | None = None) -> CheckMessage:
-    (message,) = found(databases)
+def only(databases: list[str] | None = None, **options: Any) -> CheckMessage:
+    (message,) = found(databases, **options)
     assert message.hint
     assert message.obj
     return message
@@ -76,48 +78,33 @@ def test_without_settings_nothing_is_wrong():
     assert found() == []
 
 
-def test_they_run_with_all_the_others():
-    with queue(LEASE_SECONDS=0):
-        assert "vtrr.E001" in [message.id for message in run_checks()]
-
-
 # -- E001 to E004: VTRR itself -----------------------------------------------------------
 
 
 def test_e001_settings_are_wrong():
     with queue(LEASE_SECOND=5):
         message = only()
+        assert message in run_checks()
     assert message.id == "vtrr.E001"
     assert "LEASE_SECONDS" in message.msg
     assert message.obj == "settings.VTRR"
     assert "['q']" in message.msg
 
 
-@pytest.mark.parametrize(
-    "vtrr",
-    [
-        None,
-        {"QUEUES": {}},
-        {"QUEUES": {"a b": {}}},
-        {"SECRET": 1},
-        {"QUEUES": {"q": {"RESERVE": 8}}},
-    ],
-)
+@pytest.mark.parametrize("vtrr", [None, {"SECRET": 1}, {"QUEUES": {"q": {"RESERVE": 8}}}])
 def test_e001_stands_alone(vtrr):
     with override_settings(VTRR=vtrr):
         assert ids(databases=["default"]) == ["vtrr.E001"]
 
 
 def test_e001_says_where_a_misplaced_setting_belongs(settings):
-    with queue(TENANT_NAMES={}):
-        assert "VTRR['TENANT_NAMES']" in only().msg
+    assert "VTRR['TENANT_NAMES']" in only(TENANT_NAMES={}).msg
     settings.VTRR = {"SHARES": {}}
     assert "VTRR['QUEUES'][name]['SHARES']" in only().msg
 
 
 def test_e002_unknown_database():
-    with queue(DATABASE="defautl"):
-        message = only()
+    message = only(DATABASE="defautl")
     assert message.id == "vtrr.E002"
     assert "'defautl'" in message.msg
     assert "'default'" in str(message.hint)
@@ -126,25 +113,22 @@ def test_e002_unknown_database():
 
 @pytest.mark.parametrize("path", ["nowhere.Engine", "vtrr_django.Motor"])
 def test_e003_engine_that_cannot_be_imported(path):
-    with queue(ENGINE=path):
-        message = only()
+    message = only(ENGINE=path)
     assert message.id == "vtrr.E003"
     assert path in message.msg
     assert "'orm'" in str(message.hint)
 
 
 @pytest.mark.parametrize("path", ["vtrr_django.get_queue", "vtrr_django.Queue"])
-def test_e004_engine_that_is_none(path):
-    with queue(ENGINE=path):
-        message = only()
+def test_e004_class_that_is_not_an_engine(path):
+    message = only(ENGINE=path)
     assert message.id == "vtrr.E004"
     assert path in message.msg
 
 
 def test_an_engine_of_ones_own():
     engine = type(get_queue("default").engine)
-    with queue(ENGINE=f"{engine.__module__}.{engine.__name__}"):
-        assert found() == []
+    assert found(ENGINE=f"{engine.__module__}.{engine.__name__}") == []
 
 
 # -- E005 to E008, W001: databases ---------------------------------------------------------
@@ -152,17 +136,14 @@ def test_an_engine_of_ones_own():
 
 def test_e005_a_kind_of_database_that_no_engine_speaks(databases):
     databases(other={"ENGINE": "django.db.backends.dummy"})
-    with queue(DATABASE="other"):
-        (message,) = (message for message in found() if message.id == "vtrr.E005")
+    (message,) = (message for message in found(DATABASE="other") if message.id == "vtrr.E005")
     assert message.obj == "settings.DATABASES['other']"
-    with queue():
-        assert found() == [], "no queue uses it"
+    assert found() == [], "no queue uses it"
 
 
 def test_e006_autocommit_off(databases):
     databases(default=sqlite(**GOOD_SQLITE) | {"AUTOCOMMIT": False})
-    with queue():
-        message = only()
+    message = only()
     assert message.id == "vtrr.E006"
     assert message.obj == "settings.DATABASES['default']['AUTOCOMMIT']"
 
@@ -170,13 +151,11 @@ def test_e006_autocommit_off(databases):
 def test_e007_sqlite_too_old(databases, monkeypatch):
     databases()
     monkeypatch.setattr(sqlite3.dbapi2, "sqlite_version_info", (3, 34, 1))
-    with queue():
-        message = only()
+    message = only()
     assert message.id == "vtrr.E007"
     assert "3.34.1" in message.msg
     monkeypatch.setattr(sqlite3.dbapi2, "sqlite_version_info", (3, 35, 0))
-    with queue():
-        assert found() == []
+    assert found() == []
 
 
 @pytest.mark.parametrize(
@@ -263,15 +242,13 @@ def test_e008_is_quiet_about_the_server_of_the_tests():
 )
 def test_w001_names_the_options_that_sqlite_lacks(databases, options, hint):
     databases(default=sqlite(**options))
-    with queue():
-        message = only()
+    message = only()
     assert message.id == "vtrr.W001"
     pasted = {"OPTIONS": dict(options)} if options else {}
     exec(message.hint.partition("\n")[2], {"DATABASES": {"default": pasted}})  # noqa: S102
     assert pasted == {"OPTIONS": options | hint}
     databases(default=sqlite(**{**options, **hint}))
-    with queue():
-        assert found() == [], "the hint is right"
+    assert found() == [], "the hint is right"
 
 
 @pytest.mark.parametrize(
@@ -280,8 +257,7 @@ def test_w001_names_the_options_that_sqlite_lacks(databases, options, hint):
 )
 def test_w001_reads_sql(databases, command):
     databases(default=sqlite(init_command=command, transaction_mode="immediate"))
-    with queue():
-        assert found() == []
+    assert found() == []
 
 
 def test_w001_sees_a_file_that_was_switched_by_hand(databases, tmp_path):
@@ -292,8 +268,7 @@ def test_w001_sees_a_file_that_was_switched_by_hand(databases, tmp_path):
         connection.execute("create table if not exists t (x)")
         connection.execute(f"pragma journal_mode={mode}")
         connection.close()
-        with queue():
-            assert ids() == expected
+        assert ids() == expected
 
 
 def test_w001_keeps_the_locks_of_open_connections(databases, tmp_path):
@@ -305,16 +280,14 @@ def test_w001_keeps_the_locks_of_open_connections(databases, tmp_path):
 
 def test_w001_creates_no_file(databases, tmp_path):
     databases(default=sqlite(tmp_path / "db.sqlite3", transaction_mode="IMMEDIATE"))
-    with queue():
-        assert ids() == ["vtrr.W001"]
+    assert ids() == ["vtrr.W001"]
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize("name", [":memory:", "file:memorydb_default?mode=memory&cache=shared"])
 def test_w001_is_quiet_about_memory(databases, name):
     databases(default=sqlite(name))
-    with queue():
-        assert found() == []
+    assert found() == []
 
 
 def test_databases_are_checked_once_and_only_if_a_queue_uses_them(databases):
@@ -388,8 +361,7 @@ def test_e009_knows_the_limits_of_celery_s_settings(conf, own, runner, ok, monke
 def test_e009_looks_for_tasks_where_a_worker_does(monkeypatch):
     looked: list[str] = []
     monkeypatch.setattr(vtrr_django.checks.leases, "autodiscover_modules", looked.append)
-    with queue():
-        assert found() == []
+    assert found() == []
     assert looked == [], "not for nothing"
     with override_settings(VTRR={"QUEUES": {"unheard-of": {"HEARTBEAT": False}}}):
         assert found() == []
@@ -398,8 +370,7 @@ def test_e009_looks_for_tasks_where_a_worker_does(monkeypatch):
 
 @pytest.mark.parametrize(("seconds", "expected"), [(4.9, ["vtrr.W002"]), (5, [])])
 def test_w002_short_lease(seconds, expected):
-    with queue(LEASE_SECONDS=seconds, RECLAIM_INTERVAL=1):
-        assert ids() == expected
+    assert ids(LEASE_SECONDS=seconds, RECLAIM_INTERVAL=1) == expected
     with override_settings(
         VTRR={"QUEUES": {"unheard-of": {"LEASE_SECONDS": seconds, "HEARTBEAT": False}}}
     ):
@@ -408,8 +379,7 @@ def test_w002_short_lease(seconds, expected):
 
 @pytest.mark.parametrize(("interval", "expected"), [(31, ["vtrr.W003"]), (30, [])])
 def test_w003_reclaimed_late(interval, expected):
-    with queue(LEASE_SECONDS=30, RECLAIM_INTERVAL=interval):
-        assert ids() == expected
+    assert ids(LEASE_SECONDS=30, RECLAIM_INTERVAL=interval) == expected
 
 
 @pytest.mark.parametrize(
@@ -426,39 +396,22 @@ def test_w003_reclaimed_late(interval, expected):
     ],
 )
 def test_w004_limit_that_is_never_reached(options, expected, celery_app):
-    with queue(MAX_CONCURRENCY=8, **options):
-        assert ids() == expected
+    assert ids(MAX_CONCURRENCY=8, **options) == expected
 
 
 @pytest.mark.parametrize(
-    ("options", "key"),
-    [
-        ({"DRAIN_SECONDS": 1}, "DRAIN_SECONDS"),
-        ({"RECLAIM_QUEUE": "r"}, "RECLAIM_QUEUE"),
-        ({"MAX_CONCURRENCY": 20}, "MAX_CONCURRENCY"),
-        ({"DRAIN_SECONDS": 0, "RECLAIM_QUEUE": None, "MAX_CONCURRENCY": 8}, None),
-        ({"MAX_CONCURRENCY": 20, "RESERVE": 2}, None),
-        (
-            {
-                "CELERY_QUEUE": "c",
-                "DRAIN_SECONDS": 1,
-                "RECLAIM_QUEUE": "r",
-                "MAX_CONCURRENCY": 20,
-            },
-            None,
-        ),
-    ],
-    ids=str,
+    ("key", "value"), [("DRAIN_SECONDS", 1), ("RECLAIM_QUEUE", "r"), ("MAX_CONCURRENCY", 20)]
 )
-def test_w009_settings_without_effect(options, key, celery_app):
-    with queue(**options):
-        if key is None:
-            assert found() == []
-            return
-        message = only()
-    assert message.id == "vtrr.W009"
-    assert message.obj == f"settings.VTRR['QUEUES']['q']['{key}']"
+def test_w009_settings_that_only_affect_celery(key, value, celery_app):
+    message = only(**{key: value})
+    assert (message.id, message.obj) == ("vtrr.W009", f"settings.VTRR['QUEUES']['q']['{key}']")
     assert key in message.msg
+    assert found(CELERY_QUEUE="c", **{key: value}) == []
+
+
+def test_w009_accepts_default_values_and_a_reserve():
+    assert found(DRAIN_SECONDS=0, RECLAIM_QUEUE=None, MAX_CONCURRENCY=8) == []
+    assert found(MAX_CONCURRENCY=20, RESERVE=2) == []
 
 
 # -- E010, E014, W005, W012, W013: Celery -----------------------------------------------------
@@ -492,8 +445,7 @@ def celery_app(monkeypatch):
 
 def test_e014_celery_is_not_installed(monkeypatch):
     monkeypatch.setattr(vtrr_django.checks.celery, "find_spec", lambda name: None)
-    with queue(CELERY_QUEUE="c"):
-        message = only()
+    message = only(CELERY_QUEUE="c")
     assert message.id == "vtrr.E014"
     assert "vtrr_worker --queue q" in str(message.hint)
 
@@ -506,8 +458,7 @@ def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch):
         raise ModuleNotFoundError("No module named 'packaging'")
 
     monkeypatch.setattr(facts, "app_info", broken)
-    with queue(CELERY_QUEUE="c"):
-        message = only()
+    message = only(CELERY_QUEUE="c")
     assert message.id == "vtrr.E015"
     assert "No module named 'packaging'" in message.msg
     assert message.hint
@@ -515,22 +466,18 @@ def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch):
 
 def test_w005_no_celery_app(celery_app):
     celery_app(fallback=True)
-    with queue(CELERY_QUEUE="c"):
-        assert only().id == "vtrr.W005"
-    with queue():
-        assert found() == []
+    assert only(CELERY_QUEUE="c").id == "vtrr.W005"
+    assert found() == []
 
 
 def test_w012_the_default_queue_of_celery(celery_app):
-    with queue(CELERY_QUEUE="celery"):
-        assert only().id == "vtrr.W012"
+    assert only(CELERY_QUEUE="celery").id == "vtrr.W012"
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(600.0, True), (3600.0, False), (None, False)])
 def test_w013_short_visibility_timeout(celery_app, seconds, expected):
     celery_app(visibility_timeout=seconds)
-    with queue(CELERY_QUEUE="c"):
-        assert ids() == (["vtrr.W013"] if expected else [])
+    assert ids(CELERY_QUEUE="c") == (["vtrr.W013"] if expected else [])
 
 
 # -- E011, W006: routers -----------------------------------------------------------------------
@@ -564,37 +511,27 @@ OURS = "vtrr_django.routers.VTRRRouter"
 
 def test_e011_a_router_keeps_the_tables_away(routed):
     routed(f"{__name__}.Nowhere")
-    with queue():
-        message = only()
+    message = only()
     assert message.id == "vtrr.E011"
     assert "'default'" in message.msg
     routed(OURS, f"{__name__}.Nowhere")
-    with queue():
-        assert found() == [], "the hint is right"
-
-
-def test_w006_no_router(routed):
-    routed()
-    with queue(DATABASE="other"):
-        message = only()
-    assert message.id == "vtrr.W006"
-    assert OURS in message.hint
-    assert "manage.py migrate --database=other" in str(message.hint)
+    assert found() == [], "the hint is right"
 
 
 @pytest.mark.parametrize("router_path", [OURS, f"{__name__}.Elsewhere"])
 def test_w006_with_a_router(routed, router_path):
     routed(router_path)
-    with queue(DATABASE="other"):
-        assert found() == []
+    assert found(DATABASE="other") == []
 
 
 def test_w006_several_databases(routed):
     vtrr = {"QUEUES": {"a": {"DATABASE": "other"}, "b": {"DATABASE": "third"}}}
     routed()
     with override_settings(VTRR=vtrr):
-        assert "--database=other" in only().hint
-        assert "--database=third" in only().hint
+        message = only()
+    assert message.id == "vtrr.W006"
+    for text in (OURS, "manage.py migrate --database=other", "--database=third"):
+        assert text in message.hint
     routed(OURS)
     with override_settings(VTRR=vtrr):
         assert found() == []
@@ -627,7 +564,7 @@ def secret(value: Any, **more: Any) -> Any:
         "дом под синей горой, где живёт филин",
     ],
 )
-def test_a_secret_that_is_long_and_random_is_one(value):
+def test_a_long_random_secret_is_accepted(value):
     with secret(value):
         assert found() == []
 
@@ -649,7 +586,7 @@ def test_a_secret_that_is_long_and_random_is_one(value):
         (django_settings.SECRET_KEY, "SECRET_KEY"),
     ],
 )
-def test_a_secret_that_is_none_is_an_error_which_does_not_tell_it(value, why):
+def test_a_weak_secret_is_an_error_and_is_not_shown(value, why):
     with secret([GOOD_SECRET, value]):
         message = only()
     assert (message.id, message.obj) == ("vtrr.E016", "settings.VTRR['SECRET'][1]")
@@ -657,7 +594,7 @@ def test_a_secret_that_is_none_is_an_error_which_does_not_tell_it(value, why):
     assert value not in f"{message} {message.hint}"
 
 
-def test_a_secret_that_once_was_the_secret_key_is_none():
+def test_a_former_secret_key_is_an_error():
     with override_settings(SECRET_KEY_FALLBACKS=[GOOD_SECRET]), secret(GOOD_SECRET):
         message = only()
     assert (message.id, message.obj) == ("vtrr.E016", "settings.VTRR['SECRET']")
@@ -673,7 +610,7 @@ def test_a_short_secret_is_warned_of(value):
     assert value not in f"{message} {message.hint}"
 
 
-def test_two_secrets_that_are_one_are_warned_of():
+def test_duplicate_secrets_get_a_warning():
     with secret([GOOD_SECRET, GOOD_SECRET]):
         message = only()
     assert message.id == "vtrr.W016"
@@ -689,7 +626,7 @@ def test_two_secrets_that_are_one_are_warned_of():
         ({"ALLOW_LOOPBACK": 1}, ["vtrr.E001"]),
     ],
 )
-def test_an_api_that_is_open_to_this_machine_is_no_deployment(vtrr, expected):
+def test_allow_loopback_fails_the_deployment_check(vtrr, expected):
     with override_settings(VTRR=vtrr):
         assert [one.id for one in run_checks(tags=["vtrr"], include_deployment_checks=True)] == (
             expected

@@ -60,6 +60,11 @@ def _set_back(queue: Queue, model: Any, seconds: float, *columns: str) -> None:
 
 
 @pytest.fixture
+def queue(make_queue):
+    return make_queue()
+
+
+@pytest.fixture
 def no_grace_period(monkeypatch):
     """Treat any wait for a worker as too long."""
     monkeypatch.setattr("vtrr_django.health.workers.STALL_SECONDS", 0.001)

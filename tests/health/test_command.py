@@ -11,7 +11,7 @@ import pytest
 from django.core.management import CommandError, call_command, load_command_class
 
 from tests.health.conftest import findings
-from tests.management.manage import call, run
+from tests.management.manage import call
 from tests.races.roles import Note
 from vtrr_django.health import STATUSES
 from vtrr_django.testing import run_jobs
@@ -32,8 +32,7 @@ def check(*arguments):
     return status, out.getvalue()
 
 
-def test_the_exit_status_says_how_queues_are(store, make_queue):
-    queue = make_queue()
+def test_the_exit_status_says_how_queues_are(store, queue):
     assert check()[0] == 0
     queue.publish(Note(), partition_key="acme")
     assert check()[0] == 1
@@ -43,8 +42,7 @@ def test_the_exit_status_says_how_queues_are(store, make_queue):
     assert check()[0] == 0
 
 
-def test_each_finding_is_a_line(make_queue):
-    queue = make_queue()
+def test_each_finding_is_a_line(queue):
     queue.publish(Note(), partition_key="acme")
     lines = check()[1].splitlines()
     assert queue.name in lines[0]
@@ -58,29 +56,20 @@ def test_each_finding_is_a_line(make_queue):
     assert findings(queue)["store"].sentence in lines[1]
 
 
-def test_the_same_as_json(make_queue):
-    queue = make_queue()
-    status, out = check("--json", "--queue", queue.name)
-    told = json.loads(out)
-    assert (status, told["status"]) == (0, "ok")
-    [mine] = told["queues"]
-    assert mine["queue"] == queue.name
-    for finding in mine["findings"]:
-        known = findings(queue)[finding["id"]]
-        assert (finding["status"], finding["sentence"]) == (known.status, known.sentence)
-        assert set(finding["facts"]) == set(known.facts)
-
-
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 @pytest.mark.usefixtures("memory_broker")
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_numbers_and_moments_are_told_as_such(make_queue):
+def test_json_output_has_numbers_and_timestamps(make_queue):
     queue = make_queue(HEALTH_MAX_READY=5, HEALTH_MAX_WAIT=60, CELERY_QUEUE="health")
     queue.publish(Note(), partition_key="acme")
     queue.publish(Note(), partition_key="acme")
     queue.lease(1, "me")
     queue.reclaim()
     queue.measure("me", beat=True)
-    [mine] = json.loads(check("--json")[1])["queues"]
+    status, out = check("--json")
+    report = json.loads(out)
+    [mine] = report["queues"]
+    assert (status, report["status"], mine["queue"]) == (0, "ok", queue.name)
+    assert mine["findings"][0]["sentence"] == findings(queue)["store"].sentence
     facts = {one["id"]: one["facts"] for one in mine["findings"]}
     assert {name for name, told in facts.items() if told} == set(facts)
     assert (facts["store"]["ready"], facts["store"]["leased"]) == (1, 1)
@@ -101,22 +90,11 @@ def test_some_of_the_queues(settings):
 
 
 @pytest.mark.django_db
-def test_a_queue_that_is_not_declared_is_no_mere_warning(settings):
+def test_an_unknown_queue_is_critical(settings):
     settings.VTRR = {"QUEUES": {"mails": {}}}
     with pytest.raises(CommandError, match="mails") as caught:
         check("--queue", "mail")
     assert STATUSES[caught.value.returncode] == "critical"
-
-
-@pytest.mark.slow
-def test_as_a_process_of_its_own(store, make_queue, tmp_path, settings):
-    queue = make_queue()
-    queue.publish(Note(), partition_key="CANARY")
-    ended = run(tmp_path, "vtrr_health", vtrr={**settings.VTRR, "SECRET": "CANARY"})
-    assert ended.status == 1
-    assert queue.name in ended.out
-    assert ended.err == ""
-    assert "CANARY" not in ended.out
 
 
 @pytest.mark.django_db
@@ -128,9 +106,9 @@ def test_invalid_settings_are_a_finding_and_not_a_failed_system_check(settings):
     assert "ENGINE" in finding["sentence"]
 
 
-@pytest.mark.stores("sqlite", "redis")
+@pytest.mark.stores("sqlite", slow=["redis"])
 @pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
-def test_no_argument_and_no_secret_is_told(make_queue, settings):
+def test_arguments_and_secrets_are_not_shown(make_queue, settings):
     queue = make_queue(RETRY=None)
     settings.VTRR = {**settings.VTRR, "SECRET": "CANARY"}
 

@@ -46,8 +46,7 @@ def test_leased_jobs_need_regular_reclaims(make_queue, config, limit):
     assert status(queue, "reclaim") == "ok"
 
 
-def test_ready_jobs_and_new_leases_need_no_reclaim(store, make_queue):
-    queue = make_queue()
+def test_ready_jobs_and_new_leases_need_no_reclaim(store, queue):
     reclaim(queue, 3600)
     put(queue)
     store.advance(queue.name, 3600)
@@ -72,8 +71,7 @@ def test_ready_celery_jobs_need_a_reclaim_to_resend_triggers(store, make_queue, 
 
 
 @pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_overdue_jobs_need_a_reclaim_unless_paused(store, make_queue):
-    queue = make_queue()
+def test_overdue_jobs_need_a_reclaim_unless_paused(store, queue):
     reclaim(queue, 3600)
     queue.publish(Note(), scheduled_at=timezone.now() + timedelta(seconds=600))
     found = findings(queue)["reclaim"]
@@ -86,8 +84,7 @@ def test_overdue_jobs_need_a_reclaim_unless_paused(store, make_queue):
     assert status(queue, "reclaim") == "ok"
 
 
-def test_beat_and_thresholds_are_not_checked_by_default(make_queue):
-    queue = make_queue()
+def test_beat_and_thresholds_are_not_checked_by_default(queue):
     queue.measure(beat=True)
     assert not {"beat", "backlog", "age"} & set(findings(queue))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from django.db import connections
@@ -26,38 +26,7 @@ def logged(caplog):
     return [one for one in caplog.records if one.name == "vtrr_django.health"]
 
 
-def test_a_redis_that_is_down(own_redis, settings):
-    server = own_redis()
-    settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": server.url()}, "other": {}}}
-    queue = get_queue("q")
-    queue.publish(Note())
-    server.stop()
-    found = findings(queue)
-    assert {name: one.status for name, one in found.items()} == {
-        "store": "critical",
-        "database": "ok",
-    }
-    assert "Redis" in found["store"].sentence
-    assert {one.queue: one.status for one in check_health().queues} == {
-        "q": "critical",
-        "other": "ok",
-    }
-    server.start()
-    assert findings(queue)["store"].status == "ok"
-
-
-def noted(monkeypatch: pytest.MonkeyPatch, names: str) -> list[str]:
-    """Return a list that gets the name of each queue whose store is asked."""
-    asked: list[str] = []
-    for name in names:
-        engine = get_queue(name).engine
-        monkeypatch.setattr(
-            engine, "depth", lambda name=name, depth=engine.depth: asked.append(name) or depth()
-        )
-    return asked
-
-
-def test_a_redis_that_hangs_is_waited_for_once_whichever_of_its_databases(
+def test_a_hanging_redis_server_is_queried_once_for_all_its_databases(
     own_redis, settings, monkeypatch
 ):
     """Whose queues have a database each, and credentials, as README advises."""
@@ -78,18 +47,24 @@ def test_a_redis_that_hangs_is_waited_for_once_whichever_of_its_databases(
             "e": {},
         }
     }
-    asked = noted(monkeypatch, "abcd")
+    engines = [get_queue(name).engine for name in "abcd"]
+    for engine in engines:
+        monkeypatch.setattr(engine, "depth", Mock(wraps=engine.depth))
     server.freeze()
     try:
         report = check_health()
-        assert asked == ["a"]
+        assert [engine.depth.call_count for engine in engines] == [1, 0, 0, 0]
         assert len(live_jobs(all_queues(), "none")) == 0
     finally:
         server.thaw()
     assert [one.status for one in report.queues] == [*["critical"] * 4, "ok"]
+    store, database = report.queues[0].findings
+    assert (store.status, database.status) == ("critical", "ok")
+    assert "Redis" in store.sentence
+    until(lambda: check_health().status == "ok", "Redis to be available again")
 
 
-def test_a_redis_that_lets_one_queue_in_lets_others_down_alone(own_redis, settings):
+def test_a_wrong_password_or_database_affects_only_its_queue(own_redis, settings):
     """Where one queue's password, or number of its database, is wrong."""
     server = own_redis({"requirepass": "right", "databases": 4})
     settings.VTRR = {
@@ -125,7 +100,7 @@ def test_a_database_that_lacks_the_tables(settings, unmigrated):
 
 
 @pytest.mark.usefixtures("memory_broker")
-def test_figures_that_are_down_while_the_store_is_up(own_redis, settings, broken):
+def test_a_database_outage_while_redis_is_up(own_redis, settings, broken):
     one = {"ENGINE": "redis", "URL": own_redis().url(), "DATABASE": broken}
     settings.VTRR = {"QUEUES": {"q": one}}
     queue = get_queue("q")
@@ -139,7 +114,7 @@ def test_figures_that_are_down_while_the_store_is_up(own_redis, settings, broken
     }
 
 
-def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monkeypatch):
+def test_a_growing_outbox_is_a_warning(own_redis, settings, monkeypatch):
     """Though it answers, and workers run jobs as ever."""
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": own_redis().url()}, "other": {}}}
     queue = get_queue("q")
@@ -167,31 +142,22 @@ def test_ended_jobs_that_do_not_get_into_the_database(own_redis, settings, monke
     assert queue.ack(third)
 
 
-@pytest.mark.parametrize("question", ["workers", "totals"])
-def test_a_database_that_goes_away_in_the_midst(settings, monkeypatch, question):
-    def fail(self: Reader) -> None:
-        raise StoreUnavailable("simulated outage")
-
-    settings.VTRR = {"QUEUES": {"q": {}}}
-    monkeypatch.setattr(Reader, question, fail)
-    found = findings(get_queue("q"))
-    # Nothing is said of workers: "none was seen" would be a guess.
+@pytest.mark.parametrize(
+    ("owner", "method", "finding"),
+    [
+        (Reader, "workers", "database"),
+        (Reader, "totals", "database"),
+        (SQLEngine, "partitions", "store"),
+    ],
+)
+def test_an_outage_during_the_check(monkeypatch, owner, method, finding):
+    get_queue().publish(Note())
+    monkeypatch.setattr(owner, method, Mock(side_effect=StoreUnavailable("simulated outage")))
+    found = findings(get_queue())
+    # There is no finding about workers, because it would be a guess.
     assert list(found) == ["store", "database"]
-    assert found["database"].status == "critical"
-    assert "simulated outage" in found["database"].sentence
-
-
-def test_a_store_that_goes_away_in_the_midst(settings, monkeypatch):
-    def fail(self: SQLEngine, **options: Any) -> None:
-        raise StoreUnavailable("simulated outage")
-
-    settings.VTRR = {"QUEUES": {"q": {}}}
-    get_queue("q").publish(Note())
-    monkeypatch.setattr(SQLEngine, "partitions", fail)
-    found = findings(get_queue("q"))
-    assert list(found) == ["store", "database"]
-    assert found["store"].status == "critical"
-    assert "simulated outage" in found["store"].sentence
+    assert found[finding].status == "critical"
+    assert "simulated outage" in found[finding].sentence
 
 
 # -- what nobody foresaw -------------------------------------------------------------------
@@ -213,14 +179,14 @@ class Failing(SQLEngine):
         return [engine.depth() for engine in engines]
 
 
-def faulty(settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def faulty(settings, monkeypatch):
     monkeypatch.setattr(probe, "_logged", {})
     failing = {"ENGINE": f"{__name__}.Failing"}
     settings.VTRR = {"QUEUES": {"faulty": failing, "sound": failing}}
 
 
-def test_a_bug_is_logged_and_is_no_outage_of_others(settings, monkeypatch, caplog):
-    faulty(settings, monkeypatch)
+def test_a_bug_is_logged_and_is_no_outage_of_others(faulty, caplog):
     report = check_health()
     assert {one.queue: one.status for one in report.queues} == {"faulty": "critical", "sound": "ok"}
     # Whose error it is nobody knows, so it is not quoted.
@@ -237,11 +203,10 @@ def test_a_bug_is_logged_and_is_no_outage_of_others(settings, monkeypatch, caplo
     assert "CANARY &" not in text.replace('raise KeyError("CANARY & Sons")', "")
 
 
-def test_a_bug_is_said_once_until_it_is_over(settings, monkeypatch, caplog):
+def test_a_bug_is_logged_once_until_it_is_fixed(faulty, monkeypatch, caplog):
     def told() -> int:
         return sum("faulty" in one.getMessage().partition("\n")[0] for one in logged(caplog))
 
-    faulty(settings, monkeypatch)
     check_health()
     check_health()
     assert told() == 1
@@ -268,7 +233,7 @@ def test_a_queue_that_settings_do_not_declare():
     assert [one.id for one in report.findings] == ["settings"]
 
 
-def test_an_engine_that_cannot_be_had(settings):
+def test_an_engine_that_cannot_be_imported(settings):
     settings.VTRR = {"QUEUES": {"q": {"ENGINE": "no.such.Engine"}}}
     store = findings(get_queue("q"))["store"]
     assert store.status == "critical"

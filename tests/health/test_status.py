@@ -17,11 +17,10 @@ from vtrr_django import StoreUnavailable
 urlpatterns = [path("admin/", admin.site.urls), path("api/", include("vtrr_django.api.urls"))]
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_displays_agree(make_queue, admin_client, settings):
+@pytest.mark.stores("sqlite", slow=["redis"])
+def test_displays_agree(queue, admin_client, settings):
     services.need_package("prometheus_client")
     settings.ROOT_URLCONF = __name__
-    queue = make_queue()
     settings.VTRR = settings.VTRR | {"SECRET": "0123456789abcdef" * 2}
 
     def assert_shown(state, tenant_state):
@@ -60,8 +59,7 @@ def test_displays_agree(make_queue, admin_client, settings):
 
 
 @pytest.mark.stores("sqlite")
-def test_vtrr_stats_reports_why_the_state_is_unavailable(make_queue, monkeypatch):
-    queue = make_queue()
+def test_vtrr_stats_reports_why_the_state_is_unavailable(queue, monkeypatch):
     put(queue.engine, "acme")
     monkeypatch.setattr(queue.engine, "due", Mock(side_effect=StoreUnavailable("timed out")))
 

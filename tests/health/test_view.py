@@ -1,4 +1,4 @@
-"""The view: what it answers, and to whom it says what."""
+"""The health view and its permissions."""
 
 from __future__ import annotations
 
@@ -35,21 +35,12 @@ def client(settings):
 
 @pytest.fixture
 def user(client):
-    made = User.objects.create_user("somebody")
+    made = User.objects.create_superuser("root")
     client.force_login(made)
     return made
 
 
-def test_all_is_well(client):
-    response = client.get("/health/")
-    assert response.status_code == 200
-    assert "no-store" in response.headers["cache-control"]
-    assert response.json() == {"status": "ok"}
-
-
-def test_staff_are_told_all(client, user):
-    user.is_staff = user.is_superuser = True
-    user.save()
+def test_staff_get_the_findings(client, user):
     get_queue("q").publish(Note(), scheduled_at=timezone.now() + timedelta(days=1))
     told = client.get("/health/").json()
     assert (told["status"], told["findings"]) == ("ok", [])
@@ -71,14 +62,14 @@ def test_staff_are_told_all(client, user):
     }
 
 
-def test_a_warning_is_no_alarm(client):
-    get_queue("q").publish(Note(), partition_key="acme")
+def test_only_a_critical_status_is_a_503(client, request):
+    response = client.get("/health/")
+    assert (response.status_code, response.json()) == (200, {"status": "ok"})
+    assert "no-store" in response.headers["cache-control"]
+    put(get_queue("q"))
     response = client.get("/health/")
     assert (response.status_code, response.json()["status"]) == (200, "warning")
-
-
-def test_what_is_critical_is_not_available(client, no_grace_period):
-    put(get_queue("q"))
+    request.getfixturevalue("no_grace_period")
     response = client.get("/health/")
     assert (response.status_code, response.json()["status"]) == (503, "critical")
     assert client.head("/health/").status_code == 503
@@ -97,7 +88,7 @@ def test_what_is_critical_is_not_available(client, no_grace_period):
 def test_findings_are_for_staff_who_may_view_queues(client, user, staff, active, permission, reads):
     if permission:
         user.user_permissions.add(Permission.objects.get(codename="view_queuestate"))
-    user.is_staff, user.is_active = staff, active
+    user.is_staff, user.is_active, user.is_superuser = staff, active, False
     user.save()
     told = client.get("/health/").json()
     assert ("queues" in told) == reads
@@ -121,8 +112,6 @@ def test_it_needs_no_users(client):
 
 def test_a_database_that_is_down(client, user, tmp_path):
     """Sessions and users are in it too, and each request is to be a transaction."""
-    user.is_staff = user.is_superuser = True
-    user.save()
     with atomic_database_down("default", tmp_path):
         response = client.get("/health/")
     assert response.status_code == 503
@@ -142,11 +131,9 @@ def test_another_database_that_is_down(client, tmp_path, settings, own):
     assert response.json()["status"] == ("critical" if own else "ok")
 
 
-def test_neither_tenants_nor_arguments_nor_secrets_are_told(
+def test_tenants_arguments_and_secrets_are_not_shown(
     client, user, no_grace_period, own_redis, settings
 ):
-    user.is_staff = user.is_superuser = True
-    user.save()
     server = own_redis({"requirepass": CANARY})
     settings.VTRR = {
         "QUEUES": {

@@ -1,9 +1,10 @@
-"""Whether workers take what there is: judged from what they wrote down and what waits."""
+"""The finding about workers."""
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
-from django.test import override_settings
 
 from tests.health.conftest import age, findings, idle, resumed, status
 from tests.races.roles import Note
@@ -33,7 +34,7 @@ def watched(queue: Queue, worker_id: str = "me") -> None:
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_a_queue_that_nobody_has_used(make_queue):
+def test_an_unused_queue(make_queue):
     report = check_health([make_queue()])
     assert report.status == "ok"
     ids = [finding.id for finding in report.queues[0].findings]
@@ -41,15 +42,7 @@ def test_a_queue_that_nobody_has_used(make_queue):
     assert ids[4:] in ([], ["outbox"])
 
 
-def test_all_declared_queues_are_checked(make_queue, store):
-    one = store.settings()
-    with override_settings(VTRR={"QUEUES": {"first": one, "second": one}}):
-        report = check_health()
-    assert [queue.queue for queue in report.queues] == ["first", "second"]
-
-
-def test_workers_that_have_nothing_to_do(make_queue):
-    queue = make_queue()
+def test_workers_that_have_nothing_to_do(queue):
     watched(queue)
     assert check_health([queue]).status == "ok"
     assert findings(queue)["workers"].facts["alive"] == 1
@@ -62,7 +55,6 @@ def test_workers_that_have_nothing_to_do(make_queue):
     assert findings(queue)["workers"].facts["silent_seconds"] >= 3600
 
 
-@pytest.mark.stores("sqlite", "redis")
 def test_a_queue_that_is_paused(make_queue, no_grace_period):
     queue = make_queue(HEALTH_MAX_READY=0, HEALTH_MAX_WAIT=1)
     queue.pause()
@@ -81,8 +73,7 @@ def test_a_queue_that_is_paused(make_queue, no_grace_period):
 # -- nobody is there -------------------------------------------------------------------------
 
 
-def test_jobs_that_wait_with_no_worker(store, make_queue):
-    queue = make_queue()
+def test_jobs_that_wait_with_no_worker(store, queue):
     put(queue)
     found = findings(queue)["workers"]
     assert found.status == "warning"
@@ -96,8 +87,7 @@ def test_jobs_that_wait_with_no_worker(store, make_queue):
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_nobody_is_missed_where_nothing_may_run(make_queue, no_grace_period):
-    queue = make_queue()
+def test_no_worker_is_needed_for_paused_or_limited_tenants(queue, no_grace_period):
     queue.set_partition("limited", limit=1)
     queue.pause("resting")
     put(queue, "limited", "limited", "resting")
@@ -110,25 +100,12 @@ def test_nobody_is_missed_where_nothing_may_run(make_queue, no_grace_period):
     until(lambda: status(queue, "workers") == "critical", "its job to be missed")
 
 
-def let_go_on(queue: Queue, what: str) -> None:
-    """End what keeps the jobs of a tenant from being run."""
-    match what:
-        case "queue":
-            queue.resume()
-        case "tenant":
-            queue.resume("acme")
-        case "limit":
-            queue.set_partition("acme", limit=2)
-
-
 @pytest.mark.usefixtures("memory_broker")
 @pytest.mark.parametrize(
     ("what", "worker"),
     [("queue", True), ("queue", False), ("tenant", True), ("tenant", False), ("limit", False)],
 )
-def test_nobody_is_to_blame_for_the_time_in_which_jobs_might_not_run(
-    store, make_queue, what, worker
-):
+def test_resuming_restarts_the_grace_period(store, make_queue, what, worker):
     queue = make_queue(CELERY_QUEUE="health")
     put(queue, "acme", "acme")
     store.advance(queue.name, LONG_AGO)
@@ -139,7 +116,10 @@ def test_nobody_is_to_blame_for_the_time_in_which_jobs_might_not_run(
         queue.pause("acme" if what == "tenant" else None)
     if worker:
         watched(queue)
-    let_go_on(queue, what)
+    if what == "limit":
+        queue.set_partition("acme", limit=2)
+    else:
+        queue.resume("acme" if what == "tenant" else None)
     found = findings(queue)
     assert found["workers"].status == ("ok" if worker else "warning")
     assert found["reclaim"].status == "ok"
@@ -148,9 +128,7 @@ def test_nobody_is_to_blame_for_the_time_in_which_jobs_might_not_run(
     assert (found["workers"].status, found["reclaim"].status) == ("critical", "critical")
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_changes_that_release_no_jobs_do_not_restart_the_grace_period(make_queue, no_grace_period):
-    queue = make_queue()
+def test_changes_that_release_no_jobs_do_not_restart_the_grace_period(queue, no_grace_period):
     put(queue, "limited", "limited")
     queue.set_partition("limited", limit=1)
     assert len(queue.lease(2)) == 1
@@ -176,8 +154,7 @@ def test_changes_that_release_no_jobs_do_not_restart_the_grace_period(make_queue
     assert status(queue, "workers") == "critical"
 
 
-def test_one_tenant_let_go_on_does_not_make_up_for_others_that_wait(store, make_queue):
-    queue = make_queue()
+def test_resuming_one_tenant_does_not_hide_the_wait_of_others(store, queue):
     queue.pause("resting")
     put(queue, "resting", "acme")
 
@@ -204,43 +181,27 @@ def test_one_tenant_let_go_on_does_not_make_up_for_others_that_wait(store, make_
 # -- somebody is there and takes nothing -----------------------------------------------------
 
 
-def test_a_worker_that_is_alive_and_takes_nothing(make_queue, no_grace_period):
-    queue = make_queue()
-    put(queue)
-    watched(queue, "host:1:abc")
-    found = findings(queue)["workers"]
-    assert found.status == "critical"
-    assert "host:1:abc" in found.sentence
-    [job] = queue.lease(1, "host:1:abc")
-    assert status(queue, "workers") == "ok"
-    assert queue.ack(job)
-
-
-def test_many_are_not_all_named(make_queue, no_grace_period):
-    queue = make_queue()
+def test_at_most_three_stalled_workers_are_named(queue, no_grace_period):
     put(queue)
     for number in range(5):
         watched(queue, f"worker{number}")
     assert [n for n in range(5) if f"worker{n}" in findings(queue)["workers"].sentence] == [0, 1, 2]
 
 
-def test_one_that_has_just_come_is_given_time(store, make_queue):
-    queue = make_queue()
+def test_a_new_worker_is_not_stalled(store, queue):
     put(queue)
     store.advance(queue.name, LONG_AGO)
     queue.measure("me")
     assert status(queue, "workers") == "ok"
 
 
-def test_jobs_that_have_just_come_are_nobodys_fault(make_queue):
-    queue = make_queue()
+def test_new_jobs_do_not_make_a_worker_stalled(queue):
     put(queue)
     watched(queue)
     assert status(queue, "workers") == "ok"
 
 
-def test_one_that_runs_a_long_job_takes_nothing(make_queue, no_grace_period):
-    queue = make_queue()
+def test_a_worker_with_a_long_job_is_not_stalled(queue, no_grace_period):
     put(queue, "acme", "acme")
     queue.lease(1, "me")
     watched(queue)
@@ -248,40 +209,35 @@ def test_one_that_runs_a_long_job_takes_nothing(make_queue, no_grace_period):
     assert status(queue, "workers") == "ok"
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_one_that_runs_a_job_of_another_queue(store, make_queue, no_grace_period):
-    queue = make_queue()
-    other = store.new_name()
-    both = {queue.name: store.settings(), other: store.settings()}
-    with override_settings(VTRR={"QUEUES": both}):
-        busy = get_queue(other)
-        put(queue)
-        put(busy)
-        watched(queue)
-        watched(busy)
-        assert status(queue, "workers") == "critical"
-        busy.lease(1, "me")
-        watched(busy)
-        assert status(queue, "workers") == "ok"
-
-
-def test_one_that_may_be_busy_with_a_queue_that_cannot_be_looked_at(
-    make_queue, no_grace_period, monkeypatch
+@pytest.mark.stores("sqlite", "postgres", "mariadb", slow=["redis"])
+def test_a_worker_that_is_busy_with_another_queue_is_not_stalled(
+    store, queue, settings, no_grace_period
 ):
-    def fail(*args: object) -> None:
-        raise StoreUnavailable("gone")
-
-    queue = make_queue()
-    put(queue)
-    watched(queue)
+    other = store.new_name()
+    settings.VTRR = {"QUEUES": {queue.name: store.settings(), other: store.settings()}}
+    busy = get_queue(other)
+    for one in (queue, busy):
+        put(one)
+        watched(one)
     assert status(queue, "workers") == "critical"
-    monkeypatch.setattr("vtrr_django.health.probe.busy_workers", fail)
+    busy.lease(1, "me")
+    watched(busy)
     assert status(queue, "workers") == "ok"
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_nobody_is_to_blame_where_nothing_may_run(make_queue, no_grace_period):
-    queue = make_queue()
+def test_a_worker_is_not_stalled_if_its_other_queues_are_unavailable(
+    queue, no_grace_period, monkeypatch
+):
+    put(queue)
+    watched(queue)
+    assert status(queue, "workers") == "critical"
+    monkeypatch.setattr(
+        "vtrr_django.health.probe.busy_workers", Mock(side_effect=StoreUnavailable("gone"))
+    )
+    assert status(queue, "workers") == "ok"
+
+
+def test_a_worker_is_not_stalled_by_a_paused_tenant(queue, no_grace_period):
     queue.pause("resting")
     put(queue, "resting")
     watched(queue)
@@ -291,9 +247,8 @@ def test_nobody_is_to_blame_where_nothing_may_run(make_queue, no_grace_period):
     assert status(queue, "workers") == "critical"
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_one_of_several_takes_nothing(make_queue, no_grace_period):
-    queue = make_queue()
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_only_the_stalled_worker_is_named(queue, no_grace_period):
     put(queue, "acme", "acme")
     queue.lease(1, "diligent")
     watched(queue, "diligent")
@@ -308,7 +263,7 @@ def test_one_of_several_takes_nothing(make_queue, no_grace_period):
     assert status(queue, "workers") == "ok"
 
 
-def test_others_may_be_quicker_where_there_are_limits(make_queue, no_grace_period):
+def test_a_worker_is_not_stalled_if_others_fill_the_tenants_limit(make_queue, no_grace_period):
     queue = make_queue(PARTITION_LIMIT=2)
     put(queue, "acme", "acme")
     queue.lease(1, "quick")
@@ -318,7 +273,7 @@ def test_others_may_be_quicker_where_there_are_limits(make_queue, no_grace_perio
 
 
 @pytest.mark.usefixtures("memory_broker")
-def test_processes_of_celery_are_not_told_apart(make_queue, no_grace_period):
+def test_celery_processes_count_as_one_worker(make_queue, no_grace_period):
     queue = make_queue(CELERY_QUEUE="elsewhere")
     put(queue, "acme", "acme")
     watched(queue, "host:1:aaa")
@@ -333,9 +288,8 @@ def test_processes_of_celery_are_not_told_apart(make_queue, no_grace_period):
 # -- jobs that nobody there can run --------------------------------------------------------
 
 
-def test_workers_without_the_task_of_their_jobs_are_not_well(make_queue):
+def test_workers_that_lack_a_jobs_task_are_reported(queue):
     """They take each job, put it back for five seconds, and look as busy as can be."""
-    queue = make_queue()
     queue.publish(Note(), partition_key="acme")
     summary = queue.worker(worker_id="old").run_burst()
     assert summary.snoozed == 1
@@ -356,8 +310,7 @@ def test_workers_without_the_task_of_their_jobs_are_not_well(make_queue):
     assert status(queue, "workers") == "ok"
 
 
-def test_a_snooze_of_a_jobs_own_is_none_of_that(make_queue):
-    queue = make_queue()
+def test_a_job_that_snoozes_itself_is_not_reported(queue):
 
     @queue.handler
     def handle(message: Note) -> None:

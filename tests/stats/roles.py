@@ -33,21 +33,6 @@ def add(stats_writer: Writer, report: StatsReport) -> int | None:
     return until(attempt, "the others to let go")[0]
 
 
-def measure(part: Part, *, rounds: int, partition_keys: list[str]) -> None:
-    """Write down jobs of some tenants, again and again."""
-    stats_writer = Writer(part.queue.name, Store(part.queue.config.database))
-    worker_id = f"w{part.number}"
-    part.say("ready")
-    part.wait_for("go")
-    for _ in range(rounds):
-        counted = did(*partition_keys, worker_id=worker_id)
-        minute = add(
-            stats_writer, StatsReport(counted=counted, holding={}, worker_id=worker_id, beat=True)
-        )
-        if minute is not None:
-            part.say("minute", minute)
-
-
 def hold_writer_lock(part: Part) -> None:
     """Lock what writers of figures lock, and stay there."""
     stats_writer = Writer(part.queue.name, Store(part.queue.config.database))

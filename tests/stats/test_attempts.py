@@ -1,4 +1,4 @@
-"""Attempts that went wrong: who asks why a job runs again finds them."""
+"""The log of failed attempts."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def rows(queue: Queue, store: Store) -> Any:
     return FailedAttempt.objects.using(store.history_alias).filter(queue=queue.name)
 
 
-def test_of_a_worker(queue):
+def test_a_workers_retries_are_recorded(queue):
     @queue.handler(policy=AGAIN)
     def act(message: Note) -> None:
         raise ValueError(f"no {message.number}")
@@ -59,10 +59,10 @@ def test_of_a_worker(queue):
         assert began - timedelta(seconds=1) <= one.at <= ended + timedelta(seconds=1)
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_of_who_ends_leases_by_hand(queue, store):
+@every_database
+def test_manual_retries_are_recorded(queue, store):
     job_id = queue.publish(Note(), partition_key="a")
-    for reason in ("first", RuntimeError("second"), ""):
+    for reason in ("</pre> \u202e \U0001f600 é\0\ud800", RuntimeError("second"), ""):
         [job] = queue.lease(worker_id="me")
         assert queue.retry(job, reason=reason)
     assert not queue.retry(job, reason="a lease that was not ours any more")
@@ -74,13 +74,12 @@ def test_of_who_ends_leases_by_hand(queue, store):
     assert report(queue, job_id) == [
         ("me", "", ""),
         ("me", "builtins.RuntimeError", "RuntimeError: second"),
-        ("me", "", "first"),
+        ("me", "", "</pre> \u202e \U0001f600 é\ufffd\ufffd"),
     ]
     assert rows(queue, store).count() == 3
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_of_a_lease_that_ran_out(queue, store):
+def test_an_expired_lease_is_recorded(queue, store):
     job_id = queue.publish(Note(), partition_key="a")
     queue.lease()
     store.advance(queue.name, 3600)
@@ -91,8 +90,8 @@ def test_of_a_lease_that_ran_out(queue, store):
     assert reason
 
 
-@every_database
-def test_each_job_has_its_own_and_the_newest_are_told(queue):
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+def test_each_job_lists_its_own_newest_attempts(queue):
     ids = [queue.publish(Note(), partition_key="a") for _ in range(2)]
     for number in range(SHOWN + 3):
         for job in queue.lease(2):
@@ -104,7 +103,7 @@ def test_each_job_has_its_own_and_the_newest_are_told(queue):
     assert queue.figures.attempts("another") == []
 
 
-def test_a_process_tells_about_a_bounded_number(queue, store):
+def test_a_process_records_a_bounded_number(queue, store):
     queue.publish(Note(), partition_key="a")
     for number in range(RECORDED + 5):
         [job] = queue.lease()
@@ -116,7 +115,7 @@ def test_a_process_tells_about_a_bounded_number(queue, store):
     assert queue.figures.totals().counts["retried"] == RECORDED + 5
 
 
-def test_what_the_database_did_not_take_is_told_the_next_time(queue):
+def test_attempts_are_saved_later_after_a_database_error(queue):
     job_id = queue.publish(Note(), partition_key="a")
     [job] = queue.lease(worker_id="me")
     queue.retry(job, reason="first")
@@ -163,13 +162,3 @@ def measure_first(queue: Queue) -> None:
     totals = QueueTotals.objects.using(queue.config.database).filter(queue=queue.name)
     totals.update(sampled_at=None)
     queue.measure()
-
-
-@every_database
-def test_hostile_texts_are_kept_as_they_are(queue):
-    job_id = queue.publish(Note(), partition_key="a")
-    [job] = queue.lease(worker_id="w")
-    reason = "</pre><script>alert(1)</script> \u202e \U0001f600 é"
-    queue.retry(job, reason=f"{reason}\0\ud800")
-    queue.measure()
-    assert report(queue, job_id) == [("w", "", f"{reason}\ufffd\ufffd")]

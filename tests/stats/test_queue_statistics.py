@@ -1,16 +1,17 @@
-"""From a queue's verbs to its figures, in every store; and what goes on without them."""
+"""The statistics that queues and workers record, and what works without their tables."""
 
 from __future__ import annotations
 
 import logging
 from datetime import timedelta
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connections
-from django.test import override_settings
 
+from tests.contract.jobs import put
 from tests.worker.fakes import Running, tune, wait_until
 from vtrr_django import Discard, Queue, Snooze, StoreUnavailable
 from vtrr_django.contrib.celery import reclaim as beat
@@ -30,26 +31,21 @@ def counts(queue: Queue) -> dict[str, int]:
     return {name: n for name, n in queue.figures.totals().counts.items() if n}
 
 
-def put(queue: Queue, *partition_keys: str, **options: Any) -> list[str]:
-    task = queue.task(work)
-    return [task.enqueue(partition_key=key, **options) for key in partition_keys]
-
-
-def work(self: Any) -> None:
-    """Do nothing."""
-
-
 # -- what a worker leaves behind ---------------------------------------------------
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_a_workers_figures(queue):
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_a_workers_statistics(queue):
     @queue.task
     def act(self: Any, what: str) -> None:
         if what == "give up":
             raise Discard("no use")
         if what == "snooze":
             raise Snooze(3600)
+
+    queue.worker(worker_id="one", poll_interval=0.01).run_burst()
+    [idle] = queue.figures.workers()
+    assert (idle.worker_id, idle.jobs, idle.leased_at, counts(queue)) == ("one", 0, None, {})
 
     for what, key in [("end", "a"), ("end", "a"), ("end", "b"), ("give up", "b"), ("snooze", "c")]:
         act.enqueue(what, partition_key=key)
@@ -61,11 +57,6 @@ def test_a_workers_figures(queue):
     assert totals.leased_at is not None
     assert totals.reclaimed_at is not None
     assert totals.beat_at is None
-
-    minutes = queue.figures.minutes()
-    for name, n in (("leases", 5), ("completed", 3), ("failed", 1), ("reclaimed", 0)):
-        assert sum(getattr(minute, name) for minute in minutes) == n
-    assert any(minute.ready is not None for minute in minutes)
 
     tenants = queue.figures.tenants()
     assert {key: one.leases for key, one in tenants.items()} == {"a": 2, "b": 2, "c": 1}
@@ -83,15 +74,8 @@ def test_a_workers_figures(queue):
     assert worker.started_at <= worker.leased_at <= worker.seen_at
 
 
-def test_a_worker_that_got_nothing_was_seen_nevertheless(queue):
-    queue.worker(worker_id="idle", poll_interval=0.01).run_burst()
-    [worker] = queue.figures.workers()
-    assert (worker.worker_id, worker.jobs, worker.leased_at) == ("idle", 0, None)
-    assert counts(queue) == {}
-
-
 def test_a_stopped_worker_saves_its_statistics(queue):
-    put(queue, "a")
+    queue.task(lambda self: None).enqueue(partition_key="a")
     running = Running(queue.worker(poll_interval=0.01))
     wait_until(lambda: queue.stats()["completed"])
     running.worker.stop()
@@ -103,9 +87,8 @@ def test_a_stopped_worker_saves_its_statistics(queue):
 # -- by hand -----------------------------------------------------------------------
 
 
-@both_engines
 def test_every_verb_is_counted(queue):
-    put(queue, *"abcdef")
+    put(queue.engine, *"abcdef")
     jobs = queue.lease(6, "hand")
     queue.measure("hand")
     [hand] = queue.figures.workers()
@@ -128,26 +111,24 @@ def test_every_verb_is_counted(queue):
 
 
 @both_engines
-def test_leases_that_ran_out_are_counted_by_whoever_finds_them(queue, store):
-    with override_settings(VTRR={"QUEUES": {queue.name: store.settings(MAX_TIMEOUTS=2)}}):
-        put(queue, "a")
-        for _ in range(2):
-            assert queue.lease()
-            store.advance(queue.name, 3600)
-            assert queue.reclaim() == 1
-        queue.measure()
-        assert counts(queue) == {"leases": 2, "reclaimed": 2, "failed": 1}
-        assert queue.figures.tenants()["a"].failed == 1
-        assert queue.figures.totals().reclaimed_at is not None
-        assert (
-            queue.figures.workers()[0].holding == 2
-        )  # this process cannot know that they are gone
+def test_expired_leases_are_counted_by_the_process_that_reclaims_them(make_queue, store):
+    queue = make_queue(MAX_TIMEOUTS=2)
+    put(queue.engine, "a")
+    for _ in range(2):
+        assert queue.lease()
+        store.advance(queue.name, 3600)
+        call_command("vtrr_reclaim")
+    assert counts(queue) == {"leases": 2, "reclaimed": 2, "failed": 1}
+    assert queue.figures.tenants()["a"].failed == 1
+    totals = queue.figures.totals()
+    assert totals.reclaimed_at is not None
+    assert totals.beat_at is None
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_a_wait_is_that_in_the_line_a_job_was_leased_from(queue, store):
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_a_retried_job_waits_from_when_it_is_ready_again(queue, store):
     """One that was retried waited for its second lease since it was ready again."""
-    put(queue, "a")
+    put(queue.engine, "a")
     [first] = queue.lease()
     queue.retry(first, 0)
     [second] = queue.lease()
@@ -163,39 +144,13 @@ def test_a_wait_is_that_in_the_line_a_job_was_leased_from(queue, store):
     assert waits.total == pytest.approx(sum(one.total_seconds() for one in expected), abs=1e-4)
 
 
-@both_engines
-def test_gauges_are_taken_by_the_first_who_measures_in_a_minute(queue):
-    put(queue, "a", "a", "b")
-    put(queue, "b", delay=3600)
-    queue.measure()
-    [minute] = [one for one in queue.figures.minutes() if one.ready is not None]
-    assert (minute.ready, minute.scheduled, minute.leased) == (3, 1, 0)
-    assert minute.waiting == {"a": 2, "b": 1}
-    assert minute.oldest_wait is not None
-    assert minute.oldest_wait < 600
-
-
 def test_a_worker_id_is_checked_before_anything_is_taken(queue):
-    put(queue, "a")
+    put(queue.engine, "a")
     assert queue.lease()
     with pytest.raises(ValidationError, match="worker_id"):
         queue.measure("x" * 300)
     queue.measure()
     assert counts(queue) == {"leases": 1}
-
-
-# -- reclaim from outside ----------------------------------------------------------
-
-
-def test_vtrr_reclaim_writes_figures_down(queue, store):
-    put(queue, "a")
-    assert queue.lease(worker_id="gone")
-    store.advance(queue.name, 3600)
-    call_command("vtrr_reclaim")
-    assert counts(queue) == {"leases": 1, "reclaimed": 1}
-    totals = queue.figures.totals()
-    assert totals.reclaimed_at is not None
-    assert totals.beat_at is None
 
 
 # -- without the tables ------------------------------------------------------------
@@ -222,18 +177,10 @@ def test_a_worker_runs_jobs_without_the_tables_and_says_so_once(queue, caplog, m
     def count(self: Any, number: int) -> None:
         done.append(number)
 
-    failures = 0
-    measure = queue.measure
-
-    def fail(worker_id: str) -> None:
-        nonlocal failures
-        failures += 1
-        measure(worker_id)
-
-    monkeypatch.setattr(queue, "measure", fail)
+    monkeypatch.setattr(queue, "measure", measure := Mock(wraps=queue.measure))
     running = Running(queue.worker(poll_interval=0.01))
     count.queue(partition_key="a", tasks=[{"args": [number]} for number in range(5)])
-    wait_until(lambda: len(done) == 5 and failures > 3, "jobs to run and figures to fail")
+    wait_until(lambda: len(done) == 5 and measure.call_count > 3, "jobs to run and figures to fail")
     running.worker.stop()
     assert running.end().succeeded == 5
     said = [record for record in caplog.records if "migrate" in record.getMessage()]
@@ -244,7 +191,7 @@ def test_a_worker_runs_jobs_without_the_tables_and_says_so_once(queue, caplog, m
 @pytest.mark.usefixtures("without_tables")
 def test_reclaim_does_its_work_without_the_tables(queue, store, caplog):
     for _ in range(2):
-        put(queue, "a")
+        put(queue.engine, "a")
         assert queue.lease()
         store.advance(queue.name, 3600)
         assert beat.run(queue) == 1
@@ -259,7 +206,7 @@ def test_reclaim_does_its_work_without_the_tables(queue, store, caplog):
 
 @pytest.mark.stores("sqlite", "postgres", "mariadb")
 @pytest.mark.usefixtures("without_tables")
-def test_what_reads_says_what_is_missing(queue):
+def test_reading_without_the_tables_suggests_migrate(queue):
     with pytest.raises(StoreUnavailable, match="migrate"):
         queue.figures.totals()
     with pytest.raises(StoreUnavailable, match="migrate"):

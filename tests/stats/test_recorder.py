@@ -1,15 +1,13 @@
-"""Counting in memory: each lease and each end once, whichever thread, bounded whatever comes."""
+"""Counting leases and outcomes in memory."""
 
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from tests import launcher
 from tests.clock import Clock
 from tests.races.threads import together
 from tests.stats.jobs import LEASE_SECONDS, LEASED_AT, end, lease, reclaimed, renewal
@@ -23,8 +21,6 @@ from vtrr_django.stats.recorder import (
     Counts,
     Recorder,
 )
-
-ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture
@@ -59,19 +55,15 @@ def test_leases_are_counted_with_what_their_jobs_waited(recorder):
     assert {key: tenant.leases for key, tenant in counted.tenants.items()} == {"a": 2, "b": 1}
     assert counted.tenants["a"].waits.total == pytest.approx(4.0)
     assert counted.workers == {"w": 3}
-    assert recorder.take() == Counts()
-
-
-def test_a_wait_is_counted_from_the_line_the_job_stood_in_last(recorder):
-    unknown = lease(ready_at=None, enqueued_at=LEASED_AT.replace(hour=11))
-    leased(recorder, unknown, lease(waited=-5.0))
-    assert recorder.take().waits.total == pytest.approx(3600.0)
-
-
-def test_no_jobs_are_no_lease(recorder):
     leased(recorder)
     recorder.finished([], [])
     assert recorder.take() == Counts()
+
+
+def test_a_wait_falls_back_to_the_enqueue_time_and_is_never_negative(recorder):
+    unknown = lease(ready_at=None, enqueued_at=LEASED_AT.replace(hour=11))
+    leased(recorder, unknown, lease(waited=-5.0))
+    assert recorder.take().waits.total == pytest.approx(3600.0)
 
 
 # -- ends --------------------------------------------------------------------------
@@ -101,7 +93,7 @@ def test_an_end_is_counted_by_its_kind(recorder, kind, name):
     assert (tenant.completed, tenant.failed) == (name == "completed", name == "failed")
 
 
-def test_a_refused_end_is_only_that(recorder):
+def test_a_refused_outcome_counts_only_as_refused(recorder):
     job, other = lease(), lease()
     leased(recorder, job, other)
     recorder.take()
@@ -112,7 +104,7 @@ def test_a_refused_end_is_only_that(recorder):
     assert counted.tenants["acme"].completed == 1
 
 
-def test_the_runtime_is_what_is_said_or_else_the_time_since_the_lease(recorder, clock):
+def test_the_runtime_defaults_to_the_time_since_the_lease(recorder, clock):
     said, measured = lease(), lease()
     leased(recorder, said, measured)
     clock.now += 4.0
@@ -131,7 +123,7 @@ def test_the_end_of_a_lease_that_began_elsewhere_has_no_tenant(recorder):
     assert counted.tenants == {}
 
 
-def test_a_lease_taken_over_has_one(recorder, clock):
+def test_an_adopted_lease_has_a_tenant(recorder, clock):
     job = lease("b")
     recorder.adopt_lease(job, "w", LEASE_SECONDS)
     assert recorder.holding() == {"w": 1}
@@ -165,7 +157,7 @@ def test_renewals_of_others_leases_and_lost_ones_count_nothing(recorder):
     assert recorder.holding() == {}
 
 
-def test_looking_is_noted_and_is_idle(recorder):
+def test_an_empty_reclaim_is_recorded_as_idle(recorder):
     recorder.record_reclaim()
     counted = recorder.take()
     assert (counted.reclaim_ran, counted.is_idle) == (True, True)
@@ -190,7 +182,7 @@ def test_holding_counts_leases_that_have_not_run_out(recorder, clock):
     assert recorder.holding() == {}
 
 
-def test_a_lease_nobody_ends_is_forgotten_long_after_it_ran_out(recorder, clock):
+def test_an_unfinished_lease_is_forgotten_long_after_it_expires(recorder, clock):
     late, never = lease("late"), lease("never")
     leased(recorder, late, never)
     clock.now += LEASE_SECONDS + 3000
@@ -227,7 +219,7 @@ def test_workers_beyond_the_most_are_not_told_apart(recorder):
     assert counted.workers["w0"] == 2
 
 
-def test_leases_that_nobody_ends_are_bounded(recorder):
+def test_unfinished_leases_are_bounded(recorder):
     first, last = lease("first"), lease("last")
     leased(recorder, first)
     for _ in range(21):
@@ -244,7 +236,7 @@ def test_leases_that_nobody_ends_are_bounded(recorder):
 # -- taking ------------------------------------------------------------------------
 
 
-def test_what_was_put_back_is_told_with_what_came_since(recorder):
+def test_restored_counts_are_added_to_newer_ones(recorder):
     first, second = lease("a", waited=1.0), lease("b", waited=2.0)
     leased(recorder, first)
     recorder.record_reclaim()
@@ -262,7 +254,7 @@ def test_what_was_put_back_is_told_with_what_came_since(recorder):
     assert counted.tenants["a"].completed == 1
 
 
-def test_put_back_again_and_again_it_stays_bounded(recorder):
+def test_restored_counts_stay_bounded(recorder):
     """As where the tables are missing for days, and tenants come and go."""
     for batch in range(5):
         leased(recorder, *[lease(f"t{batch}-{n}") for n in range(800)], worker_id=f"w{batch}")
@@ -301,15 +293,9 @@ def test_threads_count_at_the_same_time_and_nothing_is_lost():
     assert recorder.holding() == {}
 
 
-def test_a_forked_process_begins_anew_even_if_a_thread_was_counting():
-    ended = subprocess.run(
-        [sys.executable, "-m", "tests.stats.forked"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=True,
-    )
-    child, parent = (json.loads(line) for line in ended.stdout.splitlines())
+def test_a_forked_process_starts_empty_even_if_a_thread_was_counting():
+    ended = launcher.run("-m", "tests.stats.forked")
+    assert ended.status == 0, ended.err
+    child, parent = (json.loads(line) for line in ended.out.splitlines())
     assert child == {"who": "child", "leases": 1, "completed": 1, "holding": {}}
     assert parent == {"who": "parent", "leases": 1, "completed": 1, "holding": {}}

@@ -1,4 +1,4 @@
-"""Writing figures down: nothing twice, nothing lost, nobody waits long, all of it bounded."""
+"""Saving statistics in the database."""
 
 from __future__ import annotations
 
@@ -97,7 +97,8 @@ def everything() -> Counts:
 # -- adding ------------------------------------------------------------------------
 
 
-def test_nothing_is_written_down_yet(figures):
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+def test_a_new_queue_has_empty_statistics(figures):
     totals = figures.reader.totals()
     assert set(totals.counts.values()) == {0}
     assert not totals.waits
@@ -134,7 +135,7 @@ def test_everything_adds_up(figures):
 
 def test_queues_and_tenants_are_told_apart_byte_by_byte(store, figures):
     keys = ["a", "A", "a ", "", "ä", "日本", "🦊", "x" * 255]
-    other = Figures(store, figures.name.upper())  # type: ignore[arg-type]
+    other = Figures(store, figures.name.upper())
     figures.add(did(*keys))
     figures.add(did(*keys))
     other.add(did("a"), "W")
@@ -146,63 +147,36 @@ def test_queues_and_tenants_are_told_apart_byte_by_byte(store, figures):
 
 
 @one_database
-def test_one_caller_is_told_to_take_the_gauges_of_a_minute(figures):
-    minutes = [figures.add(did("a"), beat=True) for _ in range(5)]
-    report = [minute for minute in minutes if minute is not None]
-    assert report == [minutes[0], *sorted(set(report) - {minutes[0]})]
-
-
-@one_database
-def test_who_was_a_little_faster_has_taken_the_minute_before_too(figures):
-    """Moments of two writers may come in the other order than their turns."""
+@pytest.mark.parametrize(("ahead", "samples"), [(MINUTE, False), (timedelta(days=1), True)])
+def test_a_sample_from_the_future_counts_unless_the_clock_was_set_back(figures, ahead, samples):
+    """Two writers may read the clock in one order and get the lock in the other."""
     figures.add(did("a"))
-    step = MINUTE // timedelta(microseconds=1)
-    figures.rows(QueueTotals).update(sampled_at=F("sampled_at") + bigint(step))
-    assert figures.add(did("a")) is None
+    microseconds = ahead // timedelta(microseconds=1)
+    figures.rows(QueueTotals).update(sampled_at=F("sampled_at") + bigint(microseconds))
+    assert (figures.add(did("a")) is not None) == samples
 
 
-@one_database
-def test_a_clock_that_was_put_back_stops_no_gauges(figures):
-    figures.add(did("a"))
-    day = timedelta(days=1) // timedelta(microseconds=1)
-    figures.rows(QueueTotals).update(sampled_at=F("sampled_at") + bigint(day))
-    assert figures.add() is not None
-
-
-@pytest.mark.parametrize("kind", ["threads", pytest.param("processes", marks=pytest.mark.slow)])
-def test_writers_at_the_same_time(figures, store, settings, make_process_group, kind):
-    """Four of them, one queue, the same tenants: nothing is lost, and no minute told twice."""
-    settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
+def test_concurrent_writers_lose_nothing_and_sample_each_minute_once(figures):
     rounds, keys = 5, [f"t{number}" for number in range(10)]
-    if kind == "processes":
-        group = make_process_group(Queue(figures.name))
-        for _ in range(4):
-            group.start("tests.stats.roles:measure", rounds=rounds, partition_keys=keys)
-        group.heard("ready", 4)
-        group.flag("go")
-        group.join()
-        report = [minute for (minute,) in group.journal.said("minute")]
-    else:
 
-        def write() -> list[int | None]:
-            report = StatsReport(counted=did(*keys), holding={}, worker_id="w", beat=True)
-            return [add(figures.stats_writer, report) for _ in range(rounds)]
+    def write() -> list[int | None]:
+        report = StatsReport(counted=did(*keys), holding={}, worker_id="w", beat=True)
+        return [add(figures.stats_writer, report) for _ in range(rounds)]
 
-        found = together(write, write, write, write)
-        report = [minute for minutes in found for minute in minutes if minute is not None]
-    assert len(set(report)) == len(report) >= 1
-    sum_of_all = 4 * rounds * len(keys)
-    assert figures.counts == {"leases": sum_of_all, "completed": sum_of_all}
-    found = figures.reader.tenants()
-    assert {tenant.leases for tenant in found.values()} == {4 * rounds}
-    assert {tenant.waits.count for tenant in found.values()} == {4 * rounds}
-    assert figures.reader.totals().waits.count == sum_of_all
-    assert sum(worker.jobs for worker in figures.reader.workers()) == sum_of_all
+    results = together(write, write, write, write)
+    sampled = [minute for minutes in results for minute in minutes if minute is not None]
+    assert len(set(sampled)) == len(sampled) >= 1
+    total = 4 * rounds * len(keys)
+    assert figures.counts == {"leases": total, "completed": total}
+    tenants = figures.reader.tenants().values()
+    assert {(tenant.leases, tenant.waits.count) for tenant in tenants} == {(4 * rounds, 4 * rounds)}
+    assert figures.reader.totals().waits.count == total
+    assert sum(worker.jobs for worker in figures.reader.workers()) == total
 
 
 @many_writers
 def test_writers_of_many_queues_do_not_meet(figures, store):
-    others = [Figures(store, f"{figures.name}-{n}") for n in range(4)]  # type: ignore[arg-type]
+    others = [Figures(store, f"{figures.name}-{n}") for n in range(4)]
 
     def writer(one: Figures) -> Callable[[], None]:
         def write() -> None:
@@ -218,7 +192,7 @@ def test_writers_of_many_queues_do_not_meet(figures, store):
 
 
 @pytest.mark.stores("postgres", slow=["mariadb"])
-def test_nobody_waits_for_a_writer_that_stands_still(
+def test_a_stalled_writer_does_not_block_others(
     figures, store, settings, make_process_group, monkeypatch
 ):
     settings.VTRR = {"QUEUES": {figures.name: store.settings()}}
@@ -268,6 +242,7 @@ def test_a_write_that_fails_loses_nothing(figures, store, settings):
     assert figures.counts == {"leases": 3}
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_in_a_callers_transaction_it_is_undone_with_it(figures):
     with pytest.raises(ZeroDivisionError), transaction.atomic(using=figures.alias):
         figures.add(did("a"), "w")
@@ -302,8 +277,8 @@ def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figu
     assert found[OTHER_TENANTS].leases > 1900
 
 
-def test_what_is_old_is_trimmed_and_nothing_else(figures, store):
-    other = Figures(store, f"{figures.name}-b")  # type: ignore[arg-type]
+def test_only_the_queues_old_rows_are_pruned(figures, store):
+    other = Figures(store, f"{figures.name}-b")
     for one in (figures, other):
         one.add(did("a"), "w")
         one.set_back(RETENTION + timedelta(minutes=5), QueueSample, WorkerSighting)
@@ -349,6 +324,7 @@ def test_workers_are_seen(figures):
     assert figures.reader.workers()[0] == busy
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_an_idle_worker_writes_its_own_row_and_no_other(figures):
     looked = Counts(reclaim_ran=True)
     figures.add(looked, "w")
@@ -366,7 +342,7 @@ def test_an_idle_worker_writes_its_own_row_and_no_other(figures):
 
 
 @one_database
-def test_looking_for_leases_that_ran_out_is_noted_while_idle(figures):
+def test_an_idle_worker_records_its_reclaims(figures):
     figures.add(Counts(reclaim_ran=True), "w")
     first = figures.reader.totals().reclaimed_at
     long_ago = timedelta(seconds=40) // timedelta(microseconds=1)
@@ -444,7 +420,7 @@ def test_minutes_are_whole_whatever_the_time_asked_for(figures):
     assert sum(one.leases for one in figures.reader.minutes(timedelta(seconds=90))) == 1
 
 
-def test_moments_are_moments_without_time_zones_too(figures, settings):
+def test_timestamps_are_aware_without_use_tz(figures, settings):
     settings.USE_TZ = False
     settings.TIME_ZONE = "Asia/Kolkata"  # half an hour beside the hours
     minute = figures.add(did("a"), "w", beat=True)

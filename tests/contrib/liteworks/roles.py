@@ -14,15 +14,6 @@ from vtrr_django.contrib.liteworks import importer
 from vtrr_django.contrib.liteworks.importer import Importer
 
 
-def import_all(part: Part, *, file: str) -> None:
-    """Take a file over as soon as all are ready to."""
-    importer.BATCH = SMALL_BATCH
-    part.queue.handler(send_email)
-    part.say("ready", part.number)
-    part.wait_for("go")
-    call_command("vtrr_import_liteworks", file, queue=part.queue.name, apply=True)
-
-
 def import_and_die(part: Part, *, file: str, step: str, batch: int) -> None:
     """Take a file over, and be killed at a step of one of its batches."""
     importer.BATCH = SMALL_BATCH

@@ -33,7 +33,7 @@ def test_a_msg_id_that_is_known_here_stands_for_the_job(store, queue, file):
     assert len(store.live(queue.name)) == 2
 
 
-def test_jobs_that_share_a_msg_id_are_all_taken_over(queue, file, capsys):
+def test_jobs_that_share_a_msg_id_are_all_imported(queue, file, capsys):
     ids = file.jobs({"msg_id": "m"}, {"msg_id": "m"}, {"msg_id": "n"}, {"msg_id": "m"})
     file.add("completed_jobs", {"msg_id": "n"})
     apply(file)
@@ -43,7 +43,7 @@ def test_jobs_that_share_a_msg_id_are_all_taken_over(queue, file, capsys):
     )
 
 
-def test_ids_that_are_mere_numbers_get_the_name_of_their_queue(store, make_queue, tmp_path):
+def test_numeric_ids_get_the_name_of_their_queue(store, make_queue, tmp_path):
     queue = make_queue()
     files = [File(tmp_path, f"{name}.db") for name in ("emails", "reports")]
     for one in files:
@@ -61,7 +61,7 @@ def test_ids_that_are_mere_numbers_get_the_name_of_their_queue(store, make_queue
     assert counts(call(files[1], "--source=other")) == [3, 1, 0]
 
 
-def test_ids_that_cannot_be_ids_here_become_others_always_the_same(queue, file, capsys):
+def test_invalid_ids_get_stable_replacements(queue, file, capsys):
     odd = ["with space", "ümlaut", "x" * 65, "new\nline", "9" * 60]
     ids = file.jobs({"id": "a/b?c"}, *({"id": one, "parent_id": odd[0]} for one in odd))
     apply(file)
@@ -74,7 +74,7 @@ def test_ids_that_cannot_be_ids_here_become_others_always_the_same(queue, file, 
     assert {job.parent_id for job in jobs[1:]} == {jobs[1].id}
 
 
-def test_ends_of_jobs_that_live_again_or_ended_since_are_left_out(store, queue, file):
+def test_history_rows_of_jobs_that_ran_again_are_skipped(store, queue, file):
     file.jobs({"id": "back", "payload": envelope("b")})
     file.add("completed_jobs", {"id": "done", "payload": envelope("d")})
     file.add(
@@ -88,7 +88,7 @@ def test_ends_of_jobs_that_live_again_or_ended_since_are_left_out(store, queue, 
     assert [job.id for job in drain(queue)] == ["back"]
 
 
-def test_different_jobs_of_one_id_are_all_taken_over(store, queue, file):
+def test_different_jobs_with_one_id_are_all_imported(store, queue, file):
     file.jobs({"id": 1, "payload": envelope("new")})
     file.add("failed_jobs", {"id": 1, "payload": envelope("old")}, {"id": 2})
     file.add(
@@ -126,14 +126,16 @@ def test_two_waiting_jobs_of_one_id_are_refused(store, queue, file):
 
 # -- two ids that would be one here ----------------------------------------------------
 
-TABLES = ["jobs", "failed_jobs", "completed_jobs"]
 
-
-@pytest.mark.parametrize("table", TABLES)
-@pytest.mark.parametrize("ids", [(17, "emails-17"), ("emails-17", 17)], ids=str)
-def test_two_ids_that_would_be_one_are_told_before_anything_is_written(
-    store, queue, file, table, ids
-):
+@pytest.mark.parametrize(
+    ("table", "ids"),
+    [
+        ("jobs", (17, "emails-17")),
+        ("failed_jobs", ("emails-17", 17)),
+        ("completed_jobs", (17, "emails-17")),
+    ],
+)
+def test_colliding_ids_are_reported_before_anything_is_written(store, queue, file, table, ids):
     file.add(table, *({"id": one, "payload": envelope(str(one))} for one in ids), {"id": "own"})
     for arguments in ([], ["--apply"]):
         with pytest.raises(CommandError) as error:
@@ -141,6 +143,7 @@ def test_two_ids_that_would_be_one_are_told_before_anything_is_written(
         told = str(error.value)
         assert rejected(told) == [(table, 2)]
         assert "--source" in line_with(told, "emails-17")
+    assert sum(counts(call(file, "--source=mails"))) == 3
     assert is_empty(store, queue)
     apply(file, "--skip-unreadable")
     assert imported(queue) == {"emails-17", "own"}
@@ -153,13 +156,7 @@ def test_two_ids_that_would_be_one_are_told_before_anything_is_written(
     assert len(jobs) == 2
 
 
-def test_another_name_keeps_two_ids_different(queue, file):
-    file.jobs({"id": 17}, {"id": "emails-17"})
-    assert counts(apply(file, "--source=mails")) == [2, 0, 0]
-    assert [job.id for job in drain(queue)] == ["mails-17", "emails-17"]
-
-
-def test_ids_of_several_tables_that_would_be_one(store, queue, file):
+def test_ids_that_collide_across_tables(store, queue, file):
     """What has the same id in the file, too, is the same job, as ever."""
     file.jobs({"id": 17})
     file.add("failed_jobs", {"id": "emails-17"}, {"id": 17, "payload": envelope("old")})
@@ -186,7 +183,7 @@ def test_a_row_that_is_refused_for_another_reason_takes_no_id(queue, file):
     assert [(job.id, job.msg_id) for job in drain(queue)] == [("emails-17", "m")]
 
 
-def test_a_file_whose_name_is_no_text(queue, tmp_path):
+def test_a_file_name_that_is_not_utf8(queue, tmp_path):
     file = File(tmp_path, os.fsdecode(b"\xff.db"))
     file.jobs({"id": 17}, {"id": "own"})
     apply(file)

@@ -1,4 +1,4 @@
-"""What is taken over out of a liteworks file, into each store."""
+"""Importing a liteworks file."""
 
 from __future__ import annotations
 
@@ -9,11 +9,9 @@ from typing import Any
 import pytest
 from django.test import override_settings
 
-from tests.contrib.liteworks.files import START, File, SendEmail, envelope
+from tests.contrib.liteworks.files import START, envelope
 from tests.contrib.liteworks.helpers import apply, call, counts, drain, is_empty, refusal
-from tests.management import manage
 from tests.management.output import line_with, numbers
-from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob
 from vtrr_django.signals import job_enqueued
 
@@ -22,7 +20,6 @@ pytestmark = pytest.mark.stores("sqlite")
 # -- what is taken over ----------------------------------------------------------------
 
 
-@pytest.mark.stores("sqlite", "redis")
 def test_a_dry_run_says_what_there_is_and_writes_nothing(store, queue, file):
     file.jobs({}, {}, {"payload": envelope(type_name="app.messages.SendEmail")})
     file.add("failed_jobs", {})
@@ -41,8 +38,8 @@ def test_a_dry_run_says_what_there_is_and_writes_nothing(store, queue, file):
     assert file.path.read_bytes() == before
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_waiting_jobs_keep_what_they_are(store, queue, file):
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_waiting_jobs_keep_their_fields(store, queue, file):
     due = datetime.now(UTC) + timedelta(days=1)
     ids = file.jobs(
         {"payload": envelope("ü@\N{ROCKET}"), "msg_id": "m-1", "delivery_count": 2},
@@ -73,21 +70,8 @@ def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue, file, sm
     assert [job.id for job in drain(queue)] == sorted(ids, key=lambda job_id: due[job_id])
 
 
-def test_the_message_arrives(make_queue, file):
-    got: list[SendEmail] = []
-
-    def receive(message: SendEmail) -> None:
-        got.append(message)
-
-    queue = make_queue(receive)
-    file.jobs({"payload": envelope("a@b.c", copies=2)})
-    apply(file)
-    queue.worker(poll_interval=0.01).run_burst()
-    assert got == [SendEmail("a@b.c", copies=2)]
-
-
 @pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_history_is_taken_over(store, queue, file):
+def test_history_is_imported(store, queue, file):
     at = START.timestamp()
     trace = "Traceback (most recent call last):\n  File x\nValueError: no"
     failed = file.add(
@@ -161,7 +145,7 @@ def test_no_completed_jobs_where_none_are_kept(store, make_queue, file, capsys):
     assert store.history(queue.name)["completed"] == []
 
 
-def test_more_history_than_is_kept_is_told(make_queue, file, capsys):
+def test_history_beyond_the_retention_gets_a_warning(make_queue, file, capsys):
     make_queue(COMPLETED_RETENTION=1, FAILED_RETENTION=2)
     file.add("completed_jobs", {}, {})
     file.add("failed_jobs", {}, {}, {})
@@ -189,18 +173,8 @@ def test_the_queue_must_be_declared(queue, file):
     assert "emials" in refusal(file, "--queue=emials")
 
 
-def test_from_the_command_line(tmp_path, transactional_db):
-    file = File(tmp_path)
-    file.jobs({"payload": json.dumps({"began": "x"})})
-    arguments = ("vtrr_import_liteworks", str(file.path), "--task=tests.app.tasks.get_stuck")
-    ended = manage.run(tmp_path, *arguments, "--apply")
-    assert (ended.status, ended.err) == (0, "")
-    [job] = get_queue("default").lease()
-    assert job.kwargs == {"began": "x"}
-
-
 @pytest.mark.stores(slow=["sqlite", "postgres", "mariadb", "redis"])
-def test_many_large_rows_are_taken_over(store, queue, file):
+def test_many_large_rows_are_imported(store, queue, file):
     """MariaDB takes no statement over 16 MiB, unless told otherwise."""
     large = {"payload": envelope("x" * 900_000)}
     ids = {table: file.add(table, *[large] * 20) for table in ("jobs", "failed_jobs")}

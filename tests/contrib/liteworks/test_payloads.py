@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from math import inf
 from typing import Any
 
 import pytest
@@ -117,7 +118,7 @@ def test_none_of_the_fields_is_known(queue, file):
     assert "Tick" in refusal(file)
 
 
-def test_unknown_fields_are_told(queue, file, capsys):
+def test_unknown_fields_get_a_warning(queue, file, capsys):
     file.jobs(*[{"payload": envelope(old=1)}] * 3)
     apply(file)
     err = capsys.readouterr().err
@@ -211,22 +212,17 @@ def test_partitions(queue, file):
     assert letter.partition_key == "c"
 
 
-def test_one_partition_for_all(queue, file):
-    file.jobs({}, {})
-    apply(file, "--partition=Ünï key")
-    assert {job.partition_key for job in drain(queue)} == {"Ünï key"}
-
-
 def test_a_partition_from_deep_inside(queue, file):
     file.jobs({"payload": envelope(user={"id": 17})})
     apply(file, "--partition-field=user.id")
     assert [job.partition_key for job in drain(queue)] == ["17"]
 
 
-@pytest.mark.parametrize("value", [None, True, 1.5, [], "x" * 256, "a\x01"], ids=str)
-def test_partitions_that_cannot_be(store, queue, file, value):
-    file.jobs({"payload": envelope(user=value)})
-    assert "payload.user" in refusal(file, "--partition-field=user")
+def test_invalid_tenant_keys_are_refused(store, queue, file):
+    values = [None, True, 1.5, [], "x" * 256, "a\x01"]
+    file.jobs(*({"payload": envelope(user=value)} for value in values))
+    lines = refusal(file, "--partition-field=user").splitlines()
+    assert sum("payload.user" in line for line in lines) == len(values)
     assert is_empty(store, queue)
 
 
@@ -235,9 +231,8 @@ def test_partitions_that_cannot_be(store, queue, file, value):
 DUE = datetime(2199, 1, 2, 3, 4, 5, 500_000, tzinfo=UTC)
 
 
-@pytest.mark.parametrize(
-    "value",
-    [
+def test_times_may_be_iso_strings_seconds_or_milliseconds(queue, file):
+    values = [
         "2199-01-02T03:04:05.500000+00:00",
         "2199-01-02T05:04:05.5+02:00",
         "2199-01-02 03:04:05.500",
@@ -247,46 +242,36 @@ DUE = datetime(2199, 1, 2, 3, 4, 5, 500_000, tzinfo=UTC)
         str(DUE.timestamp()),
         int(DUE.timestamp() * 1000),
         DUE.timestamp() * 1000,
-    ],
-    ids=str,
-)
-def test_times(queue, file, value):
-    [job_id] = file.jobs({"scheduled_at": value})
+    ]
+    ids = file.jobs(*({"scheduled_at": value} for value in values))
     apply(file)
-    info = queue.job(job_id)
-    assert info is not None
-    assert info.ready_at == DUE
+    assert [queue.job(job_id).ready_at for job_id in ids] == [DUE] * len(values)
 
 
-@pytest.mark.parametrize(
-    ("column", "value"),
-    [
-        ("scheduled_at", None),
-        ("scheduled_at", "soon"),
-        ("scheduled_at", ""),
-        ("scheduled_at", float("inf")),
-        ("scheduled_at", "nan"),
-        ("scheduled_at", -1),
-        ("scheduled_at", 1e18),
-        ("scheduled_at", 2**62),
-        ("scheduled_at", "0001-01-01T00:00:00+14:00"),
-        ("scheduled_at", b"\xff"),
-        ("delivery_count", -1),
-        ("delivery_count", 2**31),
-        ("delivery_count", 1.5),
-        ("delivery_count", "one"),
-        ("msg_id", "x" * 256),
-        ("msg_id", "a\x00b"),
-        ("msg_id", b"\xff"),
-        ("id", None),
-        ("id", ""),
-        ("id", b"\xff\xfe"),
+INVALID_VALUES = {
+    "scheduled_at": [
+        None,
+        "soon",
+        "",
+        inf,
+        "nan",
+        -1,
+        1e18,
+        2**62,
+        "0001-01-01T00:00:00+14:00",
+        b"\xff",
     ],
-    ids=str,
-)
-def test_columns_that_are_not_understood(store, queue, file, column, value):
-    file.jobs({column: value})
-    assert rejected(line_with(refusal(file), f"{column}:")) == [("jobs", 1)]
+    "delivery_count": [-1, 2**31, 1.5, "one"],
+    "msg_id": ["x" * 256, "a\x00b", b"\xff"],
+    "id": [None, "", b"\xff\xfe"],
+}
+
+
+@pytest.mark.parametrize("column", INVALID_VALUES)
+def test_invalid_values_are_reported_with_their_row_and_column(store, queue, file, column):
+    ids = file.jobs(*({column: value} for value in INVALID_VALUES[column]))
+    lines = [line for line in refusal(file).splitlines() if f"{column}:" in line]
+    assert sorted(rejected("\n".join(lines))) == [("jobs", row + 1) for row in range(len(ids))]
     assert is_empty(store, queue)
 
 

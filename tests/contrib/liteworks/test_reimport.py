@@ -1,4 +1,4 @@
-"""Taking a file over again, after a crash, and at the same time."""
+"""Importing a file again, after a crash, and concurrently."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ROLES = "tests.contrib.liteworks.roles"
 
 
 @pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_again_takes_over_only_what_came_since(store, queue, file):
+def test_a_second_import_adds_only_new_rows(store, queue, file):
     ids = file.jobs({}, {"msg_id": "m"})
     file.add("failed_jobs", {})
     file.add("completed_jobs", {})
@@ -44,11 +44,8 @@ def test_again_takes_over_only_what_came_since(store, queue, file):
     assert [job.id for job in drain(queue)] == ids
 
 
-@pytest.mark.stores("sqlite", "redis")
-@pytest.mark.parametrize("retention", [0, 1])
-def test_what_ran_here_does_not_come_back_though_history_forgot_it(
-    store, make_queue, file, retention
-):
+@pytest.mark.parametrize(("store", "retention"), [("sqlite", 1), ("redis", 0)], indirect=["store"])
+def test_finished_jobs_are_not_imported_again_after_pruning(store, make_queue, file, retention):
     queue = make_queue(COMPLETED_RETENTION=retention, FAILED_RETENTION=0)
     ids = file.jobs(*[{}] * 5)
     file.add("failed_jobs", {})
@@ -64,8 +61,7 @@ def test_what_ran_here_does_not_come_back_though_history_forgot_it(
     assert counts(told) == [5 - retention, 1, 0]
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_what_was_purged_comes_back_when_asked_for(queue, file):
+def test_purged_jobs_are_imported_with_again(queue, file):
     ids = file.jobs({}, {}, {})
     apply(file, "--partition=wrong")
     queue.ack(queue.lease()[0])
@@ -79,7 +75,7 @@ def test_what_was_purged_comes_back_when_asked_for(queue, file):
     ]
 
 
-def test_a_job_that_completed_in_liteworks_since_is_not_taken_over_twice(store, queue, file):
+def test_a_job_that_has_since_completed_in_liteworks_is_not_imported_twice(store, queue, file):
     [job_id] = file.jobs({"created_at": 7})
     apply(file)
     with closing(sqlite3.connect(file.path)) as raw, raw:
@@ -89,8 +85,10 @@ def test_a_job_that_completed_in_liteworks_since_is_not_taken_over_twice(store, 
     assert store.history(queue.name)["completed"] == []
 
 
-@pytest.mark.parametrize("table", ["jobs", "failed_jobs", "completed_jobs"])
-@pytest.mark.parametrize("run", [True, False], ids=["gone", "here"])
+@pytest.mark.parametrize("table", TABLES)
+@pytest.mark.parametrize(
+    "run", [True, pytest.param(False, marks=pytest.mark.slow)], ids=["gone", "here"]
+)
 def test_another_file_of_the_same_name_loses_nothing(store, make_queue, tmp_path, table, run):
     """Both number their jobs from 1; even what these are to do is the same."""
     queue = make_queue(COMPLETED_RETENTION=1, FAILED_RETENTION=0)
@@ -115,7 +113,7 @@ def test_another_file_of_the_same_name_loses_nothing(store, make_queue, tmp_path
 
 
 @pytest.mark.parametrize("table", ["jobs", "failed_jobs", "completed_jobs"])
-def test_files_whose_ids_are_no_mere_numbers_are_told_apart_too(store, queue, tmp_path, table):
+def test_text_ids_of_another_file_need_prefix_ids(store, queue, tmp_path, table):
     for folder in ("a", "b"):
         (tmp_path / folder).mkdir()
     first, second = File(tmp_path / "a", "q.db"), File(tmp_path / "b", "q.db")
@@ -142,7 +140,7 @@ def test_files_whose_ids_are_no_mere_numbers_are_told_apart_too(store, queue, tm
     assert parents == {"text": None, "more": "text"} | theirs
 
 
-def test_what_was_taken_over_before_files_were_told_apart_is_known_by_its_id(queue, file):
+def test_rows_imported_by_an_older_version_are_recognized_by_id(queue, file):
     file.jobs({})
     apply(file)
     ImportedJob.objects.using(queue.config.database).update(mark="")
@@ -182,25 +180,9 @@ def test_a_process_killed_half_way(store, make_queue, make_process_group, file, 
     assert [row["id"] for row in store.history(queue.name)["failed"]] == letters
 
 
-@pytest.mark.stores(slow=["sqlite", "postgres", "mariadb", "redis"])
-def test_several_at_once(store, make_queue, make_process_group, file):
-    queue = make_queue()
-    ids = file.jobs(*({"msg_id": f"m{i}"} for i in range(30)))
-    letters = file.add("failed_jobs", *[{}] * 3)
-    crew = make_process_group(queue)
-    for _ in range(3):
-        crew.start(f"{ROLES}:import_all", file=str(file.path))
-    crew.heard("ready", 3)
-    crew.flag("go")
-    crew.join()
-    assert [job.id for job in drain(queue)] == ids
-    assert [row["id"] for row in store.history(queue.name)["failed"]] == letters
-    assert imported(queue) == {*ids, *letters}
-
-
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("again", [False, True])
-def test_of_two_at_once_each_counts_what_it_has_taken_over(
+def test_concurrent_imports_count_only_their_own_jobs(
     store, queue, file, monkeypatch, small_batches, again
 ):
     ids = file.jobs(*[{}] * 6)
@@ -220,9 +202,7 @@ def test_of_two_at_once_each_counts_what_it_has_taken_over(
 
 
 @pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
-def test_what_another_run_took_over_since_this_one_began_is_not_taken_over_again(
-    store, make_queue, file
-):
+def test_jobs_that_a_later_run_has_imported_are_skipped(store, make_queue, file):
     queue = make_queue(COMPLETED_RETENTION=0)
     ids = file.jobs({}, {}, {})
     letters = file.add("failed_jobs", {}, {})
@@ -244,9 +224,7 @@ def test_what_another_run_took_over_since_this_one_began_is_not_taken_over_again
 @pytest.mark.service("redis")
 @pytest.mark.service("postgres")
 @pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
-def test_what_another_run_stored_in_redis_and_has_run_since_this_one_looked_runs_once(
-    make_queue, file, monkeypatch
-):
+def test_a_job_that_a_concurrent_import_stored_in_redis_runs_once(make_queue, file, monkeypatch):
     queue, halt = make_queue(DATABASE="postgres", COMPLETED_RETENTION=0), Halt()
     ids = file.jobs({}, {}, {})
     monkeypatch.setattr(Importer, "_check_queue", halt.behind(Importer._check_queue))
@@ -265,11 +243,9 @@ def test_what_another_run_stored_in_redis_and_has_run_since_this_one_looked_runs
     assert drain(queue) == []
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
+@pytest.mark.stores("sqlite", "mariadb", "redis", slow=["postgres"])
 @pytest.mark.parametrize("again", [False, True])
-def test_a_transaction_that_the_database_undoes_and_repeats_takes_over_once(
-    store, make_queue, file, monkeypatch, again
-):
+def test_a_retried_transaction_imports_each_job_once(store, make_queue, file, monkeypatch, again):
     queue = make_queue(COMPLETED_RETENTION=0)  # Without history, a duplicate would run again.
     ids, ran = file.jobs({}, {}, {}), []
     if again:

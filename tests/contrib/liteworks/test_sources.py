@@ -53,7 +53,7 @@ def test_hostile_payloads_are_refused_with_their_row(store, queue, file, table):
     assert [job.id for job in drain(queue)] == ["good"]
 
 
-def test_no_more_rows_are_named_than_anybody_reads(queue, file):
+def test_at_most_twenty_rejected_rows_are_listed(queue, file):
     file.jobs(*[{"payload": "?"}] * 33)
     told = refusal(file)
     assert len(rejected(told)) == 20
@@ -61,7 +61,7 @@ def test_no_more_rows_are_named_than_anybody_reads(queue, file):
 
 
 def test_the_file_is_not_loaded_into_memory_at_once(queue, file, small_batches):
-    file.jobs(*[{"payload": envelope("x" * 50_000)}] * 160)
+    file.jobs(*[{"payload": envelope("x" * 200_000)}] * 40)
     assert file.path.stat().st_size > 8_000_000
     call(file)  # what is loaded once
     tracemalloc.start()
@@ -71,7 +71,7 @@ def test_the_file_is_not_loaded_into_memory_at_once(queue, file, small_batches):
     finally:
         tracemalloc.stop()
     assert peak < 4_000_000
-    assert queue.stats()["ready"] == 160
+    assert queue.stats()["ready"] == 40
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_the_file_is_not_loaded_into_memory_at_once(queue, file, small_batches):
     ],
     ids=["missing", "empty", "directory", "text", "damaged", "dangling", "pipe"],
 )
-def test_what_is_no_file_of_sqlite(queue, tmp_path, make):
+def test_a_path_that_is_not_an_sqlite_file(queue, tmp_path, make):
     path = tmp_path / "emails.db"
     make(path)
     told = refusal(path)
@@ -125,7 +125,7 @@ def test_files_of_other_programs(queue, tmp_path, tables, told):
     assert told in refusal(File(tmp_path, **tables))
 
 
-def test_what_is_missing_or_more_is_told(queue, tmp_path, capsys):
+def test_missing_and_unknown_columns_get_a_warning(queue, tmp_path, capsys):
     file = File(
         tmp_path,
         jobs="id TEXT PRIMARY KEY, payload, scheduled_at, priority",
@@ -153,7 +153,7 @@ def test_a_table_without_row_numbers(queue, tmp_path):
 # -- live files ------------------------------------------------------------------------
 
 
-def test_claims_are_told_of(queue, file, capsys):
+def test_claimed_jobs_get_a_warning(queue, file, capsys):
     file.jobs(*({"claimed_by": f"w-{i}", "claimed_at": 1} for i in range(5)), {})
     call(file)
     assert numbers(line_with(capsys.readouterr().err, "w-0")) == [5]

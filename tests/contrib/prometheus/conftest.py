@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+import pytest
 from django.test import RequestFactory
 from prometheus_client.openmetrics.parser import (
     text_string_to_metric_families as parse_openmetrics,
@@ -15,6 +16,11 @@ from prometheus_client.samples import Sample
 from vtrr_django.contrib.prometheus import metrics
 
 OPENMETRICS = "application/openmetrics-text; version=1.0.0"
+
+
+@pytest.fixture
+def queue(make_queue):
+    return make_queue()
 
 
 class Scrape(NamedTuple):

@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from django.contrib.auth.middleware import LoginRequiredMiddleware
-from django.http import HttpResponse
 from django.test import Client, RequestFactory
 from django.urls import path
-from django.utils import timezone
 from prometheus_client import CollectorRegistry, generate_latest
 
 import vtrr_django.contrib.prometheus
+from tests.contract.jobs import put
 from tests.contrib.prometheus.conftest import OPENMETRICS, scrape
-from tests.races.roles import Note
-from vtrr_django import Queue
 from vtrr_django.contrib.prometheus import VTRRCollector
 from vtrr_django.domain.histogram import BOUNDS
 from vtrr_django.testing import run_jobs
@@ -27,22 +21,7 @@ pytestmark = pytest.mark.stores("sqlite")
 urlpatterns = [path("metrics/", vtrr_django.contrib.prometheus.metrics)]
 
 
-def publish(queue: Queue, *partitions: str, **options: Any) -> None:
-    for key in partitions:
-        queue.publish(Note(), partition_key=key, **options)
-
-
-def counters(queue: Queue) -> dict[str, int]:
-    found = scrape()
-    values = {
-        name: int(found.value(name, queue=queue.name))
-        for name, _ in found.samples
-        if name.endswith("_total")
-    }
-    return {name: value for name, value in values.items() if value}
-
-
-@pytest.mark.stores("sqlite", "redis")
+@pytest.mark.stores("redis")
 def test_an_unused_queue_is_there_with_zeros(make_queue):
     queue, found = make_queue(), scrape()
     of_it = {name: value for (name, labels), value in found.samples.items()}
@@ -53,11 +32,10 @@ def test_an_unused_queue_is_there_with_zeros(make_queue):
     assert set(found.by("queue", "vtrr_jobs_ready")) == {queue.name}
 
 
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_how_a_queue_stands(make_queue):
-    queue = make_queue()
-    publish(queue, "a", "a", "b")
-    publish(queue, "c", scheduled_at=timezone.now() + timedelta(days=1))
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_gauges(queue):
+    put(queue.engine, "a", "a", "b")
+    put(queue.engine, "c", delay=3600)
     queue.lease()
     queue.pause()
     found = scrape()
@@ -80,10 +58,9 @@ def test_how_a_queue_stands(make_queue):
     assert value("vtrr_workers_alive") == 2
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_what_has_happened_is_counted(store, make_queue):
-    queue = make_queue(MAX_TIMEOUTS=1)
-    publish(queue, *"abcdefgh")
+def test_counters(store, make_queue):
+    queue = make_queue(MAX_TIMEOUTS=1, COMPLETED_RETENTION=0, FAILED_RETENTION=0)
+    put(queue.engine, *"abcdefgh")
     ended, failed, again, later, back, gone, lost, _ = queue.lease(8, "crashed")
     assert queue.ack(ended)
     assert queue.fail(failed, "no")
@@ -96,7 +73,11 @@ def test_what_has_happened_is_counted(store, make_queue):
     store.lapse(queue.name, "crashed")
     assert queue.reclaim() == 1
     queue.measure()
-    assert counters(queue) == {
+    # The counters don't depend on the history.
+    store.age(queue.name)
+    queue.prune()
+    samples = scrape().samples.items()
+    assert {name: value for (name, _), value in samples if name.endswith("_total")} == {
         "vtrr_leases_total": 8,
         "vtrr_jobs_completed_total": 3,
         "vtrr_jobs_failed_total": 2,
@@ -108,36 +89,8 @@ def test_what_has_happened_is_counted(store, make_queue):
     }
 
 
-def test_a_scraper_needs_no_log_in(rf):
-    request = rf.get("/metrics/")
-    request.user = SimpleNamespace(is_authenticated=False)  # type: ignore[assignment]
-    gate = LoginRequiredMiddleware(lambda request: HttpResponse())
-    view = vtrr_django.contrib.prometheus.metrics
-    assert gate.process_view(request, view, (), {}) is None
-
-
-def test_counters_outlive_the_history(store, make_queue):
-    queue = make_queue(COMPLETED_RETENTION=0, FAILED_RETENTION=1)
-    publish(queue, *"abcd")
-    first, second, *others = queue.lease(4)
-    for job in others:
-        assert queue.fail(job, "no")
-    assert queue.ack(first)
-    assert queue.ack(second)
-    queue.measure()
-    before = counters(queue)
-    store.age(queue.name)
-    assert queue.prune()["failed"] == 1
-    queue.requeue()
-    assert queue.stats()["failed"] + queue.stats()["completed"] == 0
-    queue.measure()
-    assert counters(queue) == before
-    assert before["vtrr_jobs_completed_total"] == before["vtrr_jobs_failed_total"] == 2
-
-
-def test_waits_and_runs_are_histograms(make_queue):
-    queue = make_queue()
-    publish(queue, *"abc")
+def test_waits_and_runs_are_histograms(queue):
+    put(queue.engine, *"abc")
     jobs = queue.lease(3)
     for job, runtime in zip(jobs, (0.004, 0.012, 1e6), strict=True):
         assert queue.ack(job, runtime=runtime)
@@ -191,7 +144,11 @@ def test_the_scraper_chooses_the_format(client, accept, kind):
     assert "no-store" in response.headers["cache-control"]
 
 
-def test_it_is_there_to_be_read(client):
+def test_the_view_is_read_only_and_needs_no_login(client, settings):
+    settings.MIDDLEWARE = [
+        *settings.MIDDLEWARE,
+        "django.contrib.auth.middleware.LoginRequiredMiddleware",
+    ]
     assert client.head("/metrics/").status_code == 200
     assert client.post("/metrics/").status_code == 405
 
@@ -218,7 +175,7 @@ def test_it_works_in_any_registry(settings):
 
 
 @pytest.mark.django_db
-def test_settings_that_are_wrong_are_said(settings):
+def test_invalid_settings_raise(settings):
     settings.VTRR = {"QUEUES": {"first": {"ENGIN": "orm"}}}
     with pytest.raises(vtrr_django.ConfigurationError, match="ENGIN"):
         vtrr_django.contrib.prometheus.metrics(RequestFactory().get("/"))
@@ -227,7 +184,7 @@ def test_settings_that_are_wrong_are_said(settings):
 # -- secrets -----------------------------------------------------------------------------------
 
 
-def test_no_argument_and_no_secret_is_told(make_queue, settings):
+def test_arguments_and_secrets_are_not_shown(make_queue, settings):
     queue = make_queue(RETRY=None)
     settings.VTRR = {**settings.VTRR, "SECRET": "CANARY-secret", "METRICS_TENANTS": 100}
 

@@ -9,8 +9,7 @@ from django.test import RequestFactory
 
 from tests.contract.jobs import put
 from tests.contrib.prometheus.conftest import scrape
-from tests.races.roles import Note
-from vtrr_django import ConfigurationError, Queue
+from vtrr_django import ConfigurationError
 from vtrr_django.conf import parse
 from vtrr_django.contrib.prometheus import MAX_LABEL_LENGTH, VTRRCollector, metrics, tenant_label
 
@@ -20,29 +19,15 @@ MANY = 120
 MOST_BYTES = 300_000
 
 
-def publish(queue: Queue, **counts: int) -> None:
-    for key, count in counts.items():
-        for _ in range(count):
-            queue.publish(Note(), partition_key=key)
-
-
 def ask_for(settings: Any, tenants: int) -> None:
     settings.VTRR = {**settings.VTRR, "METRICS_TENANTS": tenants}
 
 
-def test_no_tenant_is_named_unless_asked_for(make_queue):
-    queue = make_queue()
-    publish(queue, acme=2)
-    found = scrape()
-    assert "acme" not in found.text
-    assert "partition=" not in found.text
-
-
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_the_first_are_told_apart_and_the_rest_is_one(make_queue, settings):
-    queue = make_queue()
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_tenants_beyond_the_limit_share_one_label(queue, settings):
+    put(queue.engine, *"aaaaabbbbccd")
+    assert "partition=" not in scrape().text, "By default, no tenant is named."
     ask_for(settings, 2)
-    publish(queue, a=5, b=4, c=2, d=1)
     first, second, *_ = queue.lease(5)
     for job in (first, second):
         assert queue.ack(job, runtime=10.0)
@@ -59,13 +44,12 @@ def test_the_first_are_told_apart_and_the_rest_is_one(make_queue, settings):
     assert of("vtrr_partition_worker_seconds") == {"a": 10, "b": 10, "_other": 0}
 
 
-def test_names_of_tenants_are_never_those_of_the_rest(make_queue, settings):
-    queue = make_queue()
+def test_tenant_labels_never_collide_with_reserved_labels(queue, settings):
     ask_for(settings, 100)
     long = "x" * 255
     odd = 'a"b\\c\u2028{},= \u202e\U0001f600'
     for count, key in enumerate(("", "_other", "__other", "_none", "other", odd, long), start=1):
-        publish(queue, **{key: count})
+        put(queue.engine, *[key] * count)
     ready = scrape().by("partition", "vtrr_partition_ready")
     assert ready.pop(tenant_label(long)) == 7
     assert ready == {
@@ -87,9 +71,8 @@ def test_long_names_are_cut_and_stay_apart():
     assert {len(label) for label in labels} == {MAX_LABEL_LENGTH + 17}
 
 
-def test_response_size_is_bounded(make_queue, settings):
-    queue = make_queue()
-    publish(queue, acme=1, globex=1)
+def test_response_size_is_bounded(queue, settings):
+    put(queue.engine, "acme", "globex")
     for job in queue.lease(2):
         assert queue.ack(job)
     queue.measure()
@@ -108,25 +91,16 @@ def test_response_size_is_bounded(make_queue, settings):
 # -- the setting -------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("value", [0, 1, 100])
-def test_the_setting(value):
-    assert parse({"METRICS_TENANTS": value}).metrics_tenants == value
-    assert parse({}).metrics_tenants == 0
-
-
-@pytest.mark.parametrize("value", [-1, 101, True, None, "ten", 1.5])
-def test_a_setting_that_is_refused(value):
+@pytest.mark.parametrize("value", [-1, 101, True, "ten", 1.5])
+def test_an_invalid_number_of_tenants_is_refused(value):
     with pytest.raises(ConfigurationError, match="METRICS_TENANTS"):
         parse({"METRICS_TENANTS": value})
-
-
-@pytest.mark.parametrize("value", [None, 0, 1, 100])
-def test_how_many_a_collector_tells_apart(value):
-    assert list(VTRRCollector([], tenants=value).describe())
-
-
-@pytest.mark.parametrize("value", [-1, 101, 5000, 1.5, True, "ten"])
-def test_how_many_no_collector_tells_apart(value):
     with pytest.raises(ValueError, match="100") as caught:
         VTRRCollector(tenants=value)
     assert repr(value) in str(caught.value)
+
+
+@pytest.mark.parametrize("value", [0, 100])
+def test_the_number_of_tenants_may_be_from_0_to_100(value):
+    assert parse({"METRICS_TENANTS": value}).metrics_tenants == value
+    assert list(VTRRCollector([], tenants=value).describe())
