@@ -160,8 +160,12 @@ class Process:
         return Ended(self.exitcode, self.out, self.err)
 
     def kill(self) -> None:
-        """SIGKILL the process and its group if it is running, and wait until it has ended."""
+        """SIGKILL the process and everything that it started, and wait until it has ended."""
+        from vtrr_django.worker.process import kill_descendants  # See LIBRARIES.
+
         if self.running:
+            self.signal(signal.SIGSTOP)  # It must not replace its children.
+            kill_descendants(self.pid)
             with suppress(ProcessLookupError):
                 os.killpg(self.pid, signal.SIGKILL)
             self.join()

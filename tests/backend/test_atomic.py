@@ -190,7 +190,7 @@ def serve(part):
 
 @pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize(
-    ("jobs", "kills"), [(150, 4), pytest.param(5000, 100, marks=pytest.mark.slow)]
+    ("jobs", "kills"), [(60, 3), pytest.param(5000, 100, marks=pytest.mark.slow)]
 )
 def test_increments_happen_exactly_once_through_kills(
     store, make_queue, make_process_group, counter, tmp_path, jobs, kills

@@ -12,7 +12,11 @@ from vtrr_django.models import QueueTotals
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 QUEUES = {
-    "django": {"RETRY": {"max_retries": 1, "base_delay": 0}, "LEASE_SECONDS": 2},
+    "django": {
+        "RETRY": {"max_retries": 1, "base_delay": 0},
+        "LEASE_SECONDS": 2,
+        "RECLAIM_INTERVAL": 0.25,
+    },
     "django-limited": {"SOFT_TIME_LIMIT": 0.5},
     "plain": {},  # This one also has a @queue.task.
 }

@@ -12,6 +12,7 @@ from django.utils import timezone
 
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
+from tests.contract.stores import STORES
 from tests.errors import invalid
 from vtrr_django import DuplicateJobError, get_queue, tenant
 from vtrr_django.backend import FairBackend, FairTask
@@ -19,6 +20,7 @@ from vtrr_django.backend.compat import InvalidTask, Task, TaskResultDoesNotExist
 from vtrr_django.models import JobResult
 from vtrr_django.testing import assert_enqueued, isolate_queues, run_jobs
 
+pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 sqlite = pytest.mark.stores("sqlite")
 
 
@@ -38,6 +40,7 @@ def test_enqueue_returns_the_stored_result(queue, connect):
     assert (queue.job(result.id).partition_key, queue.job(result.id).priority) == ("", 0)
 
 
+@pytest.mark.stores(*STORES)
 def test_enqueue_get_result_and_refresh_make_one_query_each(
     store, settings, django_assert_max_num_queries
 ):
@@ -58,6 +61,7 @@ def test_enqueue_get_result_and_refresh_make_one_query_each(
     assert result.status == "SUCCESSFUL"
 
 
+@sqlite
 def test_async_versions(queue):
     task = on(queue, tasks.async_echo)
     with tenant("acme"):

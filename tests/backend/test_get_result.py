@@ -41,6 +41,7 @@ def test_cancelled_discarded_and_expired_jobs_have_no_result(queue):
             result.refresh()
 
 
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_results_of_a_removed_queue_stay_readable(store, queue, settings):
     task = on(queue, tasks.echo)
     result = task.enqueue(1)

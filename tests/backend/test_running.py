@@ -10,16 +10,19 @@ from django.utils import timezone
 
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
+from tests.contract.stores import STORES
 from tests.races.waiting import until
-from vtrr_django import Discard, SoftTimeLimitExceeded, ValidationError, tenant
+from vtrr_django import Discard, SoftTimeLimitExceeded, ValidationError
 from vtrr_django.backend import FairBackend
 from vtrr_django.backend.compat import PACKAGE
 from vtrr_django.models import Job
 
+pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 sqlite = pytest.mark.stores("sqlite")
 RETRY_TWICE = {"max_retries": 2, "base_delay": 0, "jitter": False}
 
 
+@pytest.mark.stores(*STORES)
 def test_a_successful_task(queue):
     result = on(queue, tasks.describe, partition_key="acme").enqueue()
     enqueued_at = result.enqueued_at
@@ -125,14 +128,6 @@ def test_priority_then_due_time_then_order(store, queue):
     assert [label for (label,) in tasks.calls] == expected
 
 
-def test_a_small_tenant_does_not_wait_for_a_backlog(queue):
-    for key in ["big"] * 30 + ["small"]:
-        with tenant(key):
-            on(queue, tasks.echo).enqueue(key)
-    work(queue)
-    assert tasks.calls[:3] == [("big",), ("small",), ("big",)]
-
-
 def serve(part, worker_id):
     part.queue.worker(worker_id=worker_id).run_burst()
 
@@ -178,7 +173,6 @@ def test_other_jobs_cannot_name_a_django_task(queue):
     assert (work(queue).snoozed, tasks.calls) == (1, [])
 
 
-@pytest.mark.stores("sqlite", "redis")
 def test_signals(make_queue, connect):
     queue, sent = make_queue(RETRY=RETRY_TWICE | {"max_retries": 1}), []
 

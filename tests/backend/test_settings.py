@@ -1,13 +1,10 @@
 """``settings.TASKS``, its system checks, and loading the backend."""
 
-import subprocess
-import sys
-
 import pytest
 from django.core import checks
 
+from tests import launcher
 from tests.backend import tasks
-from tests.docs.pages import ROOT
 from vtrr_django.backend import FairBackend
 from vtrr_django.backend.compat import task_backends
 from vtrr_django.conf import get_settings
@@ -63,7 +60,8 @@ def check_ids():
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_a_new_process(script):
     code, expected = SCRIPTS[script]
-    assert subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True) == expected
+    ended = launcher.run("-c", code)
+    assert (ended.status, ended.out) == (0, expected), ended.err
 
 
 @pytest.mark.parametrize("path", [tasks.FAIR["BACKEND"], f"{__name__}.OwnBackend"])

@@ -7,14 +7,15 @@ from contextlib import ExitStack
 import pytest
 import redis
 
-from tests import services
+from tests import launcher, services
 from tests.connections import jobs
-from tests.management.manage import Process
+from tests.management.manage import call_worker, environment
 from tests.races.waiting import until
 from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = pytest.mark.stores("postgres")
 
+SETTINGS = "tests.connections.project.settings"
 IDLE_TIMEOUT = {"options": "-c idle_session_timeout=400"}
 OWN_CONNECTIONS = 6  # Three shared ones, the listener, renewals and maintenance.
 
@@ -34,20 +35,20 @@ class Site:
             self._tasks[function] = self.queue.task(function)
         self._tasks[function].queue("a", [{"args": list(args)}] * count)
 
-    def start(self, *arguments, env=(), **options):
+    def worker(self, *arguments, env=None, **options):
+        env = self._environment(**options) | (env or {})
+        self.process = self._stack.enter_context(call_worker(*arguments, env=env))
+
+    def celery_worker(self, **options):
+        command = ("-m", "celery", "-A", "tests.connections.project.celery", "worker", "-P", "solo")
+        process = launcher.start(*command, env=self._environment(**options))
+        self.process = self._stack.enter_context(process)
+
+    def _environment(self, **options):
         if "pool" in options:
             services.need_package("psycopg_pool")
-        env = {
-            "DJANGO_SETTINGS_MODULE": "tests.connections.project.settings",
-            "VTRR_TEST_SETTINGS": json.dumps(self._vtrr),
-            "VTRR_TEST_OPTIONS": json.dumps({"application_name": self._name, **options}),
-            **dict(env),
-        }
-        self.process = Process(self.folder, arguments, env)
-        self._stack.callback(self.process.kill)
-
-    def worker(self, *arguments, **options):
-        self.start("manage.py", "vtrr_worker", *arguments, **options)
+        options = json.dumps({"application_name": self._name, **options})
+        return environment(self._vtrr, {"VTRR_TEST_OPTIONS": options}, SETTINGS)
 
     def wait_for_starts(self, count):
         until(lambda: len(list(self.started.iterdir())) >= count, lambda: self.process.err)
@@ -120,8 +121,7 @@ def test_a_job_can_query_after_the_server_has_closed_idle_connections(site, opti
 @pytest.mark.slow
 def test_a_celery_job_can_query_after_the_server_has_closed_idle_connections(make_site):
     site = make_site(CELERY_QUEUE="celery")
-    app = "tests.connections.project.celery"
-    site.start("-W", "default", "-m", "celery", "-A", app, "worker", "-P", "solo", **IDLE_TIMEOUT)
+    site.celery_worker(**IDLE_TIMEOUT)
     assert site.finish(1) == []
 
 
@@ -158,7 +158,6 @@ def test_an_exhausted_pool_times_out_jobs_but_not_the_worker(make_site):
     assert list(completed) == [0, 0]
 
 
-@pytest.mark.slow
 def test_the_query_log_is_cleared_after_each_job(site):
     site.enqueue(jobs.check_query_log, 3)
     site.worker()

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -10,8 +11,9 @@ from pathlib import Path
 import django
 import pytest
 
+from tests import launcher
+from tests.contrib.beat.nested import PYTEST
 from tests.docs.pages import PAGES, ROOT, blocks, section
-from tests.races.waiting import until
 from tests.redis_setups import SentinelSetup
 
 WORK = "queue.worker(burst=True).run()\n"
@@ -86,6 +88,19 @@ def shell(folder, script):
     return result.stdout
 
 
+def start(project, *arguments, **options):
+    env = dict.fromkeys(os.environ) | environment()
+    return launcher.start(*arguments, cwd=project, env=env, **options)
+
+
+def python(project, *arguments):
+    """Like :func:`shell` for one Python command, but much faster."""
+    with start(project, *arguments) as process:
+        status, out, err = process.end()
+    assert status == 0, out + err
+    return out + err
+
+
 def add_files(project, page):
     """Append each block that starts with a file name to that file. Return the other blocks."""
     snippets = ""
@@ -127,7 +142,7 @@ def test_quick_start(quick_start):
 def test_python_examples(project, page):
     code, expected = EXPECTED[page]
     (project / "examples.py").write_text(add_files(project, page) + IMPORTS + code)
-    assert expected in shell(project, "python manage.py shell -c 'import examples'")
+    assert expected in python(project, "manage.py", "shell", "-c", "import examples")
 
 
 def test_redis_and_celery(project, own_redis):
@@ -137,23 +152,15 @@ def test_redis_and_celery(project, own_redis):
     settings = project / "mysite/settings.py"
     settings.write_text(settings.read_text().replace(":6379/", f":{server.port}/"))
 
-    assert "Ran 1 test" in shell(project, "python manage.py test")
-    assert "1 passed" in shell(project, "python -m pytest -p no:schemathesis --ds mysite.settings")
+    assert "Ran 1 test" in python(project, "manage.py", "test")
+    options = ("--disable-plugin-autoload", "-p", "django", "-p", "vtrr_django", "--no-migrations")
+    assert "1 passed" in python(project, *PYTEST, *options, "--ds", "mysite.settings")
     assert server.client().info("keyspace") == {}, "The documented test must not use Redis."
 
     *enqueue, command = blocks("redis-and-celery", "console")[-1].splitlines()
-    shell(project, "\n".join(enqueue))
-    log = project / "celery.log"
-    with (
-        log.open("w") as output,
-        subprocess.Popen(
-            command.split(), cwd=project, env=environment(), stdout=output, stderr=output
-        ) as worker,
-    ):
-        try:
-            until(lambda: "Processing d.pdf for acme" in log.read_text(), log.read_text)
-        finally:
-            worker.terminate()
+    python(project, *shlex.split("\n".join(enqueue))[1:])
+    with start(project, "-m", *command.split(), preload="celery.bin.celery") as worker:
+        worker.wait_for("Processing d.pdf for acme")
 
 
 @pytest.mark.slow

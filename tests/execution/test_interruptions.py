@@ -3,7 +3,7 @@
 import pytest
 
 from tests.execution.overrunning import tasks
-from tests.management.manage import run
+from tests.management.manage import call_worker
 
 
 @pytest.mark.usefixtures("transactional_db")
@@ -17,7 +17,8 @@ def test_logging_and_finalizers_do_not_swallow_a_soft_limit(tmp_path, rounds):
     for path, how in paths.items():
         tasks.run.enqueue(how, str(path), partition_key="acme")
     app = {"VTRR_TEST_EXTRA_APP": "tests.execution.overrunning"}
-    ended = run(tmp_path, "vtrr_worker", "--burst", "--concurrency=3", env=app)
+    with call_worker("--burst", "--concurrency=3", env=app) as worker:
+        ended = worker.end()
     results = {path.name: path.exists() and path.read_text() for path in paths}
     assert results == dict.fromkeys(results, "interrupted"), ended.err
     assert "Logging error" not in ended.err

@@ -6,12 +6,13 @@ Leases last an hour here, so a job that waited for one to expire would fail its 
 import signal
 from contextvars import copy_context
 from datetime import timedelta
+from itertools import product
 from unittest.mock import Mock
 
 import pytest
 
 from tests.app import tasks
-from tests.management.manage import is_running, manage
+from tests.management.manage import call_worker, is_running, start_worker
 from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django.domain.job import LEASE_TIMEOUT
@@ -45,8 +46,15 @@ class Site:
         self.settings.VTRR = {"QUEUES": {"default": self.store.settings(**config)}}
 
     def worker(self, *arguments):
-        arguments = ("vtrr_worker", "--poll-interval=0.05", *arguments)
-        return manage(self.folder, *arguments, vtrr=self.settings.VTRR)
+        """Start a parent that forks its processes. It only has one with --max-memory."""
+        options = ("--poll-interval=0.05", "--max-memory=100G")
+        return call_worker(*options, *arguments, vtrr=self.settings.VTRR)
+
+    def command(self, *arguments):
+        """Start manage.py, whose processes are new interpreters."""
+        return start_worker(
+            self.folder, "--poll-interval=0.05", *arguments, vtrr=self.settings.VTRR
+        )
 
     def good(self, count=1, tenant="good", after=()):
         item = {"args": [str(self.log), [str(path) for path in after]]}
@@ -75,10 +83,21 @@ def site(store, tmp_path, settings):
     return Site(store, tmp_path, settings)
 
 
-def check_that_only_the_guilty_job_fails(site, how, processes):
+@pytest.mark.parametrize(
+    ("store", "how", "processes"),
+    [
+        ("sqlite", "segfault", 1),
+        *(
+            pytest.param(*case, marks=slow)
+            for case in product(["postgres", "redis"], ["segfault", "regex"], [1, 2])
+        ),
+    ],
+    indirect=["store"],
+)
+def test_a_crash_fails_only_the_guilty_job(site, how, processes):
     site.configure(MAX_TIMEOUTS=1)
     running = [site.good(tenant=name, after=[site.go])[0] for name in "abcd"[: 2 * processes]]
-    with site.worker("--concurrency=3", f"--processes={processes}") as worker:
+    with site.command("--concurrency=3", f"--processes={processes}") as worker:
         until(lambda: len(site.runs()) == len(running), lambda: worker.err)
         guilty = site.bad(how)
         until(lambda: site.ended(FailedJob), lambda: worker.err)
@@ -93,20 +112,7 @@ def check_that_only_the_guilty_job_fails(site, how, processes):
     assert how != "segfault" or "in _misbehave" in failed.traceback
 
 
-def test_a_crash_fails_only_the_guilty_job(site):
-    check_that_only_the_guilty_job_fails(site, "segfault", 1)
-
-
-@slow
-@pytest.mark.stores("postgres", "redis")
-@pytest.mark.parametrize("processes", [1, 2])
-@pytest.mark.parametrize("how", ["segfault", "regex"])
-def test_the_same_on_servers_and_with_several_processes(site, how, processes):
-    check_that_only_the_guilty_job_fails(site, how, processes)
-
-
-@slow
-@pytest.mark.parametrize("how", ["kill", "exit"])
+@pytest.mark.parametrize("how", ["kill", pytest.param("exit", marks=slow)])
 def test_jobs_run_alone_if_the_guilty_one_is_unknown(site, how):
     site.configure(MAX_TIMEOUTS=1)
     [innocent] = site.good(after=[site.go])
@@ -120,7 +126,7 @@ def test_jobs_run_alone_if_the_guilty_one_is_unknown(site, how):
     assert [timeouts for _, _, timeouts in site.runs()] == ["0", "1"]
 
 
-@pytest.mark.parametrize("how", [pytest.param("segfault", marks=slow), "regex"])
+@pytest.mark.parametrize("how", ["segfault", "regex"])
 def test_the_rest_of_a_batch_runs_once_without_a_timeout(site, how):
     site.configure(MAX_TIMEOUTS=1)
     good = site.good(40)  # Batches grow to ten jobs, so the next job is in the middle of one.
@@ -135,7 +141,6 @@ def test_the_rest_of_a_batch_runs_once_without_a_timeout(site, how):
     site.assert_programs_ended()
 
 
-@slow
 def test_a_burst_runs_a_crashing_job_until_max_timeouts(site):
     site.configure(MAX_TIMEOUTS=3)
     guilty = site.bad("segfault")
@@ -143,6 +148,18 @@ def test_a_burst_runs_a_crashing_job_until_max_timeouts(site):
         ended = worker.end()
     assert (ended.status, numbers(ended.out)) == (0, [3, 3]), ended.err
     assert site.ended(FailedJob)[guilty].timeouts == len(site.runs(site.bad_log)) == 3
+
+
+def test_without_max_timeouts_a_job_that_crashes_waits_for_its_lease_to_expire(site):
+    site.configure(MAX_TIMEOUTS=None)
+    guilty = site.bad("segfault")
+    with site.worker("--burst") as worker:
+        assert worker.end().status == 0
+    job = tasks.default.job(guilty)
+    assert (job.state.name, site.ended(FailedJob)) == ("LEASED", {})
+    site.store.advance("default", 3601)
+    assert tasks.default.reclaim() == 1
+    assert tasks.default.job(guilty).state.name == "READY"
 
 
 def test_other_jobs_start_and_finish_while_a_job_is_stuck(site):
@@ -219,7 +236,6 @@ def test_a_job_that_holds_the_gil_long_before_its_limit_moves_to_its_own_process
     site.assert_programs_ended()
 
 
-@slow
 def test_a_tenant_whose_jobs_all_crash_stops_interrupting_others(site):
     site.configure(MAX_TIMEOUTS=1)
     [innocent] = site.good(after=[site.go])
@@ -252,7 +268,6 @@ def test_the_jobs_of_a_dead_process_are_released_after_an_outage(site, monkeypat
     assert queue.job(job).state.name == "READY"
 
 
-@slow
 def test_a_job_whose_leases_expired_on_a_lost_machine_runs_alone(site):
     site.configure(MAX_TIMEOUTS=5)
     [twice], [once] = site.good(tenant="a"), site.good(tenant="b")

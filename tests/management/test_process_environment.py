@@ -1,6 +1,5 @@
 """``vtrr_worker`` in production: the project's threads, PID 1, signals and memory."""
 
-import json
 import os
 import shutil
 import signal
@@ -11,8 +10,17 @@ from pathlib import Path
 
 import pytest
 
+from tests import launcher
 from tests.app import tasks
-from tests.management.manage import ROOT, Process, is_running, manage, run
+from tests.management.manage import (
+    ROOT,
+    call_worker,
+    environment,
+    is_running,
+    run_burst,
+    start_worker,
+)
+from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, FailedJob
@@ -35,8 +43,7 @@ def enqueue(task, count=1):
     get_queue().put_all([{"task": f"own_app.tasks.{task}"}] * count)
 
 
-@pytest.mark.parametrize("processes", [pytest.param(1, marks=slow), 2])
-def test_jobs_have_the_projects_logging_and_start_method(tmp_path, processes):
+def test_jobs_have_the_projects_logging_and_start_method(tmp_path):
     logs = """
         import atexit, logging.handlers, os, queue
         logger, records = logging.getLogger("own"), queue.Queue()
@@ -56,7 +63,8 @@ def test_jobs_have_the_projects_logging_and_start_method(tmp_path, processes):
     """
     env = install(tmp_path, __init__=logs, tasks=task)
     enqueue("log", 3)
-    ended = run(tmp_path, "vtrr_worker", "--burst", f"--processes={processes}", env=env)
+    ended = run_burst(tmp_path, "--processes=2", env=env)
+    assert (ended.status, numbers(ended.out)) == (0, [3, 3]), ended.err
     assert (tmp_path / "log").read_text().split() == ["None"] * 6, ended.err
 
 
@@ -69,7 +77,7 @@ LOAD_SLOWLY = """
 
 @pytest.mark.parametrize("module", ["models", pytest.param("tasks", marks=slow)])
 def test_ctrl_c_while_the_project_loads(tmp_path, module):
-    with manage(tmp_path, "vtrr_worker", env=install(tmp_path, **{module: LOAD_SLOWLY})) as worker:
+    with start_worker(tmp_path, env=install(tmp_path, **{module: LOAD_SLOWLY})) as worker:
         loading = int(worker.wait_for_file(tmp_path / "loading"))
         os.killpg(worker.pid, signal.SIGINT)
         ended = worker.end()
@@ -78,7 +86,7 @@ def test_ctrl_c_while_the_project_loads(tmp_path, module):
 
 
 @pytest.fixture
-def as_pid_1(tmp_path):
+def as_pid_1():
     """Start the worker in a PID namespace. Return the process outside it, and PID 1's pid there."""
     unshare = [shutil.which("unshare") or "false", "--pid", "--mount-proc", "--kill-child"]
     if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode:
@@ -87,8 +95,8 @@ def as_pid_1(tmp_path):
 
     def start(env):
         command = [*unshare, sys.executable, "manage.py", "vtrr_worker"]
-        code = f"import os; os.execv({command[0]!r}, {command!r})"
-        started.append(outer := Process(tmp_path, ["-c", code], env))
+        outer = launcher.start(os.execv, command[0], command, env=environment(env=env))
+        started.append(outer)
         [pid] = until(lambda: children(outer.pid), "PID 1")
         return outer, pid
 
@@ -146,7 +154,7 @@ def test_the_projects_own_signal_handlers_run_and_other_signals_end_the_worker(t
         path = pathlib.Path(os.environ["FOLDER"], "handled")
         signal.signal(signal.SIGUSR1, lambda *_: path.write_text("yes"))
     """
-    with manage(tmp_path, "vtrr_worker", env=install(tmp_path, tasks=handler)) as worker:
+    with start_worker(tmp_path, env=install(tmp_path, tasks=handler)) as worker:
         worker.wait_for("started")
         worker.signal(signal.SIGUSR1)
         worker.wait_for_file(tmp_path / "handled")
@@ -158,7 +166,7 @@ def test_the_projects_own_signal_handlers_run_and_other_signals_end_the_worker(t
 @pytest.mark.parametrize("processes", [1, 2])
 def test_killing_the_command_ends_a_job_that_hangs_in_c(tmp_path, processes):
     tasks.crash.enqueue("regex", str(tmp_path / "pids"), partition_key="acme")
-    with manage(tmp_path, "vtrr_worker", f"--processes={processes}") as worker:
+    with start_worker(tmp_path, f"--processes={processes}") as worker:
         pids = [int(pid) for pid in worker.wait_for_file(tmp_path / "pids").split()]
         worker.signal(signal.SIGKILL)
         try:
@@ -171,7 +179,7 @@ def test_killing_the_command_ends_a_job_that_hangs_in_c(tmp_path, processes):
 @slow
 def test_killing_the_command_kills_its_job_and_programs(tmp_path):
     tasks.crash.enqueue("block", str(tmp_path / "pids"), partition_key="acme")
-    with manage(tmp_path, "vtrr_worker") as worker:
+    with start_worker(tmp_path) as worker:
         pids = [int(pid) for pid in worker.wait_for_file(tmp_path / "pids").split()]
         os.killpg(worker.pid, signal.SIGKILL)
         until(lambda: not any(map(is_running, pids)), "the processes to end", 30)
@@ -186,7 +194,7 @@ def test_a_suspect_runs_in_place_if_the_project_can_only_load_once(tmp_path):
     """
     tasks.crash.enqueue("segfault", str(tmp_path / "pids"), partition_key="acme")
     options = {"vtrr": {"QUEUES": {"default": {"MAX_TIMEOUTS": 2}}}}
-    with manage(tmp_path, "vtrr_worker", env=install(tmp_path, tasks=lock), **options) as worker:
+    with start_worker(tmp_path, env=install(tmp_path, tasks=lock), **options) as worker:
         until(FailedJob.objects.exists, lambda: worker.err, 60)
     assert "SIGSEGV" in FailedJob.objects.get().reason
 
@@ -199,12 +207,11 @@ def test_a_script_can_change_to_a_relative_directory(tmp_path):
         "from django.core.management import execute_from_command_line as main; main()\n"
     )
     tasks.write.enqueue("written", partition_key="acme")
-    arguments, env = ["start.py", "vtrr_worker", "--burst"], {"PYTHONPATH": str(ROOT)}
-    ended = Process(tmp_path, arguments, env, cwd=tmp_path).end()
+    env = environment(env={"PYTHONPATH": ROOT})
+    ended = launcher.run("start.py", "vtrr_worker", "--burst", env=env, cwd=tmp_path, fresh=True)
     assert (tmp_path / "src" / "written").exists(), ended.err
 
 
-@slow
 def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
     task = """
         leaked = []
@@ -216,7 +223,7 @@ def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
     began, go = tmp_path / "began", tmp_path / "go"
     running = tasks.wait.enqueue(str(began), str(go), partition_key="acme")
     options = ("--max-memory=0.25 GB", "--concurrency=2", "--burst")
-    with manage(tmp_path, "vtrr_worker", *options, env=install(tmp_path, tasks=task)) as worker:
+    with call_worker(*options, env=install(tmp_path, tasks=task)) as worker:
         worker.wait_for_file(began)
         enqueue("leak")
         worker.wait_for("is stopping")
@@ -232,16 +239,11 @@ def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
 @slow
 @pytest.mark.parametrize("processes", [1, 2])
 def test_call_command_in_a_script_survives_a_stuck_job(tmp_path, processes):
-    (tmp_path / "work.py").write_text(
-        "import django; django.setup(); from django.core.management import call_command\n"
-        f"call_command('vtrr_worker', burst=True, processes={processes})"
-    )
     tasks.hang.enqueue("block", str(tmp_path / "pids"), partition_key="acme")
     tasks.write.enqueue(str(tmp_path / "later"), partition_key="acme")
     vtrr = {"QUEUES": {"default": {"MAX_TIMEOUTS": 1}}}
-    env = {"VTRR_TEST_SETTINGS": json.dumps(vtrr), "PYTHONPATH": str(ROOT)}
-    process = Process(tmp_path, ["work.py"], env, cwd=tmp_path)
-    ended = process.end()
+    with call_worker("--burst", f"--processes={processes}", vtrr=vtrr) as worker:
+        ended = worker.end()
     for pid in map(int, (tmp_path / "pids").read_text().split()):
         if is_running(pid):
             os.kill(pid, signal.SIGKILL)

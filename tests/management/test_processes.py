@@ -9,7 +9,7 @@ import pytest
 from django.core.management import CommandError
 
 from tests.app import tasks
-from tests.management.manage import call, is_running, manage, run
+from tests.management.manage import call, call_worker, is_running, start_worker
 from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django import get_queue
@@ -17,8 +17,6 @@ from vtrr_django.models import CompletedJob, Job
 from vtrr_django.worker import WorkerError, parent
 
 pytestmark = pytest.mark.usefixtures("transactional_db")
-
-WORKER = ("vtrr_worker", "--processes=2")
 
 
 def occupy(worker, folder, *names):
@@ -35,7 +33,8 @@ def counts(*names):
 
 def test_a_signal_to_every_process_lets_every_job_finish(tmp_path):
     heartbeat = tmp_path / "beat"
-    with manage(tmp_path, *WORKER, "--worker-id=w", f"--heartbeat-file={heartbeat}") as worker:
+    options = ("--processes=2", "--worker-id=w", f"--heartbeat-file={heartbeat}")
+    with start_worker(tmp_path, *options) as worker:
         pids = occupy(worker, tmp_path, "a", "b")
         assert len({worker.pid, *pids}) == 3
         assert sorted(Job.objects.values_list("claimed_by", flat=True)) == ["w.1", "w.2"]
@@ -50,11 +49,9 @@ def test_a_signal_to_every_process_lets_every_job_finish(tmp_path):
     assert not list(tmp_path.glob("beat*"))
 
 
-@pytest.mark.parametrize(
-    "last", [pytest.param(signal.SIGTERM, marks=pytest.mark.slow), signal.SIGKILL]
-)
+@pytest.mark.parametrize("last", [signal.SIGTERM, signal.SIGKILL])
 def test_a_second_signal_or_the_parents_death_releases_the_jobs(tmp_path, last):
-    with manage(tmp_path, *WORKER) as worker:
+    with call_worker("--processes=2") as worker:
         pids = occupy(worker, tmp_path, "a", "b")
         worker.signal(signal.SIGTERM)
         until(lambda: worker.err.count("is stopping") == 2, "both workers to stop")
@@ -64,9 +61,8 @@ def test_a_second_signal_or_the_parents_death_releases_the_jobs(tmp_path, last):
     assert counts("ready", "claimed") == [2, 0]
 
 
-@pytest.mark.slow
 def test_a_killed_process_is_replaced(tmp_path):
-    with manage(tmp_path, *WORKER) as worker:
+    with call_worker("--processes=2") as worker:
         killed, survivor = occupy(worker, tmp_path, "a", "b")
         os.kill(killed, signal.SIGKILL)
         [new] = occupy(worker, tmp_path, "c")
@@ -74,29 +70,16 @@ def test_a_killed_process_is_replaced(tmp_path):
         worker.wait_for(f"process {killed} was killed by signal 9")
 
 
-@pytest.mark.parametrize("processes", [1, pytest.param(2, marks=pytest.mark.slow)])
-def test_a_job_can_terminate_a_process_that_it_forked(tmp_path, processes):
+def test_a_job_can_terminate_a_process_that_it_forked(tmp_path):
     tasks.terminate_a_fork.enqueue(str(tmp_path / "code"), partition_key="acme")
-    ended = run(tmp_path, "vtrr_worker", "--burst", f"--processes={processes}")
+    with call_worker("--burst", "--processes=2") as worker:
+        ended = worker.end()
     assert (tmp_path / "code").read_text() == str(-signal.SIGTERM), ended.err
 
 
-def write(folder, count):
-    items = [{"args": [str(folder / f"file{number}")]} for number in range(count)]
-    tasks.write.queue("acme", items)
-
-
-@pytest.mark.slow
-def test_a_burst_reports_the_jobs_of_all_processes(tmp_path):
-    write(tmp_path, 30)
-    ended = run(tmp_path, *WORKER, "--burst")
-    assert (ended.status, numbers(ended.out)) == (0, [30, 30]), ended.err
-
-
-@pytest.mark.slow
 def test_max_jobs_replaces_each_process(tmp_path):
-    write(tmp_path, 3)
-    with manage(tmp_path, *WORKER, "--max-jobs=1"):
+    tasks.write.queue("acme", [{"args": [str(tmp_path / "written")]}] * 3)
+    with call_worker("--processes=2", "--max-jobs=1"):
         until(lambda: counts("completed") == [3], "all jobs to run")
     assert CompletedJob.objects.values("worker_id").distinct().count() == 3
 

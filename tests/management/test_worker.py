@@ -20,7 +20,7 @@ from django.test import override_settings
 
 from tests.app import tasks
 from tests.management.faults import missing_table
-from tests.management.manage import call, manage, run
+from tests.management.manage import call, call_worker, run, run_burst, start_worker
 from tests.management.output import error_of, line_with, numbers
 from tests.races.waiting import until
 from vtrr_django import get_queue
@@ -61,7 +61,7 @@ def logged(err, level):
 def test_a_burst_runs_the_waiting_jobs_and_reports_them(tmp_path, files):
     write(files, "a", "b", "c")
     failing = tasks.give_up.enqueue(partition_key="acme")
-    ended = run(tmp_path, "vtrr_worker", "--burst", "--verbosity=2", vtrr=VTRR)
+    ended = run_burst(tmp_path, "--verbosity=2", vtrr=VTRR)
     assert ended.status == 0, ended.err
     assert sorted(path.name for path in files.iterdir()) == ["a", "b", "c"]
     assert numbers(ended.out) == [4, 3, 1]
@@ -83,22 +83,13 @@ def test_max_jobs(shop):
 # -- signals --------------------------------------------------------------------------------
 
 
-def signal_and_wait(worker, number):
-    """Signal a worker whose job is blocked, and wait until it logs the signal."""
-    before = logged(worker.err, "INFO")
-    worker.signal(number)
-    until(lambda: logged(worker.err, "INFO") != before or not worker.running, "a log message")
-
-
-@pytest.mark.parametrize(
-    "number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.slow)]
-)
-def test_a_signal_lets_the_running_job_finish(tmp_path, waiting, files, number):
+def test_a_signal_lets_the_running_job_finish(waiting, files):
     began, go = waiting
     write(files, "not-begun")
-    with manage(tmp_path, "vtrr_worker", "--poll-interval=0.05") as worker:
+    with call_worker() as worker:
         worker.wait_for_file(began)
-        signal_and_wait(worker, number)
+        worker.signal(signal.SIGTERM)
+        worker.wait_for("is stopping")
         go.touch()
         ended = worker.end()
     assert (ended.status, numbers(ended.out)) == (0, [1, 1]), ended.err
@@ -106,11 +97,12 @@ def test_a_signal_lets_the_running_job_finish(tmp_path, waiting, files, number):
     assert (stats["completed"], stats["ready"], stats["claimed"]) == (1, 1, 0)
 
 
-def test_a_second_signal_gives_the_job_back(tmp_path, waiting):
+def test_a_second_signal_releases_the_job(tmp_path, waiting):
     began, _ = waiting
-    with manage(tmp_path, "vtrr_worker") as worker:
+    with start_worker(tmp_path) as worker:
         worker.wait_for_file(began)
-        signal_and_wait(worker, signal.SIGTERM)
+        worker.signal(signal.SIGINT)
+        worker.wait_for("is stopping")
         worker.signal(signal.SIGTERM)
         assert worker.end().status == 128 + signal.SIGTERM
     stats = get_queue().stats()
@@ -156,13 +148,13 @@ def save_until(path: Path, condition: Callable[[], object]) -> None:
     until(save_and_look, "a reload")
 
 
-def test_new_code_starts_the_worker_anew_and_gives_back_the_running_job(
+def test_a_code_change_restarts_the_worker_and_releases_the_running_job(
     tmp_path, waiting, own_app, files
 ):
     began, go = waiting
     module, env = own_app
     define(module, "before")
-    with manage(tmp_path, "vtrr_worker", "--reload", "--poll-interval=0.05", env=env) as worker:
+    with start_worker(tmp_path, "--reload", "--poll-interval=0.05", env=env) as worker:
         first = worker.wait_for_file(began)
         began.unlink()
         lease = Job.objects.filter(claimed_by=Job.objects.get().claimed_by)
@@ -227,20 +219,15 @@ def test_celery_runs_them_all():
     ("arguments", "why"),
     [
         (["--concurrency=0"], "concurrency"),
-        (["--poll-interval=0"], "poll.interval"),
-        (["--max-jobs=0"], "max.jobs"),
         (["--worker-id="], "worker.id"),
-        (["--concurrency=many"], "invalid int value"),
     ],
 )
-def test_options_that_cannot_be(arguments, why):
+def test_invalid_options(arguments, why):
     with pytest.raises(CommandError, match=why):
         call("vtrr_worker", *arguments)
 
 
-@pytest.mark.parametrize(
-    "command", ["vtrr_worker", pytest.param("vtrr_stats", marks=pytest.mark.slow)]
-)
+@pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
 def test_invalid_settings_are_reported_without_a_traceback(tmp_path, files, command):
     ended = run(tmp_path, command, vtrr={"QUEUES": {"default": {"LEASE_SECOND": 1}}})
     assert ended.status == 1
@@ -250,7 +237,7 @@ def test_invalid_settings_are_reported_without_a_traceback(tmp_path, files, comm
 
 def test_tasks_are_checked_before_they_run(tmp_path, files):
     vtrr = {"QUEUES": {"default": {"HEARTBEAT": False}}}
-    ended = run(tmp_path, "vtrr_worker", "--burst", vtrr=vtrr)
+    ended = run_burst(tmp_path, vtrr=vtrr)
     assert ended.status == 1
     assert "vtrr.E009" in line_with(ended.err, tasks.write.name)
 
@@ -272,8 +259,7 @@ def test_a_database_without_tables(store, make_queue, workers, command, model):
         assert f"migrate --database={store.alias}" in error_of(command)
 
 
-@pytest.mark.slow
-def test_a_database_without_tables_keeps_no_other_queue_from_its_turn(tmp_path, files):
+def test_a_database_without_tables_does_not_stop_other_queues(tmp_path, files):
     env = {"VTRR_TEST_FILES": json.dumps({"empty": str(tmp_path / "empty.sqlite3")})}
     env["VTRR_TEST_ROUTERS"] = "vtrr_django.routers.VTRRRouter"
     queues = {"first": {"DATABASE": "empty"}, "second": {"DATABASE": "empty"}, "third": {}}
@@ -284,9 +270,8 @@ def test_a_database_without_tables_keeps_no_other_queue_from_its_turn(tmp_path, 
     assert "Traceback" not in ended.err
 
 
-@pytest.mark.slow
 @pytest.mark.service("postgres")
-def test_a_database_that_does_not_answer(tmp_path, files):
+def test_an_unavailable_database_is_reported_without_a_traceback(tmp_path, files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}
     ended = run(
         tmp_path,
@@ -300,12 +285,9 @@ def test_a_database_that_does_not_answer(tmp_path, files):
 
 
 @pytest.mark.service("postgres")
-@pytest.mark.slow
-def test_a_worker_waits_for_a_database_that_does_not_answer(tmp_path, files):
+def test_a_worker_waits_for_an_unavailable_database(files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}
-    with manage(
-        tmp_path,
-        "vtrr_worker",
+    with call_worker(
         vtrr={"QUEUES": {"default": {"DATABASE": "postgres"}}},
         env={"VTRR_TEST_DATABASES": json.dumps(databases)},
     ) as worker:

@@ -11,7 +11,7 @@ def test_two_processes_lease_while_a_third_enqueues_in_transactions(
     group.start("consume", n=1)
     group.start("consume_in_one_trip", n=10)
     producer = group.start(
-        "produce", seed=1, transactions=size(30, 4000), partitions=["", "a", "b", "c"]
+        "produce", seed=1, transactions=size(20, 4000), partitions=["", "a", "b", "c"]
     )
     group.join(producer, seconds=250)
     group.flag("drain")

@@ -137,9 +137,7 @@ ENDS: dict[str, Callable[[Queue, Store, LeasedJob], bool]] = {
 
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("how", ENDS)
-def test_a_place_that_becomes_free_is_used_while_others_keep_the_workers_busy(
-    store, make_queue, how
-):
+def test_a_freed_slot_is_used_while_other_tenants_keep_the_workers_busy(store, make_queue, how):
     queue = make_queue(LEASE_SECONDS=LONG)
     queue.set_partition("full", limit=1)
     ids = [queue.publish(Note(), partition_key="full") for _ in range(2)]

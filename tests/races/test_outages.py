@@ -54,7 +54,8 @@ def test_workers_outlive_an_outage_of_their_store(store, make_queue, make_proces
 
 
 @pytest.mark.disrupts_store
-def test_who_uses_a_queue_by_hand_is_told_and_may_go_on_afterwards(
+@pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
+def test_a_caller_gets_store_unavailable_and_can_continue_after_the_outage(
     store, make_queue, make_process_group
 ):
     queue = make_queue()

@@ -46,7 +46,7 @@ def _stop_at_rest(group: ProcessGroup, process: Any, store: Store, queue: Queue)
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb", "redis"])
 def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make_process_group):
-    queue = make_queue(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1)
+    queue = make_queue(LEASE_SECONDS=2, RECLAIM_INTERVAL=0.1)
     group = make_process_group(queue)
     job_id = queue.publish(Note(), partition_key="a")
     victim = group.start("work")
@@ -70,7 +70,7 @@ def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make
 
 
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
-def test_the_result_of_a_worker_that_stood_still_is_dropped(store, make_queue, make_process_group):
+def test_the_result_of_a_suspended_worker_is_dropped(store, make_queue, make_process_group):
     queue = make_queue(LEASE_SECONDS=LEASE)
     group = make_process_group(queue)
     job_id = queue.publish(Note(), partition_key="a")

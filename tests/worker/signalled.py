@@ -1,8 +1,8 @@
-"""A worker process for ``test_stopping``: says what happens on stdout, line by line.
+"""A worker process for ``test_shutdown`` that prints what happens.
 
-Its jobs come from argv: ``quick``, ``long`` (runs until ``go`` is read from stdin),
-``stuck`` (never ends, hard limit), ``deaf`` (never ends), ``astuck`` and ``adeaf`` (the same as
-coroutines); ``unreplaced`` has the worker end where it would replace its process.
+Its arguments are the jobs to run: ``quick``, ``long`` (until the file ``VTRR_TEST_GO`` exists),
+``deaf`` (never ends), ``stuck`` (the same with a hard limit), and the coroutines ``adeaf`` and
+``astuck``. With ``unreplaced``, the worker exits instead of replacing its process.
 """
 
 from __future__ import annotations
@@ -14,13 +14,12 @@ import signal
 import sys
 import threading
 from collections.abc import Sequence
+from pathlib import Path
 
-from tests.worker.fakes import MemorySource
+from tests.worker.fakes import MemorySource, wait_until
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.execution import coroutines
 from vtrr_django.worker import NoHooks, TaskContext, Worker, replace_process
-
-go = threading.Event()
 
 
 def say(*words: object) -> None:
@@ -38,7 +37,7 @@ class Talking(MemorySource):
 
 def long(context: TaskContext) -> None:
     say("began", context.job.id)
-    go.wait(120)
+    wait_until(Path(os.environ["VTRR_TEST_GO"]).exists)
 
 
 def deaf(context: TaskContext) -> None:
@@ -96,13 +95,6 @@ def main() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     else:
         worker.install_signal_handlers()
-
-    def read() -> None:
-        for line in sys.stdin:
-            if line.strip() == "go":
-                go.set()
-
-    threading.Thread(target=read, daemon=True).start()
     summary = worker.run()
     say("summary", summary.jobs, summary.aborted)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
 import threading
 import time
 from contextlib import suppress
@@ -15,7 +14,7 @@ from typing import Any
 import pytest
 
 from tests.app import tasks
-from tests.management.manage import manage, run
+from tests.management.manage import start_worker
 from tests.worker.fakes import (
     Hanging,
     MemorySource,
@@ -267,43 +266,14 @@ def test_a_write_error_is_logged_once(path, counted, caplog):
     assert levels() == ["ERROR", "INFO"]
 
 
-# -- those who look ---------------------------------------------------------------------------
-
-PROBE = "test $(($(date +%s) - $(cut -d' ' -f1 {path}))) -lt 30"
-
-
-def test_a_probe_that_every_container_can_run(path):
-    def probe() -> bool:
-        command = ["sh", "-c", PROBE.format(path=path)]
-        return subprocess.run(command, capture_output=True, check=False).returncode == 0
-
-    assert not probe()
-    file = HeartbeatFile(path, "me")
-    file.create()
-    assert probe()
-    said, who = path.read_text().split(" ")
-    path.write_text(f"{int(said) - 31} {who}")
-    assert not probe()
-    file.remove()
-    assert not probe()
-
-
 # -- processes -------------------------------------------------------------------------------
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_process_refuses_a_path_that_cannot_be_written(tmp_path):
-    ended = run(tmp_path, "vtrr_worker", f"--heartbeat-file={tmp_path}/no/such", "--burst")
-    assert ended.status == 1
-    assert f"{tmp_path}/no/such" in ended.err
-    assert "Traceback" not in ended.err
-
-
-@pytest.mark.django_db(transaction=True)
 @pytest.mark.slow
-def test_a_process_that_is_replaced_goes_on_with_it(tmp_path, path):
+def test_a_process_that_replaces_a_stuck_one_writes_the_file(tmp_path, path):
     began = tmp_path / "began"
-    with manage(tmp_path, "vtrr_worker", f"--heartbeat-file={path}") as worker:
+    with start_worker(tmp_path, f"--heartbeat-file={path}") as worker:
         first = worker.wait_for_file(path).split(" ")[1]
         tasks.get_stuck.enqueue(str(began), partition_key="acme")
         wait_until(lambda: path.read_text().split(" ")[1] != first, "the next one to write it")

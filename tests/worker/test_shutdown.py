@@ -2,18 +2,14 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
-import sys
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from pathlib import Path
+from functools import partial
 
 import pytest
 
+from tests import launcher
 from tests.worker.fakes import (
-    PATIENCE,
     BlockedJob,
     MemorySource,
     burst,
@@ -27,8 +23,6 @@ from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.worker_id import new_worker_id, process_worker_id
 from vtrr_django.worker import TaskContext, Worker, WorkerError, WorkerSummary
 from vtrr_django.worker.executor import Executor
-
-ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture
@@ -224,98 +218,50 @@ def test_the_default_worker_id(monkeypatch):
 # -- real processes --------------------------------------------------------------------
 
 
-class Process:
-    def __init__(self, *options: str) -> None:
-        self.lines: list[str] = []
-        self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.worker.signalled", *options],
-            cwd=ROOT,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            bufsize=1,
-        )
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
-
-    def _read(self) -> None:
-        assert self._process.stdout is not None
-        for line in self._process.stdout:
-            self.lines.append(line.strip())
-
-    def wait_for(self, line: str) -> None:
-        wait_until(lambda: line in self.lines or not self._reader.is_alive(), line)
-        assert line in self.lines, (self.lines, self.errors())
-
-    def errors(self) -> str:
-        assert self._process.stderr is not None
-        return self._process.stderr.read()
-
-    def signal(self, number: int) -> None:
-        self._process.send_signal(number)
-
-    def go(self) -> None:
-        assert self._process.stdin is not None
-        self._process.stdin.write("go\n")
-        self._process.stdin.flush()
-
-    def status(self) -> int:
-        self._process.wait(PATIENCE)
-        self._reader.join(PATIENCE)
-        return self._process.returncode
-
-    def end(self) -> None:
-        self._process.kill()
-        self._process.wait()
-        self._reader.join(PATIENCE)
-        for pipe in (self._process.stdin, self._process.stdout, self._process.stderr):
-            assert pipe is not None
-            pipe.close()
+@pytest.fixture
+def go(tmp_path):
+    """The file that lets the long job finish."""
+    return tmp_path / "go"
 
 
-@contextmanager
-def process(*options: str) -> Iterator[Process]:
-    started = Process(*options)
-    try:
-        yield started
-    finally:
-        started.end()
+@pytest.fixture
+def process(go):
+    return partial(launcher.start, "-m", "tests.worker.signalled", env={"VTRR_TEST_GO": go})
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_the_first_signal_lets_the_running_job_finish(number):
+def test_the_first_signal_lets_the_running_job_finish(process, go, number):
     with process("long") as worker:
         worker.wait_for("began long")
         worker.signal(number)
         worker.wait_for("stops")
-        worker.go()
-        assert worker.status() == 0
-        assert worker.lines[-2:] == ["ack long", "summary 1 False"]
+        go.touch()
+        assert worker.end().status == 0
+        assert worker.out.splitlines()[-2:] == ["ack long", "summary 1 False"]
 
 
 @pytest.mark.parametrize(
     ("number", "status", "job"), [(signal.SIGTERM, 143, "deaf"), (signal.SIGINT, 130, "adeaf")]
 )
-def test_the_second_signal_releases_and_ends_the_process(number, status, job):
+def test_the_second_signal_releases_and_ends_the_process(process, number, status, job):
     with process(job) as worker:
         worker.wait_for(f"began {job}")
         worker.signal(number)
         worker.wait_for("stops")  # two signals that wait at once are one
         worker.signal(number)
-        assert worker.status() == status
-        assert worker.lines[-1] == f"release {job}"
+        assert worker.end().status == status
+        assert worker.out.splitlines()[-1] == f"release {job}"
 
 
-def test_ctrl_c_without_handlers_ends_like_stop():
+def test_ctrl_c_without_handlers_ends_like_stop(process, go):
     with process("long", "unhandled") as worker:
         worker.wait_for("began long")
         worker.signal(signal.SIGINT)
         worker.wait_for("stops")
-        worker.go()
-        assert worker.status() in {-signal.SIGINT, 130, 1}
-        assert worker.lines[-1] == "ack long"
-        assert "KeyboardInterrupt" in worker.errors()
+        go.touch()
+        assert worker.end().status in {-signal.SIGINT, 130, 1}
+        assert worker.out.splitlines()[-1] == "ack long"
+        assert "KeyboardInterrupt" in worker.err
 
 
 def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(monkeypatch):
@@ -335,21 +281,27 @@ def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(monkeypatch):
     assert len(started) == len(set(started)) == 2
 
 
-def test_a_stuck_process_replaces_itself():
+def test_a_stuck_process_replaces_itself(process):
     with process("stuck") as worker:
         worker.wait_for("began stuck")
-        wait_until(lambda: any(line.startswith("replaced") for line in worker.lines))
         worker.wait_for("ack quick")
-        pids = {line.split()[1] for line in worker.lines if line.startswith(("pid", "replaced"))}
+        assert "replaced" in worker.out
+        pids = {
+            line.split()[1]
+            for line in worker.out.splitlines()
+            if line.startswith(("pid", "replaced"))
+        }
         assert len(pids) == 1, "exec keeps the pid"
-        assert not any(line.endswith("stuck") for line in worker.lines if "began" not in line)
+        assert not any(
+            line.endswith("stuck") for line in worker.out.splitlines() if "began" not in line
+        )
         worker.signal(signal.SIGTERM)
-        assert worker.status() == 0
+        assert worker.end().status == 0
 
 
 @pytest.mark.parametrize("job", ["stuck", "astuck"])
-def test_a_process_ends_though_a_job_that_nobody_can_end_goes_on(job):
+def test_a_process_exits_although_a_stuck_job_is_still_running(process, job):
     with process(job, "unreplaced") as worker:
         worker.wait_for(f"began {job}")
         worker.wait_for("summary 1 False")
-        assert worker.status() == 0
+        assert worker.end().status == 0

@@ -1,11 +1,14 @@
 """Run tests that need other Django settings in a separate pytest process."""
 
 import os
-import subprocess
-import sys
 import xml.etree.ElementTree as ET
 
 import pytest
+
+from tests import launcher
+
+# The launcher has imported vtrr_django, so pytest can't rewrite the assertions in its plugin.
+PYTEST = ("-m", "pytest", "-W", "ignore::pytest.PytestAssertRewriteWarning")
 
 
 def run_pytest(request, folder, settings, **variables):
@@ -19,17 +22,10 @@ def run_pytest(request, folder, settings, **variables):
     if seed := request.config.getoption("randomly_seed", None):
         arguments.append(f"--randomly-seed={seed}")
     private = ("DJANGO_", "PYTEST_", "VTRR_TEST_DATABASES", "VTRR_ENGINE")
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith(private)}
-    result = subprocess.run(
-        [sys.executable, "-m", "pytest", *arguments, f"--junitxml={report}", str(folder)],
-        cwd=request.config.rootpath,
-        env=inherited | variables,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if result.returncode:
-        pytest.fail(result.stdout + result.stderr, pytrace=False)
+    env = {name: None for name in os.environ if name.startswith(private)} | variables
+    ended = launcher.run(*PYTEST, *arguments, f"--junitxml={report}", folder, env=env)
+    if ended.status:
+        pytest.fail(ended.out + ended.err, pytrace=False)
     cases = ET.parse(report)  # noqa: S314 - written by pytest
     if reasons := sorted({skip.get("message") for skip in cases.iter("skipped")}):
-        pytest.skip(f"{result.stdout.splitlines()[-1]}: {'; '.join(reasons)}")
+        pytest.skip(f"{ended.out.splitlines()[-1]}: {'; '.join(reasons)}")

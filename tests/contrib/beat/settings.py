@@ -22,3 +22,5 @@ INSTALLED_APPS = [*_APPS, "django_celery_beat"]
 DATABASES = {
     alias: database for alias, database in _DATABASES.items() if alias in {"default", "postgres"}
 }
+# Creating the tables directly is much faster, and migrate still sends its signal.
+MIGRATION_MODULES = dict.fromkeys(app.rpartition(".")[2] for app in INSTALLED_APPS)

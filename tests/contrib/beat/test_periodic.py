@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import subprocess
-import sys
 import uuid
 from types import SimpleNamespace
 from typing import Any
@@ -18,6 +16,7 @@ from django.core.checks import run_checks
 from django.core.management import CommandError, call_command
 from django.test import override_settings
 
+from tests import launcher
 from tests.contract.stores import STORES
 from tests.contrib.beat.tenants import PATH, set_tenants
 from tests.contrib.celery.consumers import stop_consumers
@@ -79,7 +78,8 @@ def test_celery_is_not_imported_for_it():
         "'django.db.backends.sqlite3', 'NAME': ':memory:'}})\n"
         "django.setup(); assert 'celery' not in sys.modules\n"
     )
-    subprocess.run([sys.executable, "-c", code], check=True)
+    ended = launcher.run("-c", code, fresh=True)
+    assert ended.status == 0, ended.err
 
 
 # -- enqueueing ---------------------------------------------------------------------------

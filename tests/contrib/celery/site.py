@@ -4,10 +4,6 @@ from __future__ import annotations
 
 import importlib
 import itertools
-import os
-import signal
-import subprocess
-import sys
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -16,61 +12,15 @@ import kombu
 import redis
 from celery import Celery, _state
 
+from tests import launcher
 from tests.contract.stores import Store
 from tests.contrib.celery.project.plan import Plan
 from tests.races.journal import Journal
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import until
 from vtrr_django import Queue, get_queue
 from vtrr_django.models import CompletedJob, FailedJob
 
-ROOT = Path(__file__).parents[3]
-
-
-class Worker:
-    """A ``celery worker`` process."""
-
-    def __init__(self, plan: Plan, log_path: Path, arguments: tuple[str, ...]) -> None:
-        self.log = log_path
-        environment = {
-            **os.environ,
-            **plan.environment(),
-            "DJANGO_SETTINGS_MODULE": "tests.contrib.celery.project.settings",
-            "PYTHONPATH": str(ROOT),
-        }
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [
-                    *(
-                        sys.executable,
-                        "-m",
-                        "celery",
-                        "-A",
-                        "tests.contrib.celery.project",
-                        "worker",
-                    ),
-                    *("-Q", ",".join(plan.name_of(queue) for queue in plan.queues)),
-                    *("-l", "INFO", "--without-gossip", "--without-mingle", *arguments),
-                    *("-n", f"{plan.run}-{os.urandom(4).hex()}@test"),
-                ],
-                env=environment,
-                cwd=ROOT,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
-
-    def wait_ready(self) -> None:
-        until(lambda: self._is_up() and " ready." in self.log.read_text(), "a worker to be ready")
-
-    def _is_up(self) -> bool:
-        assert self.process.poll() is None, self.log.read_text()[-3000:]
-        return True
-
-    def kill(self) -> None:
-        """SIGKILL it, with its pool."""
-        if self.process.poll() is None:
-            os.killpg(self.process.pid, signal.SIGKILL)
-            self.process.wait(PATIENCE)
+PROJECT = "tests.contrib.celery.project"
 
 
 class Site:
@@ -85,7 +35,7 @@ class Site:
         self.plan = plan
         self.folder = folder
         self._store = store
-        self._workers: list[Worker] = []
+        self._processes: list[launcher.Process] = []
         self._flags = itertools.count()
         self._current = _state._tls.current_app
         self.app = Celery("web", broker=plan.broker, set_as_current=True)
@@ -98,8 +48,8 @@ class Site:
         self.journal = Journal(Path(plan.journal))
 
     def close(self) -> None:
-        for worker in self._workers:
-            worker.kill()
+        for process in self._processes:
+            process.kill()
         self._clear_servers()
         self.app.close()
         _state._tls.current_app = self._current
@@ -116,16 +66,29 @@ class Site:
                 for key in client.scan_iter(f"*{self.plan.run}*", count=1000):
                     client.delete(key)
 
-    def worker(self, *arguments: str) -> Worker:
-        """Start a worker; it ends with the site."""
-        worker = Worker(self.plan, self.folder / f"worker-{len(self._workers)}.log", arguments)
-        self._workers.append(worker)
-        worker.wait_ready()
+    def celery(self, *arguments: str, settings: str = f"{PROJECT}.settings") -> launcher.Process:
+        """Start a ``celery`` command, which ends with the site."""
+        process = launcher.start(
+            *("-m", "celery", "-A", PROJECT, *arguments, "-l", "INFO"),
+            env={**self.plan.environment(), "DJANGO_SETTINGS_MODULE": settings},
+            preload="celery.bin.celery",
+            fresh=bool({"gevent", "eventlet"} & {*arguments}),  # They patch before any import.
+        )
+        self._processes.append(process)
+        return process
+
+    def worker(self, *arguments: str) -> launcher.Process:
+        """Start a worker, and wait until it is ready."""
+        queues = ",".join(self.plan.name_of(queue) for queue in self.plan.queues)
+        name = f"{self.plan.run}-{len(self._processes)}@test"
+        options = ("-Q", queues, "-n", name, "--without-gossip", "--without-mingle")
+        worker = self.celery("worker", *options, *arguments)
+        worker.wait_for(" ready.")
         return worker
 
     def all_up(self) -> bool:
         """Return whether every worker that was started is alive."""
-        return all(worker.process.poll() is None for worker in self._workers)
+        return all(process.running for process in self._processes)
 
     def queue(self, name: str) -> Queue:
         return get_queue(self.plan.name_of(name))

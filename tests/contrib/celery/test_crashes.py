@@ -1,27 +1,10 @@
-"""Celery workers that are killed, stopped or started late."""
+"""Celery workers that are stopped or started late."""
 
 import pytest
 
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import until
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
-
-
-@pytest.mark.parametrize(
-    ("store_name", "broker"),
-    [("redis", "redis"), pytest.param("postgres", "rabbitmq", marks=pytest.mark.slow)],
-)
-def test_job_of_a_killed_worker_runs_again(open_site, store_name, broker):
-    with open_site(store_name, broker, {"plain": {}}) as site:
-        job_id = site.enqueue("plain", "orphan", ["sleep", 60], ["end"])
-        first = site.worker("-c", "1")
-        site.heard("start", "orphan")
-        first.kill()
-        site.expire_leases("plain")
-        assert site.queue("plain").reclaim_and_dispatch() == 1
-        site.worker("-c", "1")
-        assert site.end_of("plain", job_id) == "completed"
-        assert site.starts("orphan") == [(0, 0), (0, 1)]
 
 
 def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):
@@ -31,10 +14,10 @@ def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):
         worker = site.worker("-c", "1")
         site.heard("start", "running", count=2)
         site.enqueue("plain", "waiting")
-        worker.process.terminate()
+        worker.terminate()
         site.heard("shutting down")
         flag.touch()
-        worker.process.wait(PATIENCE)
+        worker.end()
         assert site.end_of("plain", running) == "completed"
         counts = queue.figures.totals().counts
         assert (counts["completed"], counts["retried"]) == (1, 1)

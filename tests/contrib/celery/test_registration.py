@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import subprocess
-import sys
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +18,7 @@ from django.db import transaction
 from django.test import TestCase, override_settings
 from kombu.transport import virtual
 
-from tests import services
+from tests import launcher, services
 from tests.contract.stores import STORES
 from tests.contrib.celery.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
@@ -440,10 +438,8 @@ def test_without_celery_everything_else_works():
         "try: get_queue('b').task(lambda self: None)\n"
         "except Exception as error: print(type(error).__name__)\n"
     )
-    ended = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=False
-    )
-    assert ended.stdout.split() == ["ran", "ConfigurationError"], ended.stderr
+    ended = launcher.run("-c", code)
+    assert ended.out.split() == ["ran", "ConfigurationError"], ended.err
 
 
 # -- VTRRQueue -------------------------------------------------------------------------

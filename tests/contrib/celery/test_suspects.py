@@ -33,7 +33,7 @@ def make_suspect(site, queue, label, *steps):
 def consume(site, worker, queue):
     """Start running a queue's jobs, and wait until its suspect is leased."""
     site.app.control.add_consumer(site.plan.name_of(queue))
-    until(lambda: "will run alone" in worker.log.read_text(), "the suspect to be leased")
+    until(lambda: "will run alone" in worker.err, "the suspect to be leased")
 
 
 def only(site, queue):
@@ -67,9 +67,9 @@ def test_only_the_job_that_crashes_fails(open_site, pool, store_name, options):
             return not any(depth.ready or depth.leased or depth.scheduled for depth in depths)
 
         while not is_idle():
-            process = site.worker("-P", pool, "-c", "4", *HAZARDS).process
-            until(lambda: process.poll() or is_idle(), "a crash or the last job")  # noqa: B023
-            assert process.poll() in (None, -signal.SIGSEGV)
+            process = site.worker("-P", pool, "-c", "4", *HAZARDS)
+            until(lambda: process.exitcode or is_idle(), "a crash or the last job")  # noqa: B023
+            assert process.exitcode in (None, -signal.SIGSEGV)
             for queue in queues:
                 site.expire_leases(queue)
                 site.queue(queue).reclaim_and_dispatch()
@@ -96,10 +96,8 @@ def test_a_suspect_waits_for_running_jobs_and_a_retry_waits_for_it(open_site):
         assert not site.starts("suspect")
         running.touch()
         site.heard("start", "suspect")
-        received = worker.log.read_text().count(f"[{message_id}] received")
-        until(
-            lambda: worker.log.read_text().count(f"[{message_id}] received") > received, "a retry"
-        )
+        received = worker.err.count(f"[{message_id}] received")
+        until(lambda: worker.err.count(f"[{message_id}] received") > received, "a retry")
         assert (len(site.starts("retried")), site.queue("plain").stats()["ready"]) == (1, 1)
         alone.touch()
         assert site.end_of("plain", retried) == site.end_of("plain", later) == "completed"
@@ -115,13 +113,12 @@ def test_a_waiting_suspect_is_released_at_shutdown(open_site):
         site.enqueue("plain", "running", ["wait", str(flag)])
         site.heard("start", "running")
         consume(site, worker, "plain-2")
-        worker.process.terminate()
+        worker.terminate()
         until(lambda: site.queue("plain-2").stats()["ready"], "its release")
         flag.touch()
-        assert (worker.process.wait(PATIENCE), site.starts("suspect")) == (0, [])
+        assert (worker.end().status, site.starts("suspect")) == (0, [])
 
 
-@pytest.mark.slow
 def test_a_suspect_retries_through_the_queue(open_site):
     with open_site("sqlite", "redis", {"plain": {}}) as site:
         job_id = make_suspect(site, "plain", "suspect", ["end"], ["end"], ["retry", 0], ["end"])

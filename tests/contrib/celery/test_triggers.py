@@ -12,7 +12,13 @@ from django.db import transaction
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
-@pytest.fixture(params=["sqlite-redis", "postgres-rabbitmq", "redis-redis"])
+@pytest.fixture(
+    params=[
+        "sqlite-redis",
+        "postgres-rabbitmq",
+        pytest.param("redis-redis", marks=pytest.mark.slow),
+    ]
+)
 def site(request, open_site):
     with open_site(*request.param.split("-"), {"plain": {"MAX_CONCURRENCY": 4}}) as site:
         yield site

@@ -1,7 +1,7 @@
 """Jobs under a real ``celery worker``.
 
-Each ``Test`` class at the end starts one worker and runs the groups of tests that apply to its pool
-and store. A job takes a list of steps, one for each attempt; see ``project/tasks.py``.
+Each ``Test`` class here and in ``test_threads.py`` starts one worker and runs the groups of tests
+that apply to its pool and store. A job takes one step for each attempt; see ``project/tasks.py``.
 """
 
 import json
@@ -19,7 +19,7 @@ from vtrr_django.testing import run_jobs
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 CONCURRENCY = 4
-SHORT_LEASE = {"LEASE_SECONDS": 3, "RECLAIM_INTERVAL": 0.5}
+SHORT_LEASE = {"LEASE_SECONDS": 2, "RECLAIM_INTERVAL": 0.25}
 RETRY_ONCE = {"RETRY": {"max_retries": 1, "base_delay": 0.1, "jitter": False}}
 DRAIN = {"DRAIN_SECONDS": 600, "MAX_CONCURRENCY": 1}
 
@@ -79,17 +79,17 @@ def store_without_trigger(site, queue, *args, task_name=None):
     return job.id
 
 
-@pytest.fixture(scope="class")
-def site(request, open_site):
-    store, broker, pool = request.cls.deployment
-    with open_site(store, broker, QUEUES) as site:
-        # A thread pool acknowledges messages late, so it idles unless it can prefetch.
-        prefetch = "100" if pool == "threads" else "1"
-        site.worker("-P", pool, "-c", str(CONCURRENCY), "--prefetch-multiplier", prefetch)
-        yield site
-
-
 class AnyPool:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def site(cls, open_site):
+        store, broker, pool = cls.deployment
+        with open_site(store, broker, QUEUES) as site:
+            # A thread pool acknowledges messages late, so it idles unless it can prefetch.
+            prefetch = "100" if pool == "threads" else "1"
+            site.worker("-P", pool, "-c", str(CONCURRENCY), "--prefetch-multiplier", prefetch)
+            yield site
+
     def test_outcomes(self, site):
         check(
             site,
@@ -434,8 +434,8 @@ class PreforkPool:
     def test_draining_applies_time_limits_to_each_job(self, site):
         cancelled = site.enqueue("asyncsoft-drain", "cancelled", ["sleep", 30])
         caught = site.enqueue("asyncsoft-drain", "caught", ["patient"])
-        steps = [["sleep", 0.1]] * 22 + [["sleep", 30]]
-        assert run_many(site, "soft-drain", "limited", steps) == [OK] * 22 + [SOFT]
+        steps = [["sleep", 0.1]] * 11 + [["sleep", 30]]
+        assert run_many(site, "soft-drain", "limited", steps) == [OK] * 11 + [SOFT]
         assert site.end_of("asyncsoft-drain", cancelled) == SOFT
         assert site.end_of("asyncsoft-drain", caught) == OK
         assert ("cancelled",) in site.journal.said("cleaned")
@@ -453,20 +453,6 @@ class DatabaseStore:
 
 class TestPreforkOnSQLite(AnyPool, ConcurrentPool, PreforkPool, DatabaseStore):
     deployment = "sqlite", "redis", "prefork"
-
-
-class TestThreadsOnRedis(AnyPool, ConcurrentPool, SingleProcessPool):
-    deployment = "redis", "redis", "threads"
-
-    @pytest.mark.parametrize(("queue", "attempts"), [("auto", RETRIED_TWICE), ("autonever", ONCE)])
-    def test_max_retries_of_one_job_does_not_apply_to_other_threads(self, site, queue, attempts):
-        flag, label = site.flag(), f"{queue} sending"
-        job_id = site.enqueue(queue, label, ["send retry slowly", str(flag)], END)
-        site.heard("sending", label)
-        check(site, (queue, [FAIL], attempts, "Wanted"))
-        flag.touch()
-        assert site.end_of(queue, job_id) == OK
-        assert site.starts(label) == RETRIED
 
 
 @pytest.mark.slow

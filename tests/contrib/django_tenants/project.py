@@ -32,12 +32,15 @@ def configure(database):
         ROOT_URLCONF=f"{APP}.tasks",
         SECRET_KEY="not a secret",
         SHARED_APPS=shared,
-        TASKS={"default": {"BACKEND": "vtrr_django.backend.FairBackend"}},
+        TASKS={"default": {"BACKEND": "vtrr_django.backend.FairBackend", "QUEUES": []}},
         TENANT_APPS=own,
         TENANT_DOMAIN_MODEL="customers.Domain",
         TENANT_MODEL="customers.Client",
         VTRR={
-            "QUEUES": {"default": {"SOFT_TIME_LIMIT": 2, "RETRY": None}},
+            "QUEUES": {
+                "default": {"RETRY": None},
+                "short": {"SOFT_TIME_LIMIT": 0.3, "RETRY": None},
+            },
             "TENANT_SCOPE": "documented.tenant_scope",
             "REQUEST_TENANT": "documented.request_tenant",
         },
@@ -64,7 +67,7 @@ def main(database):
     connection.set_schema_to_public()
     with tenant("globex"):
         tasks.write.using(atomic=True).enqueue("atomic")
-        results = {"hang": tasks.hang.enqueue()}
+        results = {"hang": tasks.hang.using(queue_name="short").enqueue()}
     results["gone"] = tasks.write.using(partition_key="gone").enqueue("lost")
     Client.objects.get(schema_name="gone").delete()
     call_command("vtrr_worker", "--burst", verbosity=0)
@@ -72,7 +75,9 @@ def main(database):
         results[name] = tasks.read.using(partition_key=name).enqueue()
     results["public"] = tasks.schema.enqueue()
     call_command("vtrr_worker", "--burst", verbosity=0)
-    jobs = {name: get_queue().find(result.id) for name, result in results.items()}
+    jobs = {
+        name: get_queue(result.task.queue_name).find(result.id) for name, result in results.items()
+    }
     json.dump({name: job.reason or job.result for name, job in jobs.items()}, sys.stdout)
     connection.close()
 

@@ -2,14 +2,12 @@
 
 import json
 import os
-import subprocess
-import sys
 
 import psycopg
 import pytest
 
-from tests import services
-from tests.docs.pages import ROOT, example
+from tests import launcher, services
+from tests.docs.pages import example
 
 
 @pytest.fixture
@@ -25,13 +23,9 @@ def database():
 @pytest.mark.service("postgres")
 def test_jobs_run_in_their_tenants_schema(database, tmp_path):
     (tmp_path / "documented.py").write_text(example("tenant-context", "def tenant_scope"))
-    output = subprocess.check_output(
-        [sys.executable, "-m", f"{__package__}.project", database],
-        cwd=ROOT,
-        env=os.environ | {"PYTHONPATH": str(tmp_path)},
-        timeout=120,
-    )
-    results = json.loads(output)
+    ended = launcher.run("-m", f"{__package__}.project", database, env={"PYTHONPATH": tmp_path})
+    assert ended.status == 0, ended.err
+    results = json.loads(ended.out)
     assert results.pop("gone").startswith("Tenant 'gone' does not exist.")
     assert results.pop("hang").startswith("SoftTimeLimitExceeded")
     assert results == {"acme": ["follow-up", "view"], "globex": ["atomic"], "public": "public"}

@@ -16,9 +16,9 @@ def _segfault(self, label, seconds):
 
 
 def _block_after_logging(self, label):
-    """Be in a log handler at the soft limit of 2 seconds, and then in a blocking call."""
+    """Be in a log handler at the soft limit of 1 second, and then in a blocking call."""
     handler, logger = logging.Handler(), logging.Logger(label)  # noqa: LOG001 - a private logger
-    handler.emit = lambda record: (time.sleep(3), say("logged", label))
+    handler.emit = lambda record: (time.sleep(2), say("logged", label))
     logger.addHandler(handler)
     logger.info("This takes a while.")
     time.sleep(600)

@@ -110,7 +110,7 @@ def _stubborn_retry(self: Any, label: str) -> None:
     """Ask for a retry after the hard limit."""
     with suppress(SoftTimeLimitExceeded):
         _sleep(self, label, 30)
-    _sleep(self, label, 2.5)
+    _sleep(self, label, 1.75)
     self.retry(countdown=0)
 
 
@@ -489,10 +489,10 @@ OPTIONS: dict[str, dict[str, Any]] = {
         "retry_kwargs": {"max_retries": 5, "countdown": 0},
     },
     "never": {"max_retries": 0},
-    "soft": {"soft_time_limit": 2, "time_limit": 60},
-    "hard": {"soft_time_limit": 2, "time_limit": 3},
-    "asyncsoft": {"soft_time_limit": 2, "time_limit": 60},
-    "asynchard": {"soft_time_limit": 2, "time_limit": 3},
+    "soft": {"soft_time_limit": 1, "time_limit": 60},
+    "hard": {"soft_time_limit": 1, "time_limit": 2},
+    "asyncsoft": {"soft_time_limit": 1, "time_limit": 60},
+    "asynchard": {"soft_time_limit": 1, "time_limit": 2},
     "asyncauto": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 2, "countdown": 0}},
     "woven": {"base": Woven},
     "late": {"acks_late": True, "reject_on_worker_lost": True},
@@ -539,4 +539,4 @@ if sys.argv[1:4] == ["-A", "tests.contrib.celery.project", "worker"]:
     task_postrun.connect(lambda task_id, state, **_: say("state", task_id, state), weak=False)
     worker_shutting_down.connect(lambda **_: say("shutting down"), weak=False)
     # No setting controls how often a worker saves its statistics.
-    mock.patch("vtrr_django.maintenance.MEASURE_INTERVAL", 3).start()
+    mock.patch("vtrr_django.maintenance.MEASURE_INTERVAL", 2).start()

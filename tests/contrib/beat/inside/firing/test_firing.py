@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from typing import Any
 
 import pytest
 from django_celery_beat.models import IntervalSchedule, PeriodicTask
 
-from tests.contrib.celery.site import ROOT, Site
+from tests.contrib.celery.site import Site
 from tests.management.manage import call
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import until
 
 pytestmark = [
     pytest.mark.django_db(transaction=True),
@@ -31,39 +28,13 @@ def site(open_site):
 @pytest.fixture
 def beat(site):
     """A function that starts ``celery beat``, which ends with the test."""
-    started: list[subprocess.Popen[bytes]] = []
 
     def start(*arguments: str) -> None:
-        log = site.folder / "beat.log"
-        environment = {
-            **os.environ,
-            **site.plan.environment(),
-            "DJANGO_SETTINGS_MODULE": "tests.contrib.beat.settings",
-            "PYTHONPATH": str(ROOT),
-        }
-        with log.open("ab") as file:
-            process = subprocess.Popen(
-                [
-                    *(sys.executable, "-m", "celery", "-A", "tests.contrib.celery.project", "beat"),
-                    *("-l", "INFO", "--pidfile=", "--max-interval", "1", *arguments),
-                ],
-                env=environment,
-                cwd=ROOT,
-                stdout=file,
-                stderr=file,
-            )
-        started.append(process)
+        options = ("--pidfile=", "--max-interval", "1", *arguments)
+        process = site.celery("beat", *options, settings="tests.contrib.beat.settings")
+        process.wait_for("beat: Starting")
 
-        def up() -> bool:
-            assert process.poll() is None, log.read_text()
-            return "beat: Starting" in log.read_text()
-
-        until(up, "beat to be up")
-
-    yield start
-    for process in started:
-        process.kill()
-        process.wait(PATIENCE)
+    return start
 
 
 ROWS = ("--scheduler", "django_celery_beat.schedulers:DatabaseScheduler")
