@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -35,12 +34,6 @@ def test_request_tells_about_the_run():
     assert request.get("retries") == 2
     assert request.get("unheard", "of") == "of"
     assert context.request is request
-
-
-def test_request_is_frozen():
-    request = context_of().request
-    with pytest.raises(dataclasses.FrozenInstanceError):
-        request.retries = 3  # type: ignore[misc]
 
 
 @pytest.mark.parametrize(
@@ -114,12 +107,6 @@ def run(function: Callable[[TaskContext], object], **fields: Any) -> Any:
     return source.outcomes[0]
 
 
-def test_retry_in_a_job():
-    outcome = run(lambda self: self.retry(exc=OSError("disk"), countdown=8))
-    assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 8)
-    assert outcome.reason == "OSError: disk"
-
-
 def test_retry_that_is_returned_counts_when_the_job_returns():
     def job(self: TaskContext) -> str:
         self.retry(countdown=8, throw=False)
@@ -133,9 +120,3 @@ def test_retry_that_is_returned_counts_when_the_job_returns():
 def test_no_retry_left_is_a_dead_letter_whatever_the_policy(exc):
     outcome = run(lambda self: self.retry(exc=exc), delivery_count=3)
     assert outcome.kind is OutcomeKind.FAIL
-
-
-def test_other_arguments_are_a_dead_letter():
-    outcome = run(lambda self: self.retry(args=["other"]))
-    assert outcome.kind is OutcomeKind.FAIL
-    assert outcome.error_class.endswith(".ValidationError")

@@ -57,7 +57,7 @@ def overrun(monkeypatch):
     return hang
 
 
-def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried(overrun):
+def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried(source, overrun):
     seen: list[object] = []
 
     async def job(context: TaskContext) -> None:
@@ -69,7 +69,6 @@ def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried(overrun):
         finally:
             seen.append(await sync_to_async(threading.current_thread)())
 
-    source = MemorySource()
     source.job_started = lambda *args: seen.append(threading.current_thread())
     declare(source, job, soft_time_limit=0.02, retry_delay=9.0)
     source.put()
@@ -84,33 +83,31 @@ def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried(overrun):
     assert thread is job_thread, "the worker manages this thread's connections"
 
 
-def test_a_coroutine_may_end_well_after_its_soft_limit(overrun):
+def test_a_coroutine_may_end_well_after_its_soft_limit(source, overrun):
     async def job(context: TaskContext) -> None:
         with suppress(asyncio.CancelledError):
             await overrun()
         await asyncio.sleep(0)
 
-    source = MemorySource()
     declare(source, job, soft_time_limit=0.01)
     source.put()
     assert burst(source).succeeded == 1
 
 
-def test_what_a_coroutine_raises_after_its_soft_limit_counts(overrun):
+def test_what_a_coroutine_raises_after_its_soft_limit_counts(source, overrun):
     async def job(context: TaskContext) -> None:
         try:
             await overrun()
         finally:
             raise LookupError("gone")
 
-    source = MemorySource()
     declare(source, job, soft_time_limit=0.01)
     source.put()
     assert burst(source).failed == 1
     assert source.outcomes[0].reason == "LookupError: gone"
 
 
-def test_what_a_coroutine_started_ends_with_it(overrun):
+def test_what_a_coroutine_started_ends_with_it(source, overrun):
     ended: list[str] = []
 
     async def helper() -> None:
@@ -123,7 +120,6 @@ def test_what_a_coroutine_started_ends_with_it(overrun):
         async with asyncio.TaskGroup() as group:
             group.create_task(helper())
 
-    source = MemorySource()
     declare(source, job, soft_time_limit=0.01)
     source.put()
     assert burst(source).failed == 1
@@ -131,11 +127,10 @@ def test_what_a_coroutine_started_ends_with_it(overrun):
     assert ended == ["helper"]
 
 
-def test_a_coroutine_that_cancels_itself_was_not_interrupted():
+def test_a_coroutine_that_cancels_itself_was_not_interrupted(source):
     async def job(context: TaskContext) -> None:
         raise asyncio.CancelledError
 
-    source = MemorySource()
     declare(source, job, soft_time_limit=60.0)
     source.put()
     assert burst(source).failed == 1
@@ -143,7 +138,9 @@ def test_a_coroutine_that_cancels_itself_was_not_interrupted():
 
 
 @pytest.mark.parametrize("blocks_its_loop", [False, True])
-def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(overrun, blocks_its_loop):
+def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(
+    source, overrun, blocks_its_loop
+):
     go, replaced = threading.Event(), threading.Event()
 
     async def job(context: TaskContext) -> None:
@@ -156,7 +153,6 @@ def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(overru
         await asyncio.to_thread(go.wait, 60)
         second.cancel()
 
-    source = MemorySource()
     declare(source, job, soft_time_limit=0.02, time_limit=1.02)
     source.put()
     with running([source], replace=replaced.set) as run:
@@ -169,9 +165,8 @@ def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(overru
 
 # It may come in a callback of the garbage that a run leaves behind; there it is lost.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker():
+def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker(source):
     """They end about when their soft limits pass, and some begin only then."""
-    source = MemorySource()
     tracker = LeaseTracker(source, "w", NoHooks())
     source.put()
     watchdog = Watchdog(lambda lease: None, NoHooks(), "w")
@@ -232,9 +227,8 @@ def test_an_interruption_that_comes_too_early_for_a_coroutine_that_never_waits_d
     assert async_to_sync(led.run)(quick, (), {}) == 7
 
 
-def test_a_coroutine_within_another_is_interrupted_alone():
+def test_a_coroutine_within_another_is_interrupted_alone(source):
     """As where a job enqueues one that runs eagerly: the limits of each are its own."""
-    source = MemorySource()
     tracker = LeaseTracker(source, "w", NoHooks())
     source.put()
     watchdog = Watchdog(lambda lease: None, NoHooks(), "w")

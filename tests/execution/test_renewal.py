@@ -1,9 +1,7 @@
 from __future__ import annotations
 
 import logging
-import threading
 from collections import Counter
-from collections.abc import Callable
 
 import pytest
 
@@ -13,33 +11,24 @@ from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.worker import TaskContext
 
 
-def waiting_for(go: threading.Event) -> Callable[[TaskContext], None]:
-    def job(context: TaskContext) -> None:
-        go.wait(60)
-
-    return job
-
-
-def test_leases_are_renewed_while_their_jobs_run():
-    go = threading.Event()
+def test_leases_are_renewed_while_their_jobs_run(blocked):
     source = MemorySource(lease_seconds=0.05)
-    source.task(waiting_for(go))
+    source.task(blocked)
     ids = {source.put() for _ in range(3)}
     with running([source], concurrency=3):
         wait_until(lambda: Counter(r.job_id for r in source.renewals) >= Counter([*ids] * 3))
-        go.set()
+        blocked.go.set()
         wait_until(lambda: len(source.outcomes) == 3)
     assert {renewal.job_id for renewal in source.renewals} == ids
 
 
-def test_a_renewal_tells_how_long_the_job_ran():
-    go = threading.Event()
+def test_a_renewal_tells_how_long_the_job_ran(blocked):
     source = MemorySource(lease_seconds=0.05)
-    source.task(waiting_for(go))
+    source.task(blocked)
     source.put()
     with running([source]):
         wait_until(lambda: sum(bool(one.runtime) for one in source.renewals) >= 3)
-        go.set()
+        blocked.go.set()
     told = [renewal.runtime or 0.0 for renewal in source.renewals]
     assert told == sorted(told)
     assert told[-1] > 0  # the first may have come before the job's first instruction
@@ -47,30 +36,28 @@ def test_a_renewal_tells_how_long_the_job_ran():
     assert source.outcomes[0].runtime >= told[-1]
 
 
-def test_without_heartbeat_nothing_is_renewed():
-    go = threading.Event()
+def test_without_heartbeat_nothing_is_renewed(blocked):
     other = MemorySource("renewed", lease_seconds=0.03)
     source = MemorySource("silent", lease_seconds=0.03, heartbeat=False)
     for each in (source, other):
-        each.task(waiting_for(go))
+        each.task(blocked)
         each.put()
     with running([source, other], concurrency=2):
         wait_until(lambda: len(other.renewals) >= 5)
-        go.set()
+        blocked.go.set()
     assert source.renewals == []
 
 
-def test_a_lost_lease_is_said_and_its_outcome_refused(caplog):
-    go = threading.Event()
+def test_a_lost_lease_is_said_and_its_outcome_refused(blocked, caplog):
     source = MemorySource(lease_seconds=0.03)
-    source.task(waiting_for(go))
+    source.task(blocked)
     job_id = source.put()
     with caplog.at_level(logging.WARNING), running([source]) as run:
         wait_until(lambda: source.renewals)
         source.steal(job_id)
         wait_until(lambda: logged(caplog, "WARNING", job_id=job_id))
         asked = len(source.renewals)
-        go.set()
+        blocked.go.set()
         wait_until(lambda: source.refused)
         run.worker.stop()
         summary = run.end()
@@ -81,10 +68,9 @@ def test_a_lost_lease_is_said_and_its_outcome_refused(caplog):
 
 
 @pytest.mark.parametrize("error", [StoreUnavailable("down"), OSError(), SystemExit(1)], ids=repr)
-def test_a_store_that_fails_to_renew_is_asked_again(caplog, error):
-    go = threading.Event()
+def test_a_store_that_fails_to_renew_is_asked_again(blocked, caplog, error):
     source = MemorySource(lease_seconds=0.03)
-    source.task(waiting_for(go))
+    source.task(blocked)
     source.put()
     with caplog.at_level(logging.INFO), running([source]):
         wait_until(lambda: source.renewals)
@@ -93,16 +79,15 @@ def test_a_store_that_fails_to_renew_is_asked_again(caplog, error):
         renewed = len(source.renewals)
         source.renewals_down = None
         wait_until(lambda: len(source.renewals) > renewed)
-        go.set()
+        blocked.go.set()
         wait_until(lambda: source.outcomes)
     assert len(logged(caplog, "WARNING", queue="memory")) == 1
     assert len(logged(caplog, "INFO", queue="memory")) == 1
 
 
-def test_a_job_that_died_is_renewed_no_more():
-    go = threading.Event()
+def test_a_job_that_died_is_renewed_no_more(blocked):
     source = MemorySource(lease_seconds=0.03)
-    source.task(waiting_for(go))
+    source.task(blocked)
 
     def die(context: TaskContext) -> None:
         raise SystemExit
@@ -114,6 +99,6 @@ def test_a_job_that_died_is_renewed_no_more():
         wait_until(lambda: alive in source.started)
         before = len(source.renewals)
         wait_until(lambda: len(source.renewals) >= before + 5)
-        go.set()
+        blocked.go.set()
     # While it lived it might be renewed; one renewal may have been on its way.
     assert {renewal.job_id for renewal in source.renewals[before + 1 :]} == {alive}

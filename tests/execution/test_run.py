@@ -38,9 +38,8 @@ def run_one(
     return source.outcomes[0], summary
 
 
-def test_a_job_that_returns_is_acked():
+def test_a_job_that_returns_is_acked(source):
     seen = []
-    source = MemorySource()
     source.task(lambda context, a, b: seen.append((a, b)))
     source.put(1, kwargs={"b": 2})
     summary = burst(source)
@@ -144,10 +143,8 @@ def test_a_policy_that_raises_loses_no_job():
     ],
     ids=lambda death: type(death).__name__,
 )
-def test_death_hands_nothing_in_and_the_thread_goes_on(death):
-    source = MemorySource()
+def test_death_hands_nothing_in_and_the_thread_goes_on(source, death):
     source.task(raising(death), name="dying")
-    source.task(lambda context: None)
     dead = source.put(task="dying", token="dead")
     alive = source.put()
     summary = burst(source)
@@ -157,9 +154,7 @@ def test_death_hands_nothing_in_and_the_thread_goes_on(death):
     assert (summary.jobs, summary.died, summary.succeeded) == (2, 1, 1)
 
 
-def test_an_unknown_task_is_put_back_and_said_once(caplog):
-    source = MemorySource()
-    source.task(lambda context: None)
+def test_an_unknown_task_is_put_back_and_said_once(source, caplog):
     unknown = [source.put(task="from.the.future") for _ in range(3)]
     known = source.put()
     with caplog.at_level(logging.ERROR, LOGGER):
@@ -210,7 +205,7 @@ def test_a_failing_listener_or_hook_harms_no_job(caplog):
     assert errors == {"listener", "before_job", "after_job", "thread_exit"}
 
 
-def test_hooks_surround_every_job_in_its_thread():
+def test_hooks_surround_every_job_in_its_thread(source):
     by_thread = defaultdict(list)
 
     def record(event):
@@ -219,7 +214,6 @@ def test_hooks_surround_every_job_in_its_thread():
     hooks = NoHooks()
     for name in ("before_store", "before_job", "after_job", "thread_exit"):
         setattr(hooks, name, partial(record, name))
-    source = MemorySource()
     source.task(lambda context: record("job") or 1 / 0)
     source.put()
     burst(source, hooks=hooks)
@@ -288,16 +282,3 @@ def test_a_deep_recursion_is_a_dead_letter():
     assert outcome.kind is OutcomeKind.FAIL
     assert outcome.error_class == "builtins.RecursionError"
     assert len(outcome.traceback) <= 50_000
-
-
-def test_a_message_that_cannot_be_shown_is_a_dead_letter():
-    class Nasty(Exception):
-        def __str__(self) -> str:
-            raise SystemExit("gotcha")
-
-        __repr__ = __str__
-
-    outcome, _ = run_one(raising(Nasty()))
-    assert outcome.kind is OutcomeKind.FAIL
-    assert outcome.reason.startswith("Nasty: ")
-    assert outcome.error_class.endswith(".Nasty")

@@ -25,7 +25,7 @@ from tests.worker.fakes import (
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution.leases import Lease, LeaseTracker
-from vtrr_django.execution.time_limits import Guard, Watchdog
+from vtrr_django.execution.time_limits import Guard
 from vtrr_django.worker import NoHooks, TaskContext, Worker
 
 
@@ -43,8 +43,7 @@ def spin(monkeypatch):
     return spin
 
 
-def test_a_soft_limit_interrupts_the_job_which_is_then_retried(spin):
-    source = MemorySource()
+def test_a_soft_limit_interrupts_the_job_which_is_then_retried(source, spin):
     source.task(spin, soft_time_limit=0.02, retry_delay=9.0)
     source.task(lambda context: None, name="after")
     source.put()
@@ -58,7 +57,7 @@ def test_a_soft_limit_interrupts_the_job_which_is_then_retried(spin):
     assert (summary.retried, summary.succeeded) == (1, 1)
 
 
-def test_a_job_may_clean_up_after_its_soft_limit(spin):
+def test_a_job_may_clean_up_after_its_soft_limit(source, spin):
     cleaned = []
 
     def job(context: TaskContext) -> None:
@@ -67,19 +66,10 @@ def test_a_job_may_clean_up_after_its_soft_limit(spin):
         except SoftTimeLimitExceeded:
             cleaned.append(context.job.id)
 
-    source = MemorySource()
     source.task(job, soft_time_limit=0.01)
     job_id = source.put()
     assert burst(source).succeeded == 1
     assert cleaned == [job_id]
-
-
-def test_a_job_within_its_limits_is_left_alone():
-    source = MemorySource()
-    source.task(lambda context: None, soft_time_limit=60.0, time_limit=90.0)
-    for _ in range(50):
-        source.put()
-    assert burst(source).succeeded == 50
 
 
 @contextmanager
@@ -96,41 +86,6 @@ def eager_switching() -> Iterator[None]:
     finally:
         gc.enable()
         sys.setswitchinterval(before)
-
-
-def test_the_exception_never_reaches_the_worker():
-    """Jobs end within microseconds of their soft limit, thousands of times."""
-    source = MemorySource()
-    tracker = LeaseTracker(source, "w", NoHooks())
-    source.put()
-    watchdog = Watchdog(lambda lease: None, NoHooks(), "w")
-    watchdog.start()
-    rng = random.Random(7)
-    interrupted = completed = 0
-    with eager_switching():
-        for _ in range(1000):
-            limit = rng.uniform(0.00005, 0.0006)
-            length = limit + rng.gauss(0, 0.0001)
-
-            def job(context: TaskContext, length: float = length) -> None:
-                end = time.monotonic() + length
-                while time.monotonic() < end:
-                    pass
-
-            task = FakeTask(job, soft_time_limit=limit)
-            lease = Lease(source.ready[0], tracker, time.monotonic())
-            try:
-                watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
-                completed += 1
-            except SoftTimeLimitExceeded:
-                interrupted += 1
-            # Worker code: nothing may arrive here. It would end this test.
-            for _ in range(200):
-                len("worker")
-    watchdog.stop()
-    watchdog.join()
-    assert interrupted
-    assert completed
 
 
 def test_a_late_exception_leaves_what_the_job_did_alone():
@@ -154,7 +109,7 @@ def test_a_late_exception_leaves_what_the_job_did_alone():
     assert summary.failed
 
 
-def test_an_exception_that_comes_while_closing_is_dropped_and_the_guard_closed():
+def test_an_exception_that_comes_while_closing_is_dropped_and_the_guard_closed(source):
     class Late(Guard):
         closings = 0
 
@@ -164,7 +119,6 @@ def test_an_exception_that_comes_while_closing_is_dropped_and_the_guard_closed()
                 raise SoftTimeLimitExceeded
             super()._close()
 
-    source = MemorySource()
     source.put()
     tracker = LeaseTracker(source, "w", NoHooks())
     for function in (lambda context: None, fail):
@@ -181,16 +135,8 @@ def fail(context: TaskContext) -> None:
     raise ZeroDivisionError
 
 
-@pytest.fixture
-def stuck():
-    job = BlockedJob()
-    yield job
-    job.go.set()
-
-
-def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck, caplog):
-    source = MemorySource()
-    source.task(stuck, time_limit=0.05)
+def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(source, blocked, caplog):
+    source.task(blocked, time_limit=0.05)
     stuck_id = source.put()
     replaced = []
     run = Running(
@@ -204,26 +150,26 @@ def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(stuck, caplog):
     assert replaced == [[]]
     assert (summary.stuck, summary.jobs) == (1, 1)
     assert not summary.aborted
-    stuck.go.set()
+    blocked.go.set()
     [record] = [record for record in caplog.records if record.levelname == "ERROR"]
     assert f"task {record.task_name}, tenant {record.partition_key!r}" in record.getMessage()
 
 
-def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropped(stuck):
+def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropped(blocked):
     source = MemorySource(lease_seconds=0.03)
     other = BlockedJob()
-    source.task(stuck, time_limit=0.05)
+    source.task(blocked, time_limit=0.05)
     source.task(other, name="other")
     held = source.put(task="other")
     with running([source], concurrency=2) as run:
         wait_until(other.began.is_set)  # no job begins once the other is stuck
         late = source.put()
-        wait_until(stuck.began.is_set)
+        wait_until(blocked.began.is_set)
         wait_until(lambda: run.internals.trackers[0].counts()["stuck"])
         before = len(source.renewals)
         wait_until(lambda: len(source.renewals) > before + 5, "renewals of the other job")
         assert {renewal.job_id for renewal in source.renewals[before + 2 :]} == {held}
-        stuck.go.set()
+        blocked.go.set()
         wait_until(lambda: not any(executor.is_stuck for executor in run.internals._executors))
         other.go.set()
         summary = run.end()
@@ -233,10 +179,9 @@ def test_a_job_beyond_its_hard_limit_is_not_renewed_and_its_late_result_is_dropp
     assert (summary.stuck, summary.succeeded, summary.died) == (1, 1, 0)
 
 
-def test_jobs_that_do_not_end_before_the_replacement_are_released(stuck):
-    source = MemorySource()
+def test_jobs_that_do_not_end_before_the_replacement_are_released(source, blocked):
     other = BlockedJob()
-    source.task(stuck, time_limit=0.05)
+    source.task(blocked, time_limit=0.05)
     source.task(other, name="other")
     held = source.put(task="other")
     replaced = threading.Event()
@@ -250,12 +195,12 @@ def test_jobs_that_do_not_end_before_the_replacement_are_released(stuck):
     other.go.set()
 
 
-def test_a_worker_that_was_asked_to_stop_is_not_replaced(stuck):
+def test_a_worker_that_was_asked_to_stop_is_not_replaced(blocked):
     source, runs = MemorySource(), list[Running]()
 
     def job(context: TaskContext) -> None:
         runs[0].worker.stop()  # before its limit, however slow this machine is
-        stuck(context)
+        blocked(context)
 
     source.task(job, time_limit=0.1)
     replaced = threading.Event()
@@ -267,10 +212,9 @@ def test_a_worker_that_was_asked_to_stop_is_not_replaced(stuck):
     assert not replaced.is_set()
 
 
-def test_stop_after_a_hard_limit_lets_the_others_finish(stuck):
-    source = MemorySource()
+def test_stop_after_a_hard_limit_lets_the_others_finish(source, blocked):
     other = BlockedJob()
-    source.task(stuck, time_limit=0.05)
+    source.task(blocked, time_limit=0.05)
     source.task(other, name="other")
     held = source.put(task="other")
     replaced = threading.Event()

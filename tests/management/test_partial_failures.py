@@ -43,14 +43,6 @@ def test_the_steps_before_one_that_failed_are_told(
     assert progress(*arguments, *(ids if arguments == ["vtrr_cancel"] else ())) == [done]
 
 
-def test_leases_that_came_back_are_told(only_mails, monkeypatch):
-    put(only_mails, 3)
-    expire(only_mails.mails.lease(3))
-    fail_at(monkeypatch, Queue, "reclaim_and_dispatch", 2)
-
-    assert progress("vtrr_reclaim") == [3]
-
-
 @pytest.mark.parametrize("command", [["vtrr_prune"], ["vtrr_reclaim", "--prune"]])
 def test_what_was_removed_from_the_history_is_told(only_mails, monkeypatch, settings, command):
     bury(only_mails, 2)

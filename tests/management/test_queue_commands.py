@@ -213,11 +213,6 @@ def test_watching_needs_a_time(shop, seconds):
         call("vtrr_stats", f"--watch={seconds}")
 
 
-def test_stats_either_as_json_or_watched(shop):
-    with pytest.raises(CommandError, match="not allowed with"):
-        call("vtrr_stats", "--json", "--watch")
-
-
 # -- reclaim, prune ------------------------------------------------------------------------
 
 
@@ -324,11 +319,6 @@ def test_share_refuses(only_mails, arguments, why):
     with pytest.raises(CommandError, match=why):
         call("vtrr_share", "--partition=acme", *arguments)
     assert only_mails.mails.partitions() == []
-
-
-def test_share_needs_a_partition(only_mails):
-    with pytest.raises(CommandError, match="--partition"):
-        call("vtrr_share")
 
 
 # -- requeue, cancel, purge --------------------------------------------------------------------

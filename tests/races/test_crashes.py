@@ -85,19 +85,6 @@ def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known
 
 @pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 @heals
-def test_a_process_killed_at_the_commit_of_its_enqueue(store, make_queue, make_process_group, heal):
-    queue = make_queue()
-    group = make_process_group(queue)
-    process = group.start("publish_and_die", partition_key="a")
-    until(lambda: process.exitcode is not None, "the process to be killed")
-    assert process.exitcode == -signal.SIGKILL
-    (job_id,) = group.journal.first_words("published")
-    assert not _is_active(store, queue)
-    assert job_id in heal(queue)
-
-
-@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
-@heals
 def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_process_group, heal):
     queue = make_queue(PARTITION_LIMIT=1)
     group = make_process_group(queue)

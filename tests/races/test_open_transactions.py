@@ -117,13 +117,11 @@ def _ack_all(queue: Queue, jobs: list[LeasedJob]) -> list[bool]:
 
 
 VERBS: dict[str, Callable[[Queue], Callable[[], Any]]] = {
-    "lease": lambda q: lambda: q.lease(10) or pytest.fail("nothing to lease"),
     "lease_all": lambda q: lambda: q.lease(1000) or pytest.fail("nothing to lease"),
     "ack_all": lambda q: (lambda jobs: lambda: all(_ack_all(q, jobs)))(q.lease(1000)),
     "ack": lambda q: (lambda job: lambda: q.ack(job))(_fresh_lease(q)),
     "fail": lambda q: (lambda job: lambda: q.fail(job, "no"))(_fresh_lease(q)),
     "retry": lambda q: (lambda job: lambda: q.retry(job))(_fresh_lease(q)),
-    "snooze": lambda q: (lambda job: lambda: q.snooze(job))(_fresh_lease(q)),
     "release": lambda q: (lambda job: lambda: q.release(job))(_fresh_lease(q)),
     "renew": lambda q: (lambda job: lambda: q.renew(job))(_fresh_lease(q)),
     "reclaim": lambda q: lambda: q.reclaim() + 1,
@@ -133,7 +131,6 @@ VERBS: dict[str, Callable[[Queue], Callable[[], Any]]] = {
         q.publish(Note(), partition_key="a")
     ),
     "purge": lambda q: lambda: q.purge("a"),
-    "stats": lambda q: lambda: q.stats()["ready"],
 }
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import signal
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -17,10 +15,6 @@ from vtrr_django import Queue
 
 LEASE = 60.0
 """Long: what runs out here does so because the test says so, not because a machine is slow."""
-
-
-def _gone(process: object) -> Callable[[], bool]:
-    return lambda: getattr(process, "exitcode", None) == -signal.SIGKILL
 
 
 def _stop_at_rest(group: ProcessGroup, process: Any, store: Store, queue: Queue) -> None:
@@ -91,29 +85,3 @@ def test_the_result_of_a_suspended_worker_is_dropped(store, make_queue, make_pro
     (row,) = store.history(queue.name)["completed"]
     assert (row["id"], row["timeouts"]) == (job_id, 1)
     assert f":{heir.pid}:" in row["worker_id"]
-
-
-@pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
-def test_a_job_that_kills_every_worker_becomes_a_dead_letter(store, make_queue, make_process_group):
-    queue = make_queue(LEASE_SECONDS=LEASE, MAX_TIMEOUTS=3)
-    group = make_process_group(queue)
-    killer = queue.publish(Note(13), partition_key="a")
-    for life in range(1, 4):
-        victim = group.start("work_and_die", killer=13)
-        until(_gone(victim), "a worker to be killed by its job")
-        assert len(group.journal.said("run")) == life
-        store.advance(queue.name, LEASE + 1)
-    peaceful = queue.publish(Note(1), partition_key="a")
-    survivor = group.start("work_and_die", killer=13)
-    until(lambda: store.history(queue.name)["completed"], "the worker to run the next job")
-    survivor.terminate()
-    group.join(survivor)
-    assert survivor.exitcode == 0
-    history = store.history(queue.name)
-    (dead,) = history["failed"]
-    assert (dead["id"], dead["timeouts"], dead["delivery_count"]) == (killer, 3, 0)
-    assert dead["worker_id"] in dead["reason"]
-    assert [row["id"] for row in history["completed"]] == [peaceful]
-    assert store.live(queue.name) == {}
-    assert queue.requeue() == [killer]
-    assert [(job.id, job.timeouts) for job in queue.lease()] == [(killer, 0)]

@@ -181,6 +181,10 @@ class MemorySource:
             self.ready.append(job)
         return job.id
 
+    def put_many(self, count: int, **fields: Any) -> None:
+        for _ in range(count):
+            self.put(**fields)
+
     def steal(self, job_id: str) -> None:
         """Take a lease away, as a reclaim by somebody else does."""
         with self._lock:

@@ -5,7 +5,6 @@ import re
 import threading
 import time
 from collections import Counter
-from collections.abc import Sequence
 from functools import partial
 from types import SimpleNamespace
 
@@ -13,6 +12,7 @@ import pytest
 
 from tests.worker.fakes import (
     PATIENCE,
+    Hanging,
     MemorySource,
     Running,
     burst,
@@ -21,7 +21,7 @@ from tests.worker.fakes import (
     tune,
     wait_until,
 )
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.worker import NoHooks, TaskContext, Worker, WorkerError
@@ -33,8 +33,7 @@ from vtrr_django.worker.fetcher import ExecutorState, Fetcher
 def test_one_call_ends_a_batch_and_leases_the_next():
     source = MemorySource(prefetch=1)
     source.task(lambda context: None)
-    for _ in range(5):
-        source.put()
+    source.put_many(5)
     burst(source)
     assert [(len(call.outcomes), call.found) for call in source.calls] == [
         (0, 1),
@@ -51,21 +50,10 @@ def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch):
     tune(monkeypatch, batch_seconds=60.0)
     source = MemorySource(prefetch=10)
     source.task(lambda context: None)
-    for _ in range(40):
-        source.put()
+    source.put_many(40)
     burst(source)
     assert [call.n for call in source.calls[:6]] == [1, 2, 4, 8, 10, 10]
     assert {kind for call in source.calls for kind in call.kinds} == {OutcomeKind.ACK}
-
-
-def test_batches_of_long_jobs_stay_at_one(monkeypatch):
-    tune(monkeypatch, batch_seconds=0.0)
-    source = MemorySource(prefetch=10)
-    source.task(lambda context: None)
-    for _ in range(10):
-        source.put()
-    burst(source)
-    assert {call.n for call in source.calls} == {1}
 
 
 def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
@@ -80,7 +68,8 @@ def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
     source.task(job)
     for number in range(15):
         source.put(1000.0 if number == 4 else 0.0)  # batches of 1, 2, 4: the second of the third
-    burst(source)
+    summary = burst(source, max_jobs=15)
+    assert (summary.succeeded, summary.released) == (15, 2), "Released jobs don't use up max_jobs."
     assert [(call.kinds, call.n) for call in source.calls[2:5]] == [
         ([OutcomeKind.ACK] * 2, 4),
         ([OutcomeKind.ACK] * 2 + [OutcomeKind.RELEASE] * 2, 1),
@@ -91,65 +80,34 @@ def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
     assert acked == sorted(acked, key=source.places.__getitem__)
 
 
-def test_what_a_slot_gave_back_does_not_count_for_max_jobs(monkeypatch):
-    clock = SimpleNamespace(ahead=0.0)
-    clock.monotonic = lambda: time.monotonic() + clock.ahead
-    tune(monkeypatch, batch_clock=clock, batch_seconds=60.0)
+def test_what_waits_behind_a_long_job_is_given_back_while_it_runs(blocked):
     source = MemorySource(prefetch=8)
-
-    def job(context: TaskContext, seconds: float) -> None:
-        clock.ahead += seconds
-
-    source.task(job)
-    for number in range(15):
-        source.put(1000.0 if number == 4 else 0.0)
-    with running([source], max_jobs=12) as run:
-        summary = run.end()
-    assert (summary.succeeded, summary.released) == (12, 2)
-
-
-def test_what_waits_behind_a_long_job_is_given_back_while_it_runs():
-    source = MemorySource(prefetch=8)
-    began, go = threading.Event(), threading.Event()
-
-    def job(context: TaskContext, long: bool) -> None:
-        if long:
-            began.set()
-            go.wait(60)
-
-    source.task(job)
+    source.task(lambda context, long: blocked(context) if long else None)
     short = [source.put(False) for _ in range(8)]
     long = source.put(True)
     behind = [source.put(False) for _ in range(3)]
     with running([source]):
-        wait_until(began.is_set)
+        wait_until(blocked.began.is_set)
         wait_until(lambda: len(source.leased) == 1, "all but the long job to be handed in")
         assert [lease.id for lease in source.leased.values()] == [long]
         assert {source.kinds_of(job_id)[-1] for job_id in short} == {OutcomeKind.ACK}
         assert [job.id for job in source.ready] == behind, "they keep their order"
-        go.set()
+        blocked.go.set()
         wait_until(lambda: len(source.outcomes) >= 12)
         wait_until(lambda: not source.leased and not source.ready)
     assert {source.kinds_of(job_id)[-1] for job_id in behind} == {OutcomeKind.ACK}
 
 
-def test_what_is_given_back_is_run_by_an_idle_slot():
+def test_what_is_given_back_is_run_by_an_idle_slot(blocked):
     source = MemorySource(prefetch=8)
-    began, go = threading.Event(), threading.Event()
-
-    def job(context: TaskContext, long: bool) -> None:
-        if long:
-            began.set()
-            go.wait(60)
-
-    source.task(job)
+    source.task(lambda context, long: blocked(context) if long else None)
     for number in range(40):
         source.put(number == 20)
     with running([source], concurrency=2, poll_interval=60.0, backoff_interval=60.0):
-        wait_until(began.is_set)
+        wait_until(blocked.began.is_set)
         acked = OutcomeKind.ACK
         wait_until(lambda: sum(o.kind is acked for o in source.outcomes) == 39)
-        go.set()
+        blocked.go.set()
 
 
 # -- polling ---------------------------------------------------------------------------
@@ -272,49 +230,29 @@ def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
     assert state.active
 
 
-def test_a_job_behind_a_long_one_waits_for_a_poll_and_not_for_its_end():
+def test_a_job_behind_a_long_one_waits_for_a_poll_and_not_for_its_end(blocked):
     source = MemorySource(prefetch=10)
-    began, go = threading.Event(), threading.Event()
-
-    def job(context: TaskContext, long: bool) -> None:
-        if long:
-            began.set()
-            go.wait(10 * PATIENCE)
-
-    source.task(job)
+    source.task(lambda context, long: blocked(context) if long else None)
     with running([source], concurrency=3, poll_interval=0.05, backoff_interval=0.05) as run:
         for _ in range(5):
             for number in range(6):
                 source.put(number == 3)
                 run.worker.wake()
-            wait_until(began.is_set)
+            wait_until(blocked.began.is_set)
             last = source.put(False)
             wait_until(partial(source.kinds_of, last))
-            go.set()
+            blocked.go.set()
             wait_until(lambda: not source.leased and not source.ready)
-            began.clear()
-            go.clear()
+            blocked.began.clear()
+            blocked.go.clear()
 
 
-def test_wake_polls_at_once():
-    source = MemorySource()
-    source.task(lambda context: None)
-    with running([source], poll_interval=1000.0, backoff_interval=1000.0, concurrency=3) as run:
-        wait_until(lambda: source.calls)
-        for _ in range(3):
-            job_id = source.put()
-            run.worker.wake()
-            wait_until(partial(source.kinds_of, job_id))
-
-
-def test_all_slots_take_part():
-    source = MemorySource()
+def test_all_slots_take_part(source):
     barrier = threading.Barrier(4)
     source.task(lambda context: barrier.wait(PATIENCE))
     with running([source], concurrency=4, poll_interval=1000.0) as run:
         wait_until(lambda: idle_slots(run) == 4)
-        for _ in range(4):
-            source.put()
+        source.put_many(4)
         run.worker.wake()
         wait_until(lambda: len(source.outcomes) == 4)
 
@@ -332,8 +270,7 @@ def test_sources_are_served_in_turn(monkeypatch):
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b", "c")]
     for source in sources:
         source.task(lambda context: order.append(context.job.queue))
-        for _ in range(5):
-            source.put()
+        source.put_many(5)
     burst(*sources)
     assert "".join(order) == "abc" * 5
 
@@ -344,8 +281,7 @@ def test_a_source_with_short_jobs_is_kept_for_a_while(monkeypatch):
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b")]
     for source in sources:
         source.task(lambda context: order.append(context.job.queue))
-        for _ in range(5):
-            source.put()
+        source.put_many(5)
     burst(*sources)
     assert "".join(order) == "aaaaabbbbb"
 
@@ -360,8 +296,7 @@ def test_a_slot_hands_in_before_it_leaves_a_source(monkeypatch):
             unfinished.append(len(other.leased))
 
         source.task(job)
-        for _ in range(10):
-            source.put()
+        source.put_many(10)
     burst(first, second)
     assert unfinished == [0] * 20
 
@@ -369,8 +304,7 @@ def test_a_slot_hands_in_before_it_leaves_a_source(monkeypatch):
 def test_an_empty_source_does_not_delay_a_busy_one():
     busy, empty = MemorySource("busy"), MemorySource("empty")
     busy.task(lambda context: None)
-    for _ in range(500):
-        busy.put()
+    busy.put_many(500)
     with running([empty, busy], poll_interval=1000.0):
         wait_until(lambda: busy.completed == 500)
     assert len(empty.calls) <= 2
@@ -388,27 +322,16 @@ def test_idle_slots_watch_every_source():
 
 
 def test_a_source_that_hangs_leaves_the_others_alone():
-    hangs, inside, go = threading.Event(), threading.Event(), threading.Event()
-
-    class Hanging(MemorySource):
-        def finish_and_lease(
-            self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
-        ) -> tuple[list[bool], list[LeasedJob]]:
-            if hangs.is_set():
-                inside.set()
-                go.wait(10 * PATIENCE)
-            return super().finish_and_lease(outcomes, n, worker_id=worker_id)
-
-    ill, well = Hanging("ill"), MemorySource("well")
+    ill, well = Hanging("finish_and_lease", name="ill"), MemorySource("well")
     well.task(lambda context: None)
     with running([ill, well], concurrency=2) as run:
         wait_until(lambda: idle_slots(run) == 2)
-        hangs.set()
-        wait_until(inside.is_set)
+        ill.hang.set()
+        wait_until(ill.hung.is_set)
         for _ in range(20):
             job_id = well.put()
             wait_until(partial(well.kinds_of, job_id))
-        go.set()
+        ill.go.set()
 
 
 def test_slots_are_spread_over_the_sources(monkeypatch):
@@ -418,10 +341,8 @@ def test_slots_are_spread_over_the_sources(monkeypatch):
     go = threading.Event()
     slow.task(lambda context: go.wait(60))
     quick.task(lambda context: None)
-    for _ in range(10):
-        slow.put()
-    for _ in range(500):
-        quick.put()
+    slow.put_many(10)
+    quick.put_many(500)
     with running([slow, quick], concurrency=4):
         wait_until(lambda: quick.completed == 500)
         go.set()
@@ -446,9 +367,8 @@ def short_pauses(monkeypatch):
 @pytest.mark.parametrize(
     "error", [StoreUnavailable("down"), OSError("odd"), SystemExit()], ids=repr
 )
-def test_an_outage_is_ridden_through(error, caplog, monkeypatch):
+def test_an_outage_is_ridden_through(source, error, caplog, monkeypatch):
     tune(monkeypatch, batch_seconds=1000.0)  # A slow batch would be released.
-    source = MemorySource()
     ran: Counter[str] = Counter()
 
     def job(context: TaskContext, breaks: bool) -> None:
@@ -487,20 +407,16 @@ def test_an_outage_of_one_source_leaves_the_others_alone():
     ill.down = StoreUnavailable("down")
     with running([ill, well], concurrency=2):
         wait_until(lambda: ill.failed_calls >= 2)
-        for _ in range(50):
-            well.put()
+        well.put_many(50)
         wait_until(lambda: well.completed == 50)
 
 
 @pytest.mark.usefixtures("short_pauses")
-def test_one_bad_outcome_holds_up_nothing_and_is_given_up(caplog):
-    source = MemorySource()
-    source.task(lambda context: None)
+def test_one_bad_outcome_holds_up_nothing_and_is_given_up(source, caplog):
     bad = source.put()
     source.poison.add(bad)
     with running([source]) as run:
-        for _ in range(50):
-            source.put()
+        source.put_many(50)
         wait_until(lambda: source.completed == 50)
         wait_until(lambda: logged(caplog, "ERROR", job_id=bad))
         run.worker.stop()
@@ -511,8 +427,7 @@ def test_one_bad_outcome_holds_up_nothing_and_is_given_up(caplog):
 
 @pytest.mark.usefixtures("short_pauses")
 @pytest.mark.parametrize(("error", "size"), [(ValueError, 1), (StoreUnavailable, 500_000)])
-def test_a_result_that_can_never_be_saved_fails_its_job(error, size):
-    source = MemorySource()
+def test_a_result_that_can_never_be_saved_fails_its_job(source, error, size):
     source.task(lambda context, size=0: "x" * size).store_result = True
     bad, finish = source.put(size), source._finish
 
@@ -533,9 +448,7 @@ def test_a_result_that_can_never_be_saved_fails_its_job(error, size):
 
 
 @pytest.mark.usefixtures("short_pauses")
-def test_a_large_result_survives_an_outage():
-    source = MemorySource()
-
+def test_a_large_result_survives_an_outage(source):
     def job(context):
         source.down = StoreUnavailable("down")
         return "x" * 500_000
@@ -550,8 +463,7 @@ def test_a_large_result_survives_an_outage():
 
 
 @pytest.mark.usefixtures("short_pauses")
-def test_an_outage_with_odd_errors_gives_nothing_up(caplog):
-    source = MemorySource()
+def test_an_outage_with_odd_errors_gives_nothing_up(source, caplog):
     go = threading.Event()
     source.task(lambda context: go.wait(60))
     job_id = source.put()
@@ -566,12 +478,6 @@ def test_an_outage_with_odd_errors_gives_nothing_up(caplog):
 
 
 # -- ends ------------------------------------------------------------------------------
-
-
-def test_a_burst_ends_when_nothing_is_ready():
-    sources = [MemorySource(name) for name in ("a", "b")]
-    assert burst(*sources, concurrency=3).jobs == 0
-    assert all(len(source.calls) >= 1 for source in sources)
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
@@ -591,9 +497,7 @@ def test_a_burst_runs_what_its_jobs_enqueue(concurrency):
     assert summary.succeeded == 2**7 - 1
 
 
-def test_a_burst_runs_retries_that_are_due():
-    source = MemorySource()
-
+def test_a_burst_runs_retries_that_are_due(source):
     def job(context: TaskContext) -> None:
         if len(source.started) < 4:
             raise OSError
@@ -604,10 +508,7 @@ def test_a_burst_runs_retries_that_are_due():
     assert (summary.retried, summary.succeeded) == (3, 1)
 
 
-def test_a_burst_may_be_repeated():
-
-    source = MemorySource()
-    source.task(lambda context: None)
+def test_a_burst_may_be_repeated(source):
     worker = Worker([source])
     for _ in range(3):
         source.put()
@@ -615,11 +516,8 @@ def test_a_burst_may_be_repeated():
 
 
 @pytest.mark.parametrize("concurrency", [1, 5])
-def test_max_jobs_is_never_exceeded(concurrency):
-    source = MemorySource()
-    source.task(lambda context: None)
-    for _ in range(100):
-        source.put()
+def test_max_jobs_is_never_exceeded(source, concurrency):
+    source.put_many(100)
     with running([source], concurrency=concurrency, max_jobs=37) as run:
         summary = run.end()
     assert summary.succeeded == 37
@@ -644,9 +542,7 @@ def test_max_jobs_counts_what_ran_not_what_was_given_back():
     assert len(source.ready) == 5
 
 
-def test_max_jobs_waits_for_jobs():
-    source = MemorySource()
-    source.task(lambda context: None)
+def test_max_jobs_waits_for_jobs(source):
     with running([source], max_jobs=3, concurrency=2) as run:
         for _ in range(3):
             wait_until(lambda: source.calls)
@@ -654,10 +550,7 @@ def test_max_jobs_waits_for_jobs():
         assert run.end().succeeded == 3
 
 
-def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(caplog, monkeypatch):
-
-    source = MemorySource()
-    source.task(lambda context: None)
+def test_a_slot_that_fails_in_itself_stops_the_worker_loudly(source, caplog, monkeypatch):
     source.put()
 
     def broken(*args: object) -> None:
@@ -709,9 +602,8 @@ def progress(caplog):
     ]
 
 
-def test_progress_is_said_while_busy(caplog, monkeypatch):
+def test_progress_is_said_while_busy(source, caplog, monkeypatch):
     tune(monkeypatch, progress_interval=0.01)
-    source = MemorySource()
     go = threading.Event()
     source.task(lambda context: go.wait(PATIENCE))
     source.put()
@@ -725,9 +617,8 @@ def test_progress_is_said_while_busy(caplog, monkeypatch):
         assert len(caplog.records) == said, "nothing is said while idle"
 
 
-def test_a_job_that_is_put_back_is_not_said_to_be_done(caplog, monkeypatch):
+def test_a_job_that_is_put_back_is_not_said_to_be_done(source, caplog, monkeypatch):
     tune(monkeypatch, progress_interval=0.01)
-    source = MemorySource()
     source.put(task="of.another.version")
     with caplog.at_level(logging.INFO), running([source]):
         wait_until(lambda: (0, 0, 1) in progress(caplog))

@@ -101,22 +101,15 @@ def test_a_link_is_followed(path, counted):
         assert path.is_file()
 
 
-def test_it_is_written_while_the_last_jobs_end(path, counted):
-    began, go = threading.Event(), threading.Event()
-    source = MemorySource()
-
-    def job(context: TaskContext) -> None:
-        began.set()
-        go.wait(60)
-
-    source.task(job)
+def test_it_is_written_while_the_last_jobs_end(source, blocked, path, counted):
+    source.task(blocked)
     source.put()
     with running([source], heartbeat_file=path) as worker:
-        wait_until(began.is_set)
+        wait_until(blocked.began.is_set)
         worker.worker.stop()
         counted.is_written()
         assert not worker.ended
-        go.set()
+        blocked.go.set()
 
 
 # -- paths that cannot be --------------------------------------------------------------------
@@ -157,8 +150,7 @@ def test_it_is_not_written_through_somebody_elses_link(path):
 # -- progress --------------------------------------------------------------------------------
 
 
-def test_a_store_that_is_lost_is_waited_for_alive(path, counted):
-    source = MemorySource()
+def test_a_store_that_is_lost_is_waited_for_alive(source, path, counted):
     source.down = StoreUnavailable("gone")
     with running([source], heartbeat_file=path):
         wait_until(lambda: source.failed_calls, "the outage")
@@ -207,8 +199,7 @@ def test_a_thread_that_hangs_is_found(path, counted, hanging, caplog):
         wait_until(lambda: logged(caplog, "INFO"), "the recovery to be logged")
 
 
-def test_a_thread_that_is_dead_is_found():
-    source = MemorySource()
+def test_a_thread_that_is_dead_is_found(source):
     with running([source]) as run_of_it:
         wait_until(lambda: source.calls)
         watched = run_of_it.internals._monitored_threads()
@@ -218,29 +209,24 @@ def test_a_thread_that_is_dead_is_found():
         assert thread.name in find_problem([thread], time.monotonic())
 
 
-def test_a_slot_that_failed_is_missed_while_others_go_on(path, counted, monkeypatch):
-    began, go = threading.Event(), threading.Event()
+def test_a_slot_that_failed_is_missed_while_others_go_on(blocked, path, counted, monkeypatch):
     source, take, executors = MemorySource(), Executor._take_turn, []
 
     def fail(self: Executor, turn: Any) -> None:
         executors.append(self)
         if self is not executors[0]:
-            began.wait(60)
+            blocked.began.wait(60)
             raise RuntimeError("a bug")
         take(self, turn)
 
-    def job(context: TaskContext) -> None:
-        began.set()
-        go.wait(60)
-
     monkeypatch.setattr(Executor, "_take_turn", fail)
-    source.task(job)
+    source.task(blocked)
     source.put()
     worker = Running(Worker([source], concurrency=2, heartbeat_file=path))
     try:
         wait_until(lambda: counted.beats and counted.is_left(), "it to be missed")
     finally:
-        go.set()
+        blocked.go.set()
     wait_until(lambda: worker.ended)
     assert not path.exists()
 

@@ -105,9 +105,8 @@ def test_hooks_and_listeners_share_the_context_of_their_job():
     assert tokens == []
 
 
-def test_what_a_job_raises_is_logged_in_its_context(caplog):
+def test_what_a_job_raises_is_logged_in_its_context(source, caplog):
     seen: list[str] = []
-    source = MemorySource()
 
     def job(context: Any) -> None:
         tenant.set("acme")
@@ -133,8 +132,7 @@ def test_caches_are_kept_from_one_job_to_the_next(monkeypatch):
     monkeypatch.setattr(hooks, "_thread", hooks._ThreadState())  # of all threads anew
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
     source.task(lambda context: seen.append(caches["default"]))
-    for _ in range(3):
-        source.put()
+    source.put_many(3)
     burst(source, hooks=DjangoHooks())
     assert len({id(cache) for cache in seen}) == 1
 

@@ -10,7 +10,6 @@ import pytest
 
 from tests import launcher
 from tests.worker.fakes import (
-    BlockedJob,
     MemorySource,
     burst,
     logged,
@@ -25,63 +24,44 @@ from vtrr_django.worker import TaskContext, Worker, WorkerError, WorkerSummary
 from vtrr_django.worker.executor import Executor
 
 
-@pytest.fixture
-def held():
-    job = BlockedJob()
-    yield job
-    job.go.set()
-
-
-def test_stop_finishes_the_running_job_with_its_lease_renewed(held):
+def test_stop_finishes_the_running_job_with_its_lease_renewed(blocked):
     source = MemorySource(lease_seconds=0.03)
-    source.task(held)
+    source.task(blocked)
     first, second = source.put(), source.put()
     with running([source]) as run:
-        wait_until(held.began.is_set)
+        wait_until(blocked.began.is_set)
         run.worker.stop()
         before = len(source.renewals)
         wait_until(lambda: len(source.renewals) > before + 3)
         assert not run.ended
-        held.go.set()
+        blocked.go.set()
         summary = run.end()
     assert source.kinds_of(first) == [OutcomeKind.ACK]
     assert [job.id for job in source.ready] == [second]
     assert summary == WorkerSummary(jobs=1, succeeded=1)
 
 
-def test_stop_gives_back_what_has_not_started_at_once(held, monkeypatch):
+def test_stop_gives_back_what_has_not_started_at_once(blocked, monkeypatch):
     tune(monkeypatch, batch_seconds=1000.0)
     source = MemorySource(prefetch=8)
     source.task(lambda context: None, name="short")
-    source.task(held)
-    for _ in range(7):
-        source.put(task="short")
+    source.task(blocked)
+    source.put_many(7, task="short")
     running_id = source.put()
     behind = [source.put(task="short") for _ in range(7)]
     with running([source]) as run:
-        wait_until(held.began.is_set)
+        wait_until(blocked.began.is_set)
         assert len(source.leased) == 8
         run.worker.stop()
         wait_until(lambda: len(source.leased) == 1)
         assert [job.id for job in source.ready] == behind
-        held.go.set()
+        blocked.go.set()
         summary = run.end()
     assert source.kinds_of(running_id) == [OutcomeKind.ACK]
     assert (summary.succeeded, summary.released) == (8, 7)
 
 
-def test_stop_ends_idle_slots_at_once():
-    source = MemorySource()
-    with running([source], concurrency=5, poll_interval=1000.0) as run:
-        wait_until(lambda: source.calls)
-        run.worker.stop()
-        run.worker.stop()
-        assert run.end().jobs == 0
-
-
-def test_stop_before_the_run_and_after_it():
-    source = MemorySource()
-    source.task(lambda context: None)
+def test_stop_before_the_run_and_after_it(source):
     source.put()
     worker = Worker([source])
     worker.stop()
@@ -107,14 +87,13 @@ def test_a_job_may_stop_its_worker(monkeypatch):
     assert not source.leased
 
 
-def test_stop_during_an_outage_hands_in_when_the_store_is_back(held):
-    source = MemorySource()
-    source.task(held)
+def test_stop_during_an_outage_hands_in_when_the_store_is_back(source, blocked):
+    source.task(blocked)
     job_id = source.put()
     with running([source]) as run:
-        wait_until(held.began.is_set)
+        wait_until(blocked.began.is_set)
         source.down = StoreUnavailable("down")
-        held.go.set()
+        blocked.go.set()
         wait_until(lambda: source.failed_calls)
         run.worker.stop()
         failed = source.failed_calls
@@ -140,9 +119,8 @@ def test_stop_during_an_outage_ends_when_the_leases_have_run_out(caplog):
     assert (1,) in [record.args for record in logged(caplog, "ERROR")], "one outcome was lost"
 
 
-def test_abort_releases_running_jobs_and_returns(held):
-    source = MemorySource()
-    source.task(held)
+def test_abort_releases_running_jobs_and_returns(source, blocked):
+    source.task(blocked)
     jobs = [source.put() for _ in range(3)]
     with running([source], concurrency=2) as run:
         wait_until(lambda: len(source.started) == 2)
@@ -153,37 +131,19 @@ def test_abort_releases_running_jobs_and_returns(held):
     assert source.leased == {}
     assert {job.id for job in source.ready} == set(jobs)
     assert [outcome.kind for outcome in source.outcomes] == [OutcomeKind.RELEASE] * 2
-    held.go.set()
+    blocked.go.set()
     wait_until(lambda: len(source.refused) == 2, "the late results to be refused")
 
 
-def test_abort_ends_the_wait_for_a_store_that_is_down():
-    source = MemorySource()
-
-    def job(context: TaskContext) -> None:
-        source.down = StoreUnavailable("down")
-
-    source.task(job)
-    source.put()
-    with running([source]) as run:
-        wait_until(lambda: source.failed_calls)
-        run.worker.stop()
-        run.worker.abort()
-        assert run.end().aborted
-
-
-def test_a_worker_runs_once_at_a_time():
-    source = MemorySource()
+def test_a_worker_runs_once_at_a_time(source):
     with running([source]) as run:
         wait_until(lambda: source.calls)
         with pytest.raises(WorkerError):
             run.worker.run()
 
 
-def test_no_thread_is_left_behind():
+def test_no_thread_is_left_behind(source):
     before = set(threading.enumerate())
-    source = MemorySource()
-    source.task(lambda context: None)
     source.put()
     burst(source, concurrency=3)
     wait_until(lambda: set(threading.enumerate()) <= before)

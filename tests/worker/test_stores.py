@@ -95,8 +95,7 @@ def test_a_store_that_hangs_keeps_no_other_s_jobs_behind_a_long_one(away, near, 
         wait_until(away.hung.is_set)
         near.task(lambda context: None, name="short")
         with near._lock:  # all of them are there at once: batches of 1, 2, 4 and 8
-            for _ in range(7):
-                near.put(task="short")
+            near.put_many(7, task="short")
             near.put()
             behind = [near.put(task="short") for _ in range(7)]
         wait_until(lambda: [job.id for job in near.ready] == behind)

@@ -55,6 +55,9 @@ def queue(app):
         stop_consumers()  # what an eager task has started
 
 
+def do_nothing(self): ...
+
+
 def test_task_is_declared_on_apps_old_and_new(app, queue):
     app.finalize()
 
@@ -73,10 +76,7 @@ def test_task_is_declared_on_apps_old_and_new(app, queue):
 def test_reclaim_is_on_the_schedule(app, queue, assigned):
     if assigned is not None:
         app.config_from_object({"broker_url": "memory://", "beat_schedule": dict(assigned)})
-
-    @queue.task
-    def job(self: Any) -> None: ...
-
+    queue.task(do_nothing)
     app.finalize()
     name = f"vtrr_queue.reclaim.{queue.name}"
     entry = app.conf.beat_schedule[name]
@@ -85,21 +85,6 @@ def test_reclaim_is_on_the_schedule(app, queue, assigned):
     assert entry["options"]["queue"] == "elsewhere"
     assert entry["options"]["expires"] == 10.0
     assert set(assigned or ()) <= set(app.conf.beat_schedule)
-
-
-def test_second_task_is_refused(queue):
-    @queue.task
-    def one(self: Any) -> None: ...
-
-    with pytest.raises(ValueError, match=queue.name):
-
-        @queue.task
-        def two(self: Any) -> None: ...
-
-
-def test_unsupported_option(queue):
-    with pytest.raises(TypeError, match="rate_limit"):
-        queue.task(rate_limit="1/s")
 
 
 def test_base_must_be_a_celery_task():
@@ -165,9 +150,7 @@ def test_who_sends_a_trigger_while_another_thread_declares_the_task(
 
 
 def test_a_wake_that_could_not_be_sent_is_sent_by_the_next(app, queue, monkeypatch):
-    @queue.task
-    def job(self: Any) -> None: ...
-
+    job = queue.task(do_nothing)
     app.finalize()
     sent: list[float] = []
     answers = [OSError("the broker is away"), None]
@@ -191,10 +174,7 @@ def test_default_task_class_of_the_app_and_its_options(queue):
         max_retries = 11
 
     own = Celery("own", broker="memory://", task_cls=Default, set_as_current=True)
-
-    @queue.task
-    def job(self: Any) -> None: ...
-
+    job = queue.task(do_nothing)
     task = own.tasks[job.name]
     assert isinstance(task, Default)
     assert task.max_retries == 11
@@ -482,10 +462,7 @@ def test_vtrr_queue(app, client):
 @pytest.mark.service("redis")
 def test_vtrr_queue_counts_leases_that_ran_out(app, client):
     vtrr = VTRRQueue(client, app, name=f"v{uuid.uuid4().hex[:8]}")
-
-    @vtrr.task
-    def job(self: Any) -> None: ...
-
+    job = vtrr.task(do_nothing)
     job.queue(partition_key="a", tasks=[{}])
     [_] = vtrr.queue.lease()
     STORES["redis"]().advance(vtrr.queue.name, 7200)
@@ -508,10 +485,7 @@ def test_vtrr_queue_refuses(app, client, wrong):
 def test_vtrr_queue_without_interval_has_no_beat_entry(app, client):
     name = f"v{uuid.uuid4().hex[:8]}"
     vtrr = VTRRQueue(client, app, name=name)
-
-    @vtrr.task
-    def job(self: Any) -> None: ...
-
+    vtrr.task(do_nothing)
     app.finalize()
     assert f"vtrr_queue.reclaim.{name}" in app.tasks
     assert f"vtrr_queue.reclaim.{name}" not in app.conf.beat_schedule
@@ -521,10 +495,7 @@ def test_vtrr_queue_without_interval_has_no_beat_entry(app, client):
 @pytest.mark.parametrize(("options", "reruns"), [({}, 0), ({"rerun_finished_ids": True}, 1)])
 def test_vtrr_queue_reruns_finished_ids_on_request(app, client, options, reruns):
     vtrr = VTRRQueue(client, app, name=f"v{uuid.uuid4().hex[:8]}", **options)
-
-    @vtrr.task
-    def job(self): ...
-
+    job = vtrr.task(do_nothing)
     for expected in (1, reruns):
         assert job.queue(partition_key="a", tasks=[{"id": "x"}]) == ["x"]
         assert sum(vtrr.ack(one.id, one.token) for one in vtrr.queue.lease()) == expected

@@ -45,6 +45,13 @@ def every(number: int, period: str = "seconds") -> IntervalSchedule:
     return IntervalSchedule.objects.create(every=number, period=period)
 
 
+@pytest.fixture
+def scheduled(schedule, _no_periodic_tasks):
+    """Create the row of the uploads queue."""
+    with queues(uploads=UPLOADS):
+        schedule()
+
+
 # -- making them --------------------------------------------------------------------------
 
 
@@ -115,9 +122,7 @@ def test_once_more_changes_nothing(schedule):
     assert MAINTENANCE_TASK in said
 
 
-def test_a_changed_setting_arrives_and_beat_is_told(schedule):
-    with queues(uploads=UPLOADS):
-        schedule()
+def test_a_changed_setting_arrives_and_beat_is_told(schedule, scheduled):
     PeriodicTask.objects.update(total_run_count=7)
     before, told = row(), last_update()
     with queues(uploads={"CELERY_QUEUE": "c2", "RECLAIM_INTERVAL": 0.5}):
@@ -135,9 +140,7 @@ def test_a_changed_setting_arrives_and_beat_is_told(schedule):
     assert (row().queue, str(row().interval)) == ("c-uploads", "every 10 seconds")
 
 
-def test_what_beat_writes_meanwhile_is_kept(schedule, monkeypatch):
-    with queues(uploads=UPLOADS):
-        schedule()
+def test_what_beat_writes_meanwhile_is_kept(schedule, monkeypatch, scheduled):
     save = PeriodicTask.save
 
     def late(*args, **kwargs):
@@ -189,9 +192,7 @@ def test_edits_survive(schedule, edits, reported):
         assert row().queue == "c2"
 
 
-def test_an_edited_interval_survives(schedule):
-    with queues(uploads=UPLOADS):
-        schedule()
+def test_an_edited_interval_survives(schedule, scheduled):
     edit(interval=every(300))
     with queues(uploads=CHANGED):
         schedule()
@@ -217,9 +218,7 @@ def test_another_kind_of_schedule_survives(schedule, kind):
     assert row().queue == "c2"
 
 
-def test_an_interval_that_was_edited_itself(schedule):
-    with queues(uploads=UPLOADS):
-        schedule()
+def test_an_interval_that_was_edited_itself(schedule, scheduled):
     IntervalSchedule.objects.update(every=77)
     with queues(uploads=CHANGED):
         schedule()
@@ -237,9 +236,7 @@ def test_an_edit_taken_back(schedule):
     assert row().queue == "c2"
 
 
-def test_name_and_text_survive(schedule):
-    with queues(uploads=UPLOADS):
-        schedule()
+def test_name_and_text_survive(schedule, scheduled):
     own = "What Ann should know.\n" + row().description + "\nAnd Bob.  "
     edit(name="Nightly", description=own)
     own = row("Nightly").description

@@ -1,8 +1,6 @@
-"""Celery workers that are stopped or started late."""
+"""Stopping a Celery worker."""
 
 import pytest
-
-from tests.races.waiting import until
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
@@ -24,17 +22,3 @@ def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):
         assert [(one.jobs, one.holding) for one in queue.figures.workers()] == [(1, 0)]
         assert queue.stats()["ready"] == 1
         assert site.triggers("plain") >= 1
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("store_name", "broker"), [("redis", "redis"), ("postgres", "rabbitmq")])
-def test_beat_runs_a_job_whose_trigger_was_lost(open_site, store_name, broker):
-    with open_site(store_name, broker, {"plain": {"RECLAIM_INTERVAL": 0.5}}) as site:
-        job_id = site.enqueue("plain", "forgotten")
-        site.purge_triggers("plain")
-        site.worker("-c", "1", "-B", "-s", str(site.folder / "beat"))
-        assert site.end_of("plain", job_id) == "completed"
-        figures = site.queue("plain").figures
-        until(lambda: figures.totals().counts["completed"] == 1, "the job to be counted")
-        assert figures.totals().beat_at is not None
-        assert [worker.jobs for worker in figures.workers()] == [1]

@@ -1,0 +1,1 @@
+from tests.worker.conftest import blocked, source  # noqa: F401 - fixtures
