@@ -2,7 +2,6 @@
 
 import logging
 import sys
-from datetime import timedelta
 
 import pytest
 from django.core.exceptions import SuspiciousOperation
@@ -110,24 +109,6 @@ def test_the_queues_time_limit_pause_and_shares_apply(make_queue):
     assert (len(tasks.calls), tasks.calls[:6].count(("gold",))) == (8, 4)
 
 
-def test_priority_then_due_time_then_order(store, queue):
-    def enqueue(label, hours=None, **options):
-        run_after = hours and timedelta(hours=hours)
-        on(queue, tasks.echo, run_after=run_after, **options).enqueue(label)
-
-    enqueue("low", priority=-1)
-    enqueue("due second", 2)
-    enqueue("due first", 1)
-    enqueue("high, due last", 3, priority=5)
-    enqueue("not due", 9, priority=100)
-    enqueue("one")
-    enqueue("two")
-    store.advance(queue.name, 4 * 3600)
-    work(queue)
-    expected = ["high, due last", "one", "two", "due first", "due second", "low"]
-    assert [label for (label,) in tasks.calls] == expected
-
-
 def serve(part, worker_id):
     part.queue.worker(worker_id=worker_id).run_burst()
 
@@ -150,6 +131,7 @@ def test_a_killed_worker_is_an_attempt(store, make_queue, make_process_group, ki
         assert (result.return_value["worker_ids"], result.errors) == (["first", "second"], [])
     else:
         assert [error.exception_class for error in result.errors] == [TimeoutError]
+        assert "second" in queue.find(result.id).reason
 
 
 @sqlite

@@ -126,7 +126,7 @@ def test_jobs_run_alone_if_the_guilty_one_is_unknown(site, how):
     assert [timeouts for _, _, timeouts in site.runs()] == ["0", "1"]
 
 
-@pytest.mark.parametrize("how", ["segfault", "regex"])
+@pytest.mark.parametrize("how", [pytest.param("segfault", marks=slow), "regex"])
 def test_the_rest_of_a_batch_runs_once_without_a_timeout(site, how):
     site.configure(MAX_TIMEOUTS=1)
     good = site.good(40)  # Batches grow to ten jobs, so the next job is in the middle of one.

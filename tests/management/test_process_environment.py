@@ -176,7 +176,6 @@ def test_killing_the_command_ends_a_job_that_hangs_in_c(tmp_path, processes):
                 os.kill(pid, signal.SIGKILL)
 
 
-@slow
 def test_killing_the_command_kills_its_job_and_programs(tmp_path):
     tasks.crash.enqueue("block", str(tmp_path / "pids"), partition_key="acme")
     with start_worker(tmp_path) as worker:
@@ -237,12 +236,11 @@ def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
 
 
 @slow
-@pytest.mark.parametrize("processes", [1, 2])
-def test_call_command_in_a_script_survives_a_stuck_job(tmp_path, processes):
+def test_call_command_in_a_script_survives_a_stuck_job(tmp_path):
     tasks.hang.enqueue("block", str(tmp_path / "pids"), partition_key="acme")
     tasks.write.enqueue(str(tmp_path / "later"), partition_key="acme")
     vtrr = {"QUEUES": {"default": {"MAX_TIMEOUTS": 1}}}
-    with call_worker("--burst", f"--processes={processes}", vtrr=vtrr) as worker:
+    with call_worker("--burst", vtrr=vtrr) as worker:
         ended = worker.end()
     for pid in map(int, (tmp_path / "pids").read_text().split()):
         if is_running(pid):

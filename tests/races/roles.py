@@ -30,6 +30,16 @@ def enqueue_notes(queue, partition_key, count=1):
     return queue.put_all([{"task": "Note", "args": [{}], "partition_key": partition_key}] * count)
 
 
+def run_next(queue, count=6):
+    """Lease and ack up to ``count`` jobs, one at a time, and return their ids."""
+    ids = []
+    for _ in range(count):
+        for job in queue.lease():
+            ids.append(job.id)
+            assert queue.ack(job)
+    return ids
+
+
 class Rollback(Exception):
     """Makes ``atomic()`` roll back."""
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.contract.stores import Store
 from tests.races.breakpoints import wrap_step
-from tests.races.roles import Note, enqueue_notes
+from tests.races.roles import Note, enqueue_notes, run_next
 from tests.races.stores import partition_rows
 from tests.races.waiting import until
 from vtrr_django import Queue
@@ -24,29 +24,19 @@ def _publish(queue: Queue, key: str = "a", **options: Any) -> str:
     return queue.publish(Note(), partition_key=key, **options)
 
 
-def _run(queue: Queue, count: int) -> list[str]:
-    """Lease and ack up to ``count`` jobs, one after the other; return their ids."""
-    ids = []
-    for _ in range(count):
-        for job in queue.lease():
-            ids.append(job.id)
-            assert queue.ack(job)
-    return ids
-
-
 def _is_active(store: Store, queue: Queue) -> bool:
     return Partition.objects.using(store.alias).filter(queue=queue.name, eligible=True).exists()
 
 
 def _heal_by_lease(queue: Queue) -> list[str]:
-    return _run(queue, 4)
+    return run_next(queue, 4)
 
 
 def _heal_by_reclaim(queue: Queue) -> list[str]:
     # The neighbour keeps every lease call from looking any further.
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     queue.reclaim()
-    return _run(queue, 4)
+    return run_next(queue, 4)
 
 
 heals = pytest.mark.parametrize("heal", [_heal_by_lease, _heal_by_reclaim])
@@ -77,7 +67,7 @@ def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known
     queue = make_queue()
     if known:
         _publish(queue)
-        assert len(_run(queue, 1)) == 1
+        assert len(run_next(queue, 1)) == 1
     with _cut(queue, step):
         job_id = _publish(queue, msg_id="m")  # Django logs it: the job is committed
     assert job_id in heal(queue)

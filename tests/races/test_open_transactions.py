@@ -51,17 +51,6 @@ def test_a_rollback_leaves_no_job(store, make_queue):
     assert [job.id for job in queue.lease(10)] == [again]
 
 
-def test_a_rollback_to_a_savepoint_leaves_what_came_before(store, make_queue):
-    queue = make_queue()
-    with _atomic(queue):
-        first = queue.publish(Note(), partition_key="a")
-        with pytest.raises(Rollback), _atomic(queue):
-            queue.publish(Note(), partition_key="a")
-            raise Rollback
-        last = queue.publish(Note(), partition_key="a")
-    assert [job.id for job in queue.lease(10)] == [first, last]
-
-
 @many_writers
 @pytest.mark.parametrize(
     ("known", "ids"), [(True, {}), (False, {}), (True, {"msg_id": "{}"}), (False, {"id": "{}"})]

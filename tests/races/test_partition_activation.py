@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.races.breakpoints import wrap_step
-from tests.races.roles import Note, enqueue_notes
+from tests.races.roles import Note, enqueue_notes, run_next
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt
 from vtrr_django import Queue
@@ -31,16 +31,6 @@ def publish_late(request):
     return partial(_publish, msg_id="late" if request.param == "enqueue" else None)
 
 
-def _next(queue: Queue, count: int = 6) -> list[str]:
-    """Lease and ack the next few jobs; return their ids."""
-    ids = []
-    for _ in range(count):
-        for job in queue.lease():
-            ids.append(job.id)
-            assert queue.ack(job)
-    return ids
-
-
 @crossing_rows
 def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
     store, make_queue, monkeypatch, publish_late
@@ -54,7 +44,7 @@ def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert len(worker.result()) == 1
-    assert late in _next(queue)
+    assert late in run_next(queue)
 
 
 @crossing_rows
@@ -63,7 +53,7 @@ def test_a_job_that_arrives_while_a_lease_activates_and_empties_its_partition(
 ):
     queue, halt = make_queue(), Halt()
     _publish(queue)
-    _next(queue)
+    run_next(queue)
     _publish(queue)
     wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
     worker = Background(queue.lease)
@@ -73,7 +63,7 @@ def test_a_job_that_arrives_while_a_lease_activates_and_empties_its_partition(
     assert queue.lease()[0].partition_key == "neighbour"  # It skips the locked partition.
     halt.go_on()
     assert len(worker.result()) == 1
-    assert late in _next(queue)
+    assert late in run_next(queue)
 
 
 @crossing_rows
@@ -82,7 +72,7 @@ def test_a_lease_gets_a_job_of_a_partition_that_another_lease_was_activating(
 ):
     queue, first, second = make_queue(), Halt(), Halt()
     _publish(queue)
-    _next(queue)
+    run_next(queue)
     ids = [_publish(queue) for _ in range(2)]
     wrap_step(monkeypatch, queue, "save leased partitions", first.before)
     wrap_step(monkeypatch, queue, "sweep", second.before)
@@ -109,7 +99,7 @@ def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert canceller.result() == [only]
-    assert late in _next(queue)
+    assert late in run_next(queue)
 
 
 @crossing_rows
@@ -126,7 +116,7 @@ def test_a_place_that_becomes_free_while_an_enqueue_finds_none(
     assert getattr(queue, end)(running, *more)
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
-    assert client.result() in _next(queue)
+    assert client.result() in run_next(queue)
 
 
 @crossing_rows
@@ -141,4 +131,4 @@ def test_a_place_that_becomes_free_while_a_worker_finds_none(store, make_queue, 
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     halt.go_on()
     assert [job.id for job in worker.result()] == [ids[1]]
-    assert ids[2] in _next(queue)
+    assert ids[2] in run_next(queue)

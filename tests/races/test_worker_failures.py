@@ -51,6 +51,7 @@ def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make
         "the lease to be renewed",
     )
     group.kill(victim)
+    store.advance(queue.name, 3)
     heir = group.start("work")
     assert [pid for _, pid in group.heard("run", 2)] == [victim.pid, heir.pid]
     group.flag("finish")

@@ -71,7 +71,7 @@ class BlockedJob:
 
     def __call__(self, context: TaskContext) -> None:
         self.began.set()
-        self.go.wait(PATIENCE)
+        self.go.wait(10 * PATIENCE)  # Longer than any test waits.
 
 
 class Call(NamedTuple):

@@ -80,7 +80,7 @@ def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
     assert acked == sorted(acked, key=source.places.__getitem__)
 
 
-def test_what_waits_behind_a_long_job_is_given_back_while_it_runs(blocked):
+def test_jobs_behind_a_long_job_are_released_while_it_runs(blocked):
     source = MemorySource(prefetch=8)
     source.task(lambda context, long: blocked(context) if long else None)
     short = [source.put(False) for _ in range(8)]
@@ -98,7 +98,7 @@ def test_what_waits_behind_a_long_job_is_given_back_while_it_runs(blocked):
     assert {source.kinds_of(job_id)[-1] for job_id in behind} == {OutcomeKind.ACK}
 
 
-def test_what_is_given_back_is_run_by_an_idle_slot(blocked):
+def test_an_idle_thread_runs_the_released_jobs(blocked):
     source = MemorySource(prefetch=8)
     source.task(lambda context, long: blocked(context) if long else None)
     for number in range(40):
@@ -117,7 +117,6 @@ def test_only_one_slot_polls_while_idle():
     fetcher = make_fetcher(poll_interval=50.0)
     executors = [ExecutorState() for _ in range(3)]
     turn = fetcher.next_turn(executors[0])
-    assert turn is not None
     assert turn.is_poll
     waiting = [
         threading.Thread(target=fetcher.next_turn, args=(executor,)) for executor in executors[1:]
@@ -155,32 +154,22 @@ def test_polls_back_off_after_max_empty_rounds(monkeypatch):
     executor = ExecutorState()
     for _ in range(6):
         now = max(now, state.poll_at)
-        turn = fetcher.next_turn(executor)
-        assert turn is not None
-        fetcher.succeeded(turn, 0)
+        fetcher.succeeded(fetcher.next_turn(executor), 0)
         pauses.append(state.poll_at - now)
     assert pauses == [1.0, 1.0, 1.0, 100.0, 100.0, 100.0]
     now = state.poll_at
-    turn = fetcher.next_turn(executor)
-    assert turn is not None
-    fetcher.succeeded(turn, 1)
+    fetcher.succeeded(fetcher.next_turn(executor), 1)
     assert state.active
-    turn = fetcher.next_turn(executor)
-    assert turn is not None
-    fetcher.succeeded(turn, 0)
+    fetcher.succeeded(fetcher.next_turn(executor), 0)
     assert state.poll_at - now == 1.0, "work in between starts the count again"
 
 
 def test_an_empty_answer_that_came_late_does_not_stop_the_others():
     fetcher = make_fetcher()
     first, late = ExecutorState(), ExecutorState()
-    turn = fetcher.next_turn(first)
-    assert turn is not None
-    fetcher.succeeded(turn, 1)
+    fetcher.succeeded(fetcher.next_turn(first), 1)
     slow = fetcher.next_turn(late)
     again = fetcher.next_turn(first)
-    assert slow is not None
-    assert again is not None
     fetcher.succeeded(again, 1)
     fetcher.succeeded(slow, 0)
     assert fetcher._queues[0].active
@@ -189,13 +178,12 @@ def test_an_empty_answer_that_came_late_does_not_stop_the_others():
 def test_a_slot_that_only_hands_in_makes_no_pause_longer():
     fetcher = make_fetcher()
     state = fetcher._queues[0]
-    turn = fetcher.next_turn(ExecutorState())
-    assert turn is not None
-    fetcher.failed(turn, StoreUnavailable("down"))
+    fetcher.failed(fetcher.next_turn(ExecutorState()), StoreUnavailable("down"))
     for _ in range(3):
-        turn = fetcher.next_turn(ExecutorState(queue=state, has_outcomes=True))
-        assert turn is not None
-        fetcher.failed(turn, StoreUnavailable("down"))
+        fetcher.failed(
+            fetcher.next_turn(ExecutorState(queue=state, has_outcomes=True)),
+            StoreUnavailable("down"),
+        )
     assert state.outage.failures == 1
 
 
@@ -208,9 +196,7 @@ def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
     worker, helper = ExecutorState(batch_sizes={state.tracker: 4}), ExecutorState()
 
     def look(executor: ExecutorState, found: int) -> None:
-        turn = fetcher.next_turn(executor)
-        assert turn is not None
-        fetcher.succeeded(turn, found)
+        fetcher.succeeded(fetcher.next_turn(executor), found)
         executor.has_outcomes = found > 0
 
     look(worker, 1)
@@ -367,7 +353,7 @@ def short_pauses(monkeypatch):
 @pytest.mark.parametrize(
     "error", [StoreUnavailable("down"), OSError("odd"), SystemExit()], ids=repr
 )
-def test_an_outage_is_ridden_through(source, error, caplog, monkeypatch):
+def test_each_job_runs_once_through_outages(source, error, caplog, monkeypatch):
     tune(monkeypatch, batch_seconds=1000.0)  # A slow batch would be released.
     ran: Counter[str] = Counter()
 
@@ -448,10 +434,11 @@ def test_a_result_that_can_never_be_saved_fails_its_job(source, error, size):
 
 
 @pytest.mark.usefixtures("short_pauses")
-def test_a_large_result_survives_an_outage(source):
+@pytest.mark.parametrize(("error", "size"), [(OSError, 1), (StoreUnavailable, 500_000)])
+def test_a_result_survives_a_long_outage(source, error, size):
     def job(context):
-        source.down = StoreUnavailable("down")
-        return "x" * 500_000
+        source.down = error("down")
+        return "x" * size
 
     source.task(job).store_result = True
     job_id = source.put()
@@ -460,21 +447,6 @@ def test_a_large_result_survives_an_outage(source):
         source.down = None
         wait_until(lambda: source.outcomes)
     assert source.kinds_of(job_id) == [OutcomeKind.ACK]
-
-
-@pytest.mark.usefixtures("short_pauses")
-def test_an_outage_with_odd_errors_gives_nothing_up(source, caplog):
-    go = threading.Event()
-    source.task(lambda context: go.wait(60))
-    job_id = source.put()
-    with running([source]):
-        wait_until(lambda: source.leased)
-        source.down = OSError("connection reset")
-        go.set()
-        wait_until(lambda: source.failed_calls > 30)
-        source.down = None
-        wait_until(lambda: source.kinds_of(job_id))
-    assert not logged(caplog, "ERROR", job_id=job_id)
 
 
 # -- ends ------------------------------------------------------------------------------
@@ -602,7 +574,7 @@ def progress(caplog):
     ]
 
 
-def test_progress_is_said_while_busy(source, caplog, monkeypatch):
+def test_progress_is_logged_while_busy(source, caplog, monkeypatch):
     tune(monkeypatch, progress_interval=0.01)
     go = threading.Event()
     source.task(lambda context: go.wait(PATIENCE))
@@ -617,7 +589,7 @@ def test_progress_is_said_while_busy(source, caplog, monkeypatch):
         assert len(caplog.records) == said, "nothing is said while idle"
 
 
-def test_a_job_that_is_put_back_is_not_said_to_be_done(source, caplog, monkeypatch):
+def test_a_postponed_job_is_not_logged_as_done(source, caplog, monkeypatch):
     tune(monkeypatch, progress_interval=0.01)
     source.put(task="of.another.version")
     with caplog.at_level(logging.INFO), running([source]):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import threading
 import time
 from contextlib import suppress
 from itertools import pairwise
@@ -25,7 +24,7 @@ from tests.worker.fakes import (
     wait_until,
 )
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
-from vtrr_django.worker import TaskContext, Worker, heartbeat_file
+from vtrr_django.worker import Worker, heartbeat_file
 from vtrr_django.worker.executor import Executor
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, find_problem
 
@@ -101,11 +100,13 @@ def test_a_link_is_followed(path, counted):
         assert path.is_file()
 
 
-def test_it_is_written_while_the_last_jobs_end(source, blocked, path, counted):
+def test_it_is_written_during_a_long_job_and_while_stopping(source, blocked, path, counted):
     source.task(blocked)
     source.put()
     with running([source], heartbeat_file=path) as worker:
         wait_until(blocked.began.is_set)
+        time.sleep(3 * heartbeat_file.HUNG_SECONDS)
+        counted.is_written()
         worker.worker.stop()
         counted.is_written()
         assert not worker.ended
@@ -157,26 +158,10 @@ def test_a_store_that_is_lost_is_waited_for_alive(source, path, counted):
         counted.is_written()
 
 
-def test_a_long_job_is_no_hung_thread(path, counted):
-    source, go = MemorySource(), threading.Event()
-    began: list[float] = []
-
-    def job(context: TaskContext) -> None:
-        began.append(time.monotonic())
-        go.wait(60)
-
-    source.task(job)
-    source.put()
-    with running([source], heartbeat_file=path):
-        wait_until(lambda: began and time.monotonic() > began[0] + 0.3, "the job to be long")
-        counted.is_written()
-        go.set()
-
-
 @pytest.fixture(params=["finish_and_lease", "renew_many", "reclaim", "archive", "measure"])
 def hanging(request, monkeypatch):
     """A source with one method that hangs."""
-    tune(monkeypatch, archive_interval=0.01, first_measure=0.01)
+    tune(monkeypatch, archive_interval=0.01, first_measure=0.01, first_reclaim_seconds=0.05)
     source = Hanging(request.param, lease_seconds=0.03)
     source.hang.set()
     source.task(lambda context: source.go.wait(60))

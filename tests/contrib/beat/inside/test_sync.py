@@ -16,6 +16,7 @@ from django_celery_beat.models import (
 from django_celery_beat.schedulers import ModelEntry
 
 from tests.contrib.beat.inside.conftest import last_update, queues, table
+from tests.management.manage import call
 from vtrr_django.contrib.beat import marker, sync
 from vtrr_django.contrib.beat.plan import required_tasks
 
@@ -45,11 +46,9 @@ def every(number: int, period: str = "seconds") -> IntervalSchedule:
     return IntervalSchedule.objects.create(every=number, period=period)
 
 
-@pytest.fixture
-def scheduled(schedule, _no_periodic_tasks):
-    """Create the row of the uploads queue."""
-    with queues(uploads=UPLOADS):
-        schedule()
+def schedule_for(**configured):
+    with queues(**configured):
+        call("vtrr_schedule")
 
 
 # -- making them --------------------------------------------------------------------------
@@ -97,12 +96,11 @@ def test_intervals(schedule, seconds, number, period, expires):
     assert made.expire_seconds == expires
 
 
-def test_an_interval_that_is_there_is_used(schedule):
+def test_an_interval_that_is_there_is_used():
     """They are not unique: of several, one."""
     first = every(10)
     every(10)
-    with queues(uploads=UPLOADS):
-        schedule()
+    schedule_for(uploads=UPLOADS)
     assert row().interval == first
     assert IntervalSchedule.objects.filter(every=10).count() == 2
 
@@ -122,7 +120,8 @@ def test_once_more_changes_nothing(schedule):
     assert MAINTENANCE_TASK in said
 
 
-def test_a_changed_setting_arrives_and_beat_is_told(schedule, scheduled):
+def test_a_changed_setting_arrives_and_beat_is_told(schedule):
+    schedule_for(uploads=UPLOADS)
     PeriodicTask.objects.update(total_run_count=7)
     before, told = row(), last_update()
     with queues(uploads={"CELERY_QUEUE": "c2", "RECLAIM_INTERVAL": 0.5}):
@@ -135,12 +134,12 @@ def test_a_changed_setting_arrives_and_beat_is_told(schedule, scheduled):
     assert after.schedule.run_every.total_seconds() == 0.5
     assert after.queue == "c2"
     assert now > told
-    with queues(uploads=UPLOADS):
-        schedule()
+    schedule_for(uploads=UPLOADS)
     assert (row().queue, str(row().interval)) == ("c-uploads", "every 10 seconds")
 
 
-def test_what_beat_writes_meanwhile_is_kept(schedule, monkeypatch, scheduled):
+def test_what_beat_writes_meanwhile_is_kept(monkeypatch):
+    schedule_for(uploads=UPLOADS)
     save = PeriodicTask.save
 
     def late(*args, **kwargs):
@@ -148,8 +147,7 @@ def test_what_beat_writes_meanwhile_is_kept(schedule, monkeypatch, scheduled):
         save(*args, **kwargs)
 
     monkeypatch.setattr(PeriodicTask, "save", late)
-    with queues(uploads={"CELERY_QUEUE": "c2"}):
-        schedule()
+    schedule_for(uploads={"CELERY_QUEUE": "c2"})
     assert (row().queue, row().total_run_count, row().enabled) == ("c2", 99, False)
 
 
@@ -192,36 +190,34 @@ def test_edits_survive(schedule, edits, reported):
         assert row().queue == "c2"
 
 
-def test_an_edited_interval_survives(schedule, scheduled):
+def test_an_edited_interval_survives():
+    schedule_for(uploads=UPLOADS)
     edit(interval=every(300))
-    with queues(uploads=CHANGED):
-        schedule()
+    schedule_for(uploads=CHANGED)
     assert row().schedule.run_every.total_seconds() == 300
     assert row().queue == "c2"
 
 
 @pytest.mark.parametrize("kind", ["crontab", "clocked"])
-def test_another_kind_of_schedule_survives(schedule, kind):
+def test_another_kind_of_schedule_survives(kind):
     from django.utils import timezone
 
     other = {
         "crontab": lambda: CrontabSchedule.objects.create(minute="*/5"),
         "clocked": lambda: ClockedSchedule.objects.create(clocked_time=timezone.now()),
     }[kind]()
-    with queues(uploads=UPLOADS):
-        schedule()
+    schedule_for(uploads=UPLOADS)
     edit(interval=None, one_off=kind == "clocked", **{kind: other})
-    with queues(uploads=CHANGED):
-        schedule()
+    schedule_for(uploads=CHANGED)
     assert row().interval is None
     assert getattr(row(), kind) == other
     assert row().queue == "c2"
 
 
-def test_an_interval_that_was_edited_itself(schedule, scheduled):
+def test_an_interval_that_was_edited_itself():
+    schedule_for(uploads=UPLOADS)
     IntervalSchedule.objects.update(every=77)
-    with queues(uploads=CHANGED):
-        schedule()
+    schedule_for(uploads=CHANGED)
     assert row().interval.every == 77
 
 
@@ -231,12 +227,12 @@ def test_an_edit_taken_back(schedule):
         edit(queue="mine")
         schedule()
         edit(queue="c-uploads")
-    with queues(uploads=CHANGED):
-        schedule()
+    schedule_for(uploads=CHANGED)
     assert row().queue == "c2"
 
 
-def test_name_and_text_survive(schedule, scheduled):
+def test_name_and_text_survive(schedule):
+    schedule_for(uploads=UPLOADS)
     own = "What Ann should know.\n" + row().description + "\nAnd Bob.  "
     edit(name="Nightly", description=own)
     own = row("Nightly").description
@@ -263,8 +259,7 @@ def test_what_was_deleted_is_made_again(schedule):
 
 
 def test_stale_rows_go(schedule):
-    with queues(uploads=UPLOADS, gone={"CELERY_QUEUE": "g"}, worker={}):
-        schedule()
+    schedule_for(uploads=UPLOADS, gone={"CELERY_QUEUE": "g"}, worker={})
     edit("vtrr_queue.reclaim.gone", name="Renamed", queue="mine")
     told = last_update()
     with queues(uploads={}):
@@ -283,12 +278,10 @@ def test_a_copy_stays_while_its_queue_does(schedule):
         ours.pk, ours.name, ours.queue = None, "at night", "slow"
         ours.save(force_insert=True)
         copy = table()[1]
-    with queues(uploads=CHANGED):
-        schedule()
+    schedule_for(uploads=CHANGED)
     assert row().queue == "c2"
     assert table()[1] == copy
-    with queues(mails={}):
-        schedule()
+    schedule_for(mails={})
     assert [one["name"] for one in table()] == [MAINTENANCE_TASK]
 
 
@@ -329,8 +322,7 @@ def test_remove(schedule):
 
 def test_rows_of_others_are_left_alone(schedule):
     """Also those that call our tasks, have our names, or were copied from ours."""
-    with queues(uploads=UPLOADS):
-        schedule()
+    schedule_for(uploads=UPLOADS)
     ours = row()
     five = every(5)
     PeriodicTask.objects.create(name="own reclaim", task=RECLAIM, interval=five)
@@ -359,8 +351,7 @@ def test_a_row_whose_line_was_taken_out_is_an_operators(schedule):
         edit(description="mine now")
         before = table()
         assert RECLAIM in schedule()
-    with queues(mails={}):
-        schedule()
+    schedule_for(mails={})
     assert before[0] in table()
 
 
@@ -370,15 +361,14 @@ def test_a_row_that_calls_another_task_now_is_an_operators(schedule):
         edit(name="reports", task="myapp.reports")
         before = table()
         schedule()
-    with queues(mails={}):
-        schedule()
+    schedule_for(mails={})
     assert before[0] in table()
 
 
 # -- two at once --------------------------------------------------------------------------
 
 
-def test_two_processes_at_once(schedule):
+def test_two_processes_at_once():
     """Both have looked before either writes."""
     with queues(uploads=UPLOADS):
         [spec] = required_tasks()
@@ -387,13 +377,13 @@ def test_two_processes_at_once(schedule):
     assert [one["name"] for one in table()] == [RECLAIM]
 
 
-def test_another_error_is_no_race(schedule, monkeypatch):
+def test_another_error_is_no_race(monkeypatch):
     def broken(*args: Any, **kwargs: Any) -> None:
         raise IntegrityError("another one")
 
     monkeypatch.setattr(PeriodicTask, "save", broken)
-    with queues(uploads=UPLOADS), pytest.raises(Exception, match="another one"):
-        schedule()
+    with pytest.raises(Exception, match="another one"):
+        schedule_for(uploads=UPLOADS)
 
 
 # -- the line -----------------------------------------------------------------------------
