@@ -49,10 +49,6 @@ def call_worker(*arguments, settings=WORKER_SETTINGS, **options) -> launcher.Pro
     return launcher.start("-W", "error", "-c", script, *arguments, env=env)
 
 
-def Process(folder, arguments, env, cwd=ROOT):  # noqa: N802
-    return launcher.start("-W", "error", *arguments, env=environment(env=env), cwd=cwd, fresh=True)
-
-
 def call(name, *arguments, **options):
     """Run a command in this process, and return what it printed."""
     out = io.StringIO()
