@@ -1,7 +1,8 @@
-"""What every test shares: servers, Hypothesis profiles, databases for child processes."""
+"""Hooks and fixtures for all tests: servers, Hypothesis profiles and cleanup."""
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import signal
@@ -41,7 +42,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers() -> int:
-    """Return how many processes run the tests of ``make test``: most of them wait for others."""
+    """Use more processes than cores, because many tests wait for a server or a worker."""
     return min(8, 2 * (os.cpu_count() or 1))
 
 
@@ -57,6 +58,17 @@ RUN_FIRST = tuple(
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Start the long files first, so that all processes finish at about the same time."""
     items.sort(key=lambda item: not item.nodeid.startswith(RUN_FIRST))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keep the garbage collector away from the modules and tests, which live until the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_report_header() -> list[str]:
@@ -101,23 +113,28 @@ def django_db_setup(request, _names_before, django_db_setup):
 
 @pytest.fixture(autouse=True, scope="module")
 def _no_rows_left(request, django_db_blocker):
-    """Leave no rows: what other processes have written is undone by no test's rollback."""
+    """Empty the module's databases, because no rollback undoes what other processes wrote."""
     yield
+    used = {"default"}
+    for item in request.session.items:
+        if item.path == request.path and (marker := item.get_closest_marker("django_db")):
+            aliases = marker.kwargs.get("databases") or ()
+            used.update(connections if aliases == "__all__" else aliases)
     with django_db_blocker.unblock():
-        for alias in request.config.stash.get(DATABASES, []):
+        for alias in used.intersection(request.config.stash.get(DATABASES, [])):
             call_command("flush", database=alias, interactive=False, verbosity=0)
 
 
 @pytest.fixture(autouse=True)
 def _no_script_prefix():
-    """Leave no prefix: a request by WSGI lets all addresses of its thread begin with its own."""
+    """Reset the URL prefix, which a WSGI request sets for its whole thread."""
     yield
     clear_script_prefix()
 
 
 @pytest.fixture(autouse=True)
 def _current_celery_app():
-    """Leave the Celery app that was current: a closed one stays it, with all its settings."""
+    """Restore the current Celery app. Closing an app doesn't do that."""
     if celery_state is None:
         yield
         return

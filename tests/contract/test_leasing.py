@@ -16,6 +16,7 @@ def keys(leased: list) -> str:
     return "".join(one.partition_key for one in leased)
 
 
+@one_sql_store
 def test_partitions_take_turns_however_much_each_has_queued(store):
     engine = store.engine()
     put(engine, *"aaaaaaaaaa")
@@ -136,6 +137,7 @@ def test_a_limit_set_at_run_time_counts_at_once_and_can_be_lifted(store):
     assert len(take(engine, 10)) == 5
 
 
+@one_sql_store
 def test_a_dead_holder_frees_its_place(store):
     engine = store.engine(partition_limit=1)
     put(engine, "a", "a")
@@ -188,6 +190,7 @@ def test_a_tenant_is_not_punished_after_the_busy_period(store):
     assert keys(drain(engine)) == "ababab"
 
 
+@one_sql_store
 def test_measured_cost_divides_time_not_jobs(store):
     engine = store.engine(cost="runtime")
     put(engine, *["slow"] * 60, *["quick"] * 60)

@@ -150,6 +150,7 @@ def test_the_log_of_a_job_that_reaches_max_timeouts_has_only_earlier_attempts(st
     assert log_of(found) == [("one", "", "")]
 
 
+@one_sql_store
 def test_the_log_is_bounded_and_goes_with_its_job(store):
     engine = store.engine()
     put(engine, "a", id="j", given_id=True)
