@@ -13,6 +13,7 @@ import pytest
 import redis
 from django.core.management import call_command
 from django.db import connections
+from django.test import TransactionTestCase
 from django.urls import clear_script_prefix
 from hypothesis import settings
 
@@ -111,6 +112,17 @@ def django_db_setup(request, _names_before, django_db_setup):
         request.config.stash[DATABASES] = []
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _reuse_connections():
+    """Keep connections open until the end of a module. Reconnecting takes longer than many tests.
+
+    A test that changes a connection's session settings must restore them or close it.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(TransactionTestCase, "_should_reload_connections", lambda self: False)
+        yield
+
+
 @pytest.fixture(autouse=True, scope="module")
 def _no_rows_left(request, django_db_blocker):
     """Empty the module's databases, because no rollback undoes what other processes wrote."""
@@ -123,6 +135,7 @@ def _no_rows_left(request, django_db_blocker):
     with django_db_blocker.unblock():
         for alias in used.intersection(request.config.stash.get(DATABASES, [])):
             call_command("flush", database=alias, interactive=False, verbosity=0)
+        connections.close_all()
 
 
 @pytest.fixture(autouse=True)
