@@ -205,14 +205,6 @@ def need(alias: str) -> None:
     _need(why_missing(alias))
 
 
-def is_there(alias: str) -> bool:
-    """Return whether there is this server, for tests of all that there are; in CI fail without."""
-    reason = why_missing(alias)
-    if reason and in_ci():
-        _need(reason)
-    return reason is None
-
-
 def need_program(name: str) -> None:
     """Skip the running test if a program is not installed; in CI fail it."""
     _need(None if shutil.which(name) else f"no {name} in PATH; install it")

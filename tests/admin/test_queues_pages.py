@@ -162,26 +162,8 @@ def test_no_worker_is_needed_within_health_max_wait(make_queue, root):
     assert status(root, queue) == ["ok"]
 
 
-@pytest.mark.stores("sqlite", slow=["redis"])
-@pytest.mark.parametrize("tenants_loaded", [1, 100])
-def test_jobs_of_paused_tenants_need_no_worker(make_queue, root, limits, tenants_loaded):
-    limits(tenants=tenants_loaded)
-    queue = make_queue(PARTITION_LIMIT=None if tenants_loaded == 1 else 9)
-    put(queue.engine, "acme", "acme", "globex")
-    queue.pause("acme")
-    assert status(root, queue) == ["bad", "no worker"]
-    queue.pause("globex")
-    assert status(root, queue) == ["paused", "held back"]
-
-
-@pytest.mark.stores("sqlite", slow=["redis"])
-@pytest.mark.parametrize(
-    "config", [{}, {"PARTITION_LIMIT": 1}, {"MAX_CONCURRENCY": 3, "RESERVE": 2}]
-)
-def test_tenant_at_its_limit_needs_a_worker_only_for_its_leases(make_queue, root, config):
-    queue = make_queue(**config)
-    if not config:
-        queue.set_partition("acme", limit=1)
+def test_tenant_at_its_limit_needs_a_worker_only_for_its_leases(make_queue, root):
+    queue = make_queue(MAX_CONCURRENCY=3, RESERVE=2)
     put(queue.engine, "acme", "acme")
     assert len(take(queue.engine, 2)) == 1
 

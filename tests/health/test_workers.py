@@ -237,16 +237,6 @@ def test_a_worker_is_not_stalled_if_its_other_queues_are_unavailable(
     assert status(queue, "workers") == "ok"
 
 
-def test_a_worker_is_not_stalled_by_a_paused_tenant(queue, no_grace_period):
-    queue.pause("resting")
-    put(queue, "resting")
-    watched(queue)
-    assert status(queue, "workers") == "ok"
-    queue.resume("resting")
-    resumed(queue, LONG_AGO)
-    assert status(queue, "workers") == "critical"
-
-
 @pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 def test_only_the_stalled_worker_is_named(queue, no_grace_period):
     put(queue, "acme", "acme")

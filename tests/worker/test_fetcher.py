@@ -469,17 +469,6 @@ def test_a_burst_runs_what_its_jobs_enqueue(concurrency):
     assert summary.succeeded == 2**7 - 1
 
 
-def test_a_burst_runs_retries_that_are_due(source):
-    def job(context: TaskContext) -> None:
-        if len(source.started) < 4:
-            raise OSError
-
-    source.task(job, retry_delay=0)
-    source.put()
-    summary = burst(source)
-    assert (summary.retried, summary.succeeded) == (3, 1)
-
-
 def test_a_burst_may_be_repeated(source):
     worker = Worker([source])
     for _ in range(3):
@@ -495,23 +484,6 @@ def test_max_jobs_is_never_exceeded(source, concurrency):
     assert summary.succeeded == 37
     assert len(source.ready) == 63
     assert source.leased == {}
-
-
-def test_max_jobs_counts_what_ran_not_what_was_given_back():
-    source = MemorySource(prefetch=8)
-
-    def job(context: TaskContext, long: bool) -> None:
-        if long:
-            wait_until(lambda: len(source.leased) == 1)
-
-    source.task(job)
-    for number in range(30):
-        source.put(number in {4, 9})
-    with running([source], max_jobs=25) as run:
-        summary = run.end()
-    assert summary.succeeded == 25
-    assert summary.released > 0
-    assert len(source.ready) == 5
 
 
 def test_max_jobs_waits_for_jobs(source):

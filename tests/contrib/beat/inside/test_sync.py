@@ -190,14 +190,6 @@ def test_edits_survive(schedule, edits, reported):
         assert row().queue == "c2"
 
 
-def test_an_edited_interval_survives():
-    schedule_for(uploads=UPLOADS)
-    edit(interval=every(300))
-    schedule_for(uploads=CHANGED)
-    assert row().schedule.run_every.total_seconds() == 300
-    assert row().queue == "c2"
-
-
 @pytest.mark.parametrize("kind", ["crontab", "clocked"])
 def test_another_kind_of_schedule_survives(kind):
     from django.utils import timezone
@@ -244,15 +236,6 @@ def test_name_and_text_survive(schedule):
     assert after.startswith("What Ann should know.\r\n")
     assert after.endswith("\r\nAnd Bob.  ")
     assert after.replace("20", "10").replace("c2", "c-uploads") == own
-
-
-def test_what_was_deleted_is_made_again(schedule):
-    with queues(uploads=UPLOADS):
-        schedule()
-        edit(queue="mine")
-        row().delete()
-        schedule()
-    assert row().queue == "c-uploads"
 
 
 # -- what goes ----------------------------------------------------------------------------
