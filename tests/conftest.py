@@ -127,9 +127,9 @@ def _reuse_connections():
 def _no_rows_left(request, django_db_blocker):
     """Empty the module's databases, because no rollback undoes what other processes wrote."""
     yield
-    used = {"default"}
+    module, used = request.node.nodeid, {"default"}
     for item in request.session.items:
-        if item.path == request.path and (marker := item.get_closest_marker("django_db")):
+        if item.nodeid.startswith(module) and (marker := item.get_closest_marker("django_db")):
             aliases = marker.kwargs.get("databases") or ()
             used.update(connections if aliases == "__all__" else aliases)
     with django_db_blocker.unblock():

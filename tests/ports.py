@@ -29,8 +29,9 @@ def claim_port() -> int:
     folder = Path(tempfile.gettempdir()) / f"vtrr-test-ports-{os.getuid()}"
     folder.mkdir(exist_ok=True)
     last = _system_begins_at()
-    # At random: somebody who still looks for a server that has ended should not find the next one.
-    for port in random.SystemRandom().sample(range(last - COUNT, last), COUNT):
+    # Start at random, so that a client of a stopped server doesn't reach the next one.
+    first = random.SystemRandom().randrange(COUNT)
+    for port in (last - 1 - (first + step) % COUNT for step in range(COUNT)):
         lock = os.open(folder / str(port), os.O_RDWR | os.O_CREAT, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

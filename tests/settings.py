@@ -130,4 +130,4 @@ USE_TZ = True
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 
 # Fewer garbage collections speed up pytest and every process that the tests start.
-gc.set_threshold(20_000)
+gc.set_threshold(100_000)

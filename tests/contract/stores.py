@@ -169,3 +169,6 @@ SQL_STORES = ("sqlite", "postgres", "mariadb")
 
 one_sql_store = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 """For logic that is the same on every database. Other tests must cover its SQL on each one."""
+
+every_store = pytest.mark.stores(*STORES)
+"""For a test that covers a statement, or depends on how a database stores or compares values."""

@@ -10,12 +10,14 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import all_pages, drain, end, job, put, take
-from tests.contract.stores import SQL_STORES, one_sql_store
+from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from tests.errors import invalid
 from tests.races.threads import Background
 from vtrr_django.domain.job import JobInfo, OutcomeKind
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import Engine
+
+pytestmark = one_sql_store
 
 READY, SCHEDULED, LEASED = State.READY, State.SCHEDULED, State.LEASED
 
@@ -51,6 +53,7 @@ def fill(engine: Engine, seed: int = 1) -> int:
 # -- ready -------------------------------------------------------------------------
 
 
+@every_store
 def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store):
     engine = store.engine()
     assert fill(engine) == 1234
@@ -65,7 +68,6 @@ def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store):
     assert ids_of(found) == [one.id for key in KEYS for one in ran if one.partition_key == key]
 
 
-@one_sql_store
 def test_pages_are_full_and_the_last_has_no_next(store):
     engine = store.engine()
     assert engine.jobs(READY) == engine.jobs(SCHEDULED) == engine.jobs(LEASED)
@@ -81,7 +83,6 @@ def test_pages_are_full_and_the_last_has_no_next(store):
     assert ids_of(engine.jobs(READY).jobs) == ids[:50]
 
 
-@one_sql_store
 @pytest.mark.parametrize(("gone", "length"), [("cancelled", 31), ("leased", 220)])
 def test_it_goes_on_where_it_stopped_when_those_before_have_gone(store, gone, length):
     engine = store.engine()
@@ -99,6 +100,7 @@ def test_it_goes_on_where_it_stopped_when_those_before_have_gone(store, gone, le
 # -- scheduled ---------------------------------------------------------------------
 
 
+@every_store
 def test_scheduled_jobs_come_as_they_fall_due(store):
     engine = store.engine()
     rng = random.Random(5)
@@ -120,7 +122,6 @@ def test_scheduled_jobs_come_as_they_fall_due(store):
         assert of_one == [one for one in found if one.partition_key == key]
 
 
-@one_sql_store
 @pytest.mark.parametrize("key", [None, "a"])
 def test_scheduled_jobs_of_one_moment_come_once_though_some_have_gone(store, key):
     engine = store.engine()
@@ -157,6 +158,7 @@ def test_a_scheduled_job_that_goes_while_its_page_is_read_ends_no_listing(store)
 # -- leased ------------------------------------------------------------------------
 
 
+@every_store
 def test_leased_jobs_come_as_their_leases_run_out(store):
     engine = store.engine()
     put(engine, *["a", "%"] * 60)
@@ -175,6 +177,7 @@ def test_leased_jobs_come_as_their_leases_run_out(store):
 # -- one job -----------------------------------------------------------------------
 
 
+@every_store
 def test_what_is_told_of_a_job_in_each_state(store):
     engine = store.engine(max_timeouts=None)
     new = job(
@@ -241,7 +244,6 @@ def test_a_job_of_another_queue_is_not_told_of(store):
 # -- cursors -----------------------------------------------------------------------
 
 
-@one_sql_store
 def test_an_invalid_cursor_is_rejected(store):
     engine = store.engine()
     for state in (READY, SCHEDULED, LEASED):
@@ -250,7 +252,6 @@ def test_an_invalid_cursor_is_rejected(store):
                 engine.jobs(state, after=cursor)
 
 
-@one_sql_store
 def test_a_cursor_of_another_listing_is_refused(store):
     engine = store.engine()
     put(engine, *"aaabbb")

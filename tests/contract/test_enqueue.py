@@ -8,11 +8,14 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import drain, end, job, put, take
-from tests.contract.stores import one_sql_store
+from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import DuplicateJobError
 
+pytestmark = one_sql_store
 
+
+@every_store
 def test_a_job_comes_out_as_it_went_in(store):
     engine = store.engine()
     new = job(
@@ -37,7 +40,7 @@ def test_a_job_comes_out_as_it_went_in(store):
     assert leased.lease_expires_at - leased.enqueued_at >= timedelta(seconds=54)
 
 
-@one_sql_store
+@every_store
 @pytest.mark.parametrize(
     ("names", "due"),
     [({}, {}), ({"given_id": True, "msg_id": "m"}, {"due_at": datetime(2026, 1, 1, tzinfo=UTC)})],
@@ -77,7 +80,6 @@ def test_attempts_used_elsewhere_count_in_a_bulk(store, given_id):
 PAST = datetime.now(UTC) - timedelta(seconds=50)
 
 
-@one_sql_store
 @pytest.mark.parametrize(
     ("names", "when"),
     [
@@ -99,6 +101,7 @@ def test_what_is_due_already_is_ready_at_once(store, names, when):
     assert leased.ready_at > PAST + timedelta(seconds=20)  # since it joined the line
 
 
+@every_store
 def test_what_is_due_already_goes_behind_what_waits(store):
     engine = store.engine()
     whens: list[dict[str, Any]] = [{}, {"due_at": PAST}, {"delay": 30.0}, {"delay": 0.0}]
@@ -113,7 +116,6 @@ def test_what_is_due_already_goes_behind_what_waits(store):
     assert [one.id for one in drain(engine)] == [new[2].id, new[5].id]
 
 
-@one_sql_store
 def test_a_bulk_keeps_the_order_given_within_a_partition(store):
     engine = store.engine()
     new = [job("a", id=f"x{9999 - i}", given_id=True) for i in range(1200)]
@@ -121,6 +123,7 @@ def test_a_bulk_keeps_the_order_given_within_a_partition(store):
     assert [one.id for one in drain(engine, 100)] == [one.id for one in new]
 
 
+@every_store
 def test_keys_that_look_alike_are_different_partitions(store):
     engine = store.engine()
     keys = ["abc", "ABC", "abc ", " abc", "àbc", "a\u0300bc", "straße", "strasse", ""]
@@ -129,6 +132,7 @@ def test_keys_that_look_alike_are_different_partitions(store):
     assert [one.partition_key for one in drain(engine)] == keys
 
 
+@every_store
 def test_ids_and_msg_ids_that_look_alike_are_different(store):
     engine = store.engine()
     ids = engine.enqueue(
@@ -162,7 +166,6 @@ def test_a_msg_id_of_a_dead_letter_returns_the_dead_letter(store):
     assert [one.id for one in drain(engine)] == [first]
 
 
-@one_sql_store
 def test_a_msg_id_is_free_again_when_its_job_was_cancelled_or_forgotten(store):
     engine = store.engine(completed_retention=0)
     [first] = put(engine, "a", msg_id="m")
@@ -192,7 +195,6 @@ def test_a_given_id_of_the_same_job_is_returned_and_stored_once(store):
     assert drain(engine) == []
 
 
-@one_sql_store
 @pytest.mark.parametrize(
     "other",
     [
@@ -222,6 +224,7 @@ def test_a_delayed_job_is_not_leased_before_it_is_due(store):
     assert [one.id for one in take(engine)] == [late]
 
 
+@every_store
 def test_a_job_that_falls_due_joins_the_end_of_its_line(store):
     engine = store.engine()
     [late] = put(engine, "a", delay=10.0)
@@ -232,7 +235,6 @@ def test_a_job_that_falls_due_joins_the_end_of_its_line(store):
     assert [one.id for one in drain(engine)] == [first[1], late, after]
 
 
-@one_sql_store
 def test_many_jobs_falling_due_at_once_all_come_in_the_order_they_were_due(store):
     engine = store.engine()
     ids = engine.enqueue([job("a", delay=float(600 - i)) for i in range(300)], {})

@@ -11,12 +11,14 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import drain, end, haunt, job, outcome, put, take
-from tests.contract.stores import Store, one_sql_store
+from tests.contract.stores import Store, every_store, one_sql_store
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.models import COMPLETED, FAILED
 from vtrr_django.models import FailedJob
+
+pytestmark = one_sql_store
 
 SHORT = 0.05
 AT_LEAST = timedelta(seconds=SHORT - 0.001)
@@ -33,6 +35,7 @@ def kill(engine: Engine, *partition_keys: str, **fields: Any) -> list[str]:
 # -- discarding --------------------------------------------------------------------
 
 
+@every_store
 def test_discarded_letters_are_gone_and_the_others_stay(store):
     engine = store.engine()
     ids = kill(engine, *"aabbc")
@@ -52,7 +55,6 @@ def test_discarded_letters_are_gone_and_the_others_stay(store):
     assert set(engine.requeue()) == left
 
 
-@one_sql_store
 def test_more_letters_than_one_statement_takes(store):
     engine = store.engine()
     ids: list[str] = []
@@ -81,6 +83,7 @@ def test_the_names_of_a_discarded_letter_are_free_again(store):
 # -- looking at them ---------------------------------------------------------------
 
 
+@every_store
 def test_letters_come_as_the_jobs_they_were_in_the_order_asked_for(store):
     engine = store.engine()
     fields = {"weight": 3, "priority": -5, "payload": '{"args":["ü"],"kwargs":{}}'}
@@ -127,7 +130,6 @@ def test_a_delayed_job_is_ready_since_it_was_due(store):
     assert ready_at(leased) - leased.enqueued_at >= AT_LEAST
 
 
-@one_sql_store
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZE])
 def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(store, kind):
     engine = store.engine()
@@ -139,7 +141,6 @@ def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(store, kind):
     assert ready_at(again) - ready_at(first) >= AT_LEAST
 
 
-@one_sql_store
 def test_a_reclaimed_job_is_ready_since_it_came_back(store):
     engine = store.engine()
     put(engine, "a")
@@ -161,7 +162,6 @@ def test_a_released_job_keeps_the_time_of_its_place(store):
     assert ready_at(other) > ready_at(again)
 
 
-@one_sql_store
 def test_a_requeued_job_is_ready_since_then(store):
     engine = store.engine()
     put(engine, "a")
@@ -172,7 +172,6 @@ def test_a_requeued_job_is_ready_since_then(store):
     assert ready_at(again) > ready_at(first)
 
 
-@one_sql_store
 def test_a_partition_comes_back_with_the_share_declared_for_it(store):
     engine = store.engine()
     [first] = kill(engine, "a")
@@ -209,6 +208,7 @@ def msg_ids(engine: Engine) -> dict[str, str | None]:
     return {one.id: one.msg_id for one in take(engine, 100)}
 
 
+@every_store
 def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     engine = store.engine()
     first, second, third = kill(engine, "a", "b", "b")
@@ -220,7 +220,6 @@ def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     assert msg_ids(engine) == {live: "m", first: "other", second: None, third: None}
 
 
-@one_sql_store
 def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store):
     engine = store.engine()
     ids = kill(engine, "a", "b", "c")
@@ -230,7 +229,6 @@ def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store):
     assert msg_ids(engine) == {ids[0]: None, ids[1]: "m", ids[2]: None}
 
 
-@one_sql_store
 def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store):
     engine = store.engine()
     ids = kill(engine, *"abc")
@@ -242,7 +240,7 @@ def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store):
     assert msg_ids(engine) == {live: None, ids[1]: "m", ids[2]: None}
 
 
-@one_sql_store
+@every_store
 def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(store):
     engine = store.engine()
     ids = kill(engine, *"abcd")
@@ -257,7 +255,6 @@ def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(st
     assert msg_ids(engine) == {ids[1]: None}, "a job that runs is a live one"
 
 
-@one_sql_store
 @pytest.mark.parametrize("kind", [OutcomeKind.ACK, OutcomeKind.FAIL])
 def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
     engine = store.engine()
@@ -272,7 +269,6 @@ def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
     assert msg_ids(engine) == {second: "m"}
 
 
-@one_sql_store
 def test_failed_jobs_behind_a_batch_of_live_ones_are_requeued_too(store, monkeypatch):
     monkeypatch.setattr("vtrr_django.engines.sql.engine._BATCH_SIZE", 10)
     monkeypatch.setattr("vtrr_django.engines.redis.engine._CHUNK", 10)
@@ -316,6 +312,7 @@ def test_depth_counts_what_lives_and_nothing_else(store):
     assert (engine.depth().ready, engine.waiting()) == (49, 0)
 
 
+@every_store
 def test_depths_of_several_queues_are_told_apart(store):
     first, second, third = store.engine(), store.engine(), store.engine()
     put(first, "a", "a", "b")
@@ -334,6 +331,7 @@ def test_depths_of_several_queues_are_told_apart(store):
     assert [one.partitions_waiting for one in found] == [2, 0, 0]
 
 
+@every_store
 def test_what_keeps_jobs_waiting_is_known(store):
     idle, held, free, late, full = engines = [store.engine() for _ in range(5)]
     put(held, "a", "a", "b")
@@ -360,7 +358,6 @@ def test_what_keeps_jobs_waiting_is_known(store):
     assert dues() == [nothing, nothing, nothing, (False, True), nothing]
 
 
-@one_sql_store
 def test_depth_asks_nothing_about_ended_jobs(store):
     engine = store.engine()
     kill(engine, "a")
@@ -380,7 +377,6 @@ def test_depth_asks_nothing_about_ended_jobs(store):
         assert [sql for sql in said if FAILED in sql]
 
 
-@one_sql_store
 @pytest.mark.parametrize("operation", ["copy", "discard"])
 def test_a_failed_job_that_is_back_in_the_queue_is_skipped(store, make_queue, operation):
     queue = make_queue()

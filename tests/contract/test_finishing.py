@@ -20,11 +20,14 @@ from tests.contract.jobs import (
     put,
     take,
 )
-from tests.contract.stores import one_sql_store
+from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.states import State
 
+pytestmark = one_sql_store
 
+
+@every_store
 def test_a_completed_job_is_history(store):
     engine = store.engine()
     [job_id] = put(engine, "a", weight=3, priority=7, msg_id="m", parent_id="p")
@@ -40,6 +43,7 @@ def test_a_completed_job_is_history(store):
     assert engine.stats().completed == 1
 
 
+@every_store
 def test_a_failed_job_is_a_dead_letter_with_its_reason(store):
     engine = store.engine()
     put(engine, "a")
@@ -59,6 +63,7 @@ def test_a_failed_job_is_a_dead_letter_with_its_reason(store):
     assert engine.stats().recent_failures[0]["reason"] == reason
 
 
+@every_store
 @pytest.mark.parametrize("kind", list(OutcomeKind))
 def test_every_finishing_verb_is_fenced(store, kind):
     engine = store.engine()
@@ -88,7 +93,6 @@ def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(stor
     assert end(engine, leased)
 
 
-@one_sql_store
 @pytest.mark.parametrize(
     "fields", [{}, {"delivery_count": 1, "msg_id": "m", "parent_id": "p", "given_id": True}]
 )
@@ -154,7 +158,6 @@ def test_a_lease_that_was_taken_over_is_its_old_holders_no_more(store, kind):
     assert not take_over("first", "fourth")
 
 
-@one_sql_store
 def test_a_lease_that_was_taken_over_runs_out(store):
     engine = store.engine()
     put(engine, "a")
@@ -183,6 +186,7 @@ def test_many_large_jobs_end_in_one_batch(store, kind):
     assert {row["payload"] for row in rows} == {payload}
 
 
+@every_store
 def test_outcomes_that_carry_each_others_tokens_end_nothing(store):
     engine = store.engine()
     put(engine, "a", "b", "c")
@@ -196,6 +200,7 @@ def test_outcomes_that_carry_each_others_tokens_end_nothing(store):
     assert ack_all(engine, [a, b]) == [True, True]
 
 
+@every_store
 def test_one_bad_outcome_does_not_spoil_the_others(store):
     engine = store.engine()
     put(engine, *"abcd")
@@ -214,7 +219,6 @@ def test_one_bad_outcome_does_not_spoil_the_others(store):
     assert done == [True, False, True, True, False, True]
 
 
-@one_sql_store
 def test_a_retry_uses_an_attempt_and_a_snooze_does_not(store):
     engine = store.engine()
     put(engine, "a")
@@ -278,7 +282,6 @@ def test_a_job_put_off_for_no_time_can_be_the_next_of_the_same_call(store):
     assert again[0].token != leased.token
 
 
-@one_sql_store
 def test_a_job_put_off_for_no_time_goes_before_those_of_lower_priority(store):
     engine = store.engine()
     [first] = put(engine, "a", priority=10)
@@ -302,6 +305,7 @@ def test_a_lease_that_runs_out_is_reclaimed_once_and_counted(store):
     assert [(one.id, one.timeouts) for one in drain(engine)] == [(second, 0), (first, 1)]
 
 
+@every_store
 def test_a_job_whose_lease_runs_out_too_often_is_a_dead_letter(store):
     engine = store.engine(max_timeouts=3)
     [job_id] = put(engine, "a")
@@ -314,7 +318,6 @@ def test_a_job_whose_lease_runs_out_too_often_is_a_dead_letter(store):
     assert re.search(r"\b3\b", row["reason"])
 
 
-@one_sql_store
 def test_without_max_timeouts_a_job_comes_back_for_ever(store):
     engine = store.engine(max_timeouts=None)
     put(engine, "a")
@@ -332,6 +335,7 @@ def test_reclaim_is_bounded_per_call_and_reaches_everything(store):
     assert [len(engine.reclaim(limit=20)) for _ in range(3)] == [20, 10, 0]
 
 
+@every_store
 def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store):
     engine = store.engine(completed_retention=5, failed_retention=2)
     ids = put(engine, *["a"] * 20)
@@ -348,7 +352,7 @@ def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store):
     assert len(store.live(engine.name)) == 4
 
 
-@one_sql_store
+@every_store
 @pytest.mark.parametrize("younger", [2, 5, 7])
 def test_what_has_just_ended_is_not_trimmed(store, younger):
     """An enqueue whose answer was lost is repeated; its job may have run meanwhile."""
@@ -406,6 +410,7 @@ def test_cancel_removes_what_waits_and_leaves_what_runs(store):
     assert take(engine) == []
 
 
+@every_store
 def test_purge_empties_one_partition_or_all(store):
     engine = store.engine()
     put(engine, *["a"] * 1500, *["b"] * 3)

@@ -8,15 +8,16 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import ack_all, drain, end, job, put, take
-from tests.contract.stores import one_sql_store
+from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
+
+pytestmark = one_sql_store
 
 
 def keys(leased: list) -> str:
     return "".join(one.partition_key for one in leased)
 
 
-@one_sql_store
 def test_partitions_take_turns_however_much_each_has_queued(store):
     engine = store.engine()
     put(engine, *"aaaaaaaaaa")
@@ -25,6 +26,7 @@ def test_partitions_take_turns_however_much_each_has_queued(store):
     assert keys(drain(engine)) == "abcabaaaaaaaa"
 
 
+@every_store
 def test_a_batch_takes_the_jobs_that_single_leases_would_take(store):
     def lease_order(batch):
         engine = store.engine(completed_retention=0)
@@ -43,7 +45,7 @@ def test_a_batch_takes_the_jobs_that_single_leases_would_take(store):
         assert lease_order(batch) == single
 
 
-@one_sql_store
+@every_store
 def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store):
     engine = store.engine()
     put(engine, *["heavy"] * 500)
@@ -55,6 +57,7 @@ def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store):
     assert order.index("newcomer") <= len(others) + 1
 
 
+@every_store
 def test_ties_go_to_the_older_job(store):
     engine = store.engine()
     for number, key in [(3, "c"), (1, "a"), (2, "b")]:
@@ -62,7 +65,6 @@ def test_ties_go_to_the_older_job(store):
     assert [one.id for one in drain(engine)] == ["id-1", "id-2", "id-3"]
 
 
-@one_sql_store
 def test_shares_divide_the_queue_in_proportion(store):
     engine = store.engine()
     engine.set_partition("big", share=3.0)
@@ -70,7 +72,6 @@ def test_shares_divide_the_queue_in_proportion(store):
     assert Counter(one.partition_key for one in take(engine, 80)) == {"big": 60, "small": 20}
 
 
-@one_sql_store
 def test_a_new_share_reaches_jobs_that_already_wait(store):
     engine = store.engine()
     put(engine, *["a"] * 100, *["b"] * 100)
@@ -93,7 +94,6 @@ def test_a_declared_share_counts_until_an_operator_sets_another(store):
     assert engine.partitions(partition_key="a")[0].share == 3.0
 
 
-@one_sql_store
 def test_weights_count(store):
     engine = store.engine()
     put(engine, *["heavy"] * 10, weight=5)
@@ -112,6 +112,7 @@ def test_priority_goes_first_within_a_partition_and_never_across(store):
     assert order.index(other) <= 1
 
 
+@every_store
 def test_no_partition_is_over_its_limit_and_none_blocks_another(store):
     engine = store.engine(partition_limit=2)
     put(engine, *["a"] * 10, *["b"] * 3)
@@ -137,7 +138,6 @@ def test_a_limit_set_at_run_time_counts_at_once_and_can_be_lifted(store):
     assert len(take(engine, 10)) == 5
 
 
-@one_sql_store
 def test_a_dead_holder_frees_its_place(store):
     engine = store.engine(partition_limit=1)
     put(engine, "a", "a")
@@ -148,7 +148,6 @@ def test_a_dead_holder_frees_its_place(store):
     assert take(engine) == []
 
 
-@one_sql_store
 def test_reserve_keeps_places_for_newcomers(store):
     engine = store.engine(max_concurrency=4, reserve=1)
     put(engine, *["a"] * 10)
@@ -190,7 +189,6 @@ def test_a_tenant_is_not_punished_after_the_busy_period(store):
     assert keys(drain(engine)) == "ababab"
 
 
-@one_sql_store
 def test_measured_cost_divides_time_not_jobs(store):
     engine = store.engine(cost="runtime")
     put(engine, *["slow"] * 60, *["quick"] * 60)
@@ -211,6 +209,7 @@ def test_a_job_given_back_keeps_its_place(store):
     assert [one.id for one in drain(engine)] == ids
 
 
+@every_store
 def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     def play(prune: bool) -> str:
         engine = store.engine()
@@ -241,7 +240,6 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     assert len(drain(engine)) == 1
 
 
-@one_sql_store
 def test_one_call_leases_from_very_many_partitions(store):
     engine = store.engine()
     ids = engine.enqueue([job(f"tenant {n}") for n in range(700)], {})

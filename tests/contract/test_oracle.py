@@ -318,12 +318,11 @@ class Machine(RuleBasedStateMachine):
 
     @invariant()
     def counts_agree(self) -> None:
-        stats = self.engine.stats()
-        assert (stats.ready, stats.scheduled, stats.leased, stats.failed) == (
+        depth = self.engine.depth()
+        assert (depth.ready, depth.scheduled, depth.leased) == (
             len(self.oracle.ready()),
             len(self.oracle.scheduled()),
             len(self.oracle.leased()),
-            len(self.dead),
         )
 
     @invariant()
@@ -332,6 +331,7 @@ class Machine(RuleBasedStateMachine):
         assert found == {x: self.states[x].name.lower() for x in self.jobs}
 
     def teardown(self) -> None:
+        assert self.engine.stats().failed == len(self.dead)
         history = self.store.history(self.engine.name)
         for state in (State.COMPLETED, State.FAILED):
             found = sorted(row["id"] for row in history[state.name.lower()])

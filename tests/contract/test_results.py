@@ -7,10 +7,12 @@ from django.db import transaction
 from django.db.models import F
 
 from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, put, take
-from tests.contract.stores import one_sql_store
+from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain import attempts
 from vtrr_django.domain.job import LEASE_TIMEOUT, OutcomeKind
 from vtrr_django.models import CompletedJob, JobResult
+
+pytestmark = one_sql_store
 
 RESULT = '{"text":"K\u00f6ln \U0001f600 \\"\\\\ %s","n":123456789012345678901234567890}'
 
@@ -29,6 +31,7 @@ def log_of(found):
     return [(one.worker_id, one.error_class, one.traceback) for one in found.earlier_attempts]
 
 
+@every_store
 @pytest.mark.parametrize("use_tz", [True, False])
 def test_a_job_is_found_in_every_state(store, settings, use_tz):
     settings.USE_TZ, settings.TIME_ZONE = use_tz, "Asia/Kolkata"
@@ -58,6 +61,7 @@ def test_a_job_is_found_in_every_state(store, settings, use_tz):
     assert engine.job(job_id) is None
 
 
+@every_store
 def test_a_finished_job_is_found_at_once_even_inside_a_transaction(store):
     engine = store.engine()
     plain, failed, empty = put(engine, "a", "a", "a")
@@ -104,6 +108,7 @@ def test_a_result_expires_although_its_job_is_in_the_history(store):
     assert [row.id for row in rows] == [new]
 
 
+@every_store
 @pytest.mark.parametrize("config", [{"completed_retention": 0}, {"rerun_finished_ids": True}])
 def test_a_reused_id_has_its_latest_outcome(store, config):
     engine = store.engine(**config)
@@ -137,7 +142,6 @@ def test_retries_and_expired_leases_are_logged(store, kind):
         assert log_of(take(engine)[0]) == []
 
 
-@one_sql_store
 def test_the_log_of_a_job_that_reaches_max_timeouts_has_only_earlier_attempts(store):
     engine = store.engine(max_timeouts=2)
     [job_id] = put(engine, "a")
@@ -150,7 +154,6 @@ def test_the_log_of_a_job_that_reaches_max_timeouts_has_only_earlier_attempts(st
     assert log_of(found) == [("one", "", "")]
 
 
-@one_sql_store
 def test_the_log_is_bounded_and_goes_with_its_job(store):
     engine = store.engine()
     put(engine, "a", id="j", given_id=True)

@@ -11,7 +11,9 @@ from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, outcome
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
+from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
 from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.models import CompletedJob, Partition, RuntimeAverage
 
 pytestmark = pytest.mark.stores(*SQL_STORES)
@@ -47,6 +49,19 @@ def forget_statistics(store):
             cursor.execute(f"TRUNCATE TABLE {table}")
 
 
+def insert_copies(store, row, unique):
+    """Insert FLOOD rows that only differ in one field. bulk_create() would take most of a test."""
+    connection = connections[store.alias]
+    values = {
+        field.column: field.get_db_prep_save(getattr(row, field.attname), connection)
+        for field in row._meta.concrete_fields
+        if not field.primary_key
+    }
+    rows = [list((values | {unique: f"idle {n}"}).values()) for n in range(FLOOD)]
+    table = Table(row._meta.db_table, list(values))
+    Store(store.alias).transact(lambda cursor: insert_rows(cursor, [table], rows))
+
+
 @pytest.fixture
 def flooded(store, statistics):
     """A queue with many ready jobs, scheduled jobs, idle tenants and completed jobs."""
@@ -64,15 +79,10 @@ def flooded(store, statistics):
         analyze(store)
     put(engine, *["large"] * FLOOD, "a", "b", "c")
     put(engine, *["large"] * FLOOD, delay=3600.0)
-    idle = (Partition(queue=engine.name, partition_key=f"idle {n}") for n in range(FLOOD))
-    Partition.objects.using(store.alias).bulk_create(idle)
-    averages = (
-        RuntimeAverage(queue=engine.name, partition_key=str(n), seconds=1) for n in range(FLOOD)
-    )
-    RuntimeAverage.objects.using(store.alias).bulk_create(averages)
+    insert_copies(store, Partition(queue=engine.name), "partition_key")
+    insert_copies(store, RuntimeAverage(queue=engine.name, seconds=1), "partition_key")
     times = dict.fromkeys(["created_at", "ready_at", "completed_at"], datetime.now(UTC))
-    done = (CompletedJob(queue=engine.name, id=str(n), **times) for n in range(FLOOD))
-    CompletedJob.objects.using(store.alias).bulk_create(done)
+    insert_copies(store, CompletedJob(queue=engine.name, **times), "id")
     if statistics == "full table":
         analyze(store)
     yield engine
