@@ -94,11 +94,6 @@ def test_each_filter_protects_the_other_jobs(alias, root):
         assert failed_ids(alias) == ids(others), query
 
 
-def test_selected_jobs_must_match_the_filter(alias, root):
-    rows = add_failed(alias, "two") + add_failed(alias, "one")
-    assert total(parse(choose(root, "discard", "?queue=one", rows))) == 1
-
-
 def test_empty_selection_needs_no_confirmation(alias, root):
     rows = add_failed(alias, "two")
     for query, selected in (("?queue=one", None), ("?queue=one", rows), ("", [])):

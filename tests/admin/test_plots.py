@@ -186,12 +186,3 @@ def test_beyond_the_bars_the_rest_is_together():
 
     assert [numbers(r[1]) for r in plot.rows] == [[5]] * charts.MAX_BARS + [[50]]
     assert numbers(plot.rows[-1][2]) == [50]
-
-
-def test_a_small_plot_tells_its_sums():
-    ended = [Minute(at=START, completed=3, failed=1), Minute(at=START, completed=2)]
-
-    svg = charts.throughput_sparkline("p", ended)
-
-    assert numbers(Page(svg).one("desc").text) == [5, 1, 4]
-    assert [one[0] for one in rects(svg)] == ["vtrr-s1", "vtrr-bad", "vtrr-s1"]

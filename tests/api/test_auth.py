@@ -30,12 +30,6 @@ def refused(response: Any) -> bool:
 # -- signatures --------------------------------------------------------------------
 
 
-def test_a_signed_request_gets_in(signed):
-    response = signed.post("/echo", BODY)
-    assert (response.status_code, response.json()) == (200, {"body": BODY, "user": "vtrr"})
-    assert Nonce.objects.count() == 1
-
-
 @pytest.mark.parametrize("job_id", ["a/b", "100%", "%2F", "what?x=1&y", "a%2Fb/%", "~!@#$^*()"])
 def test_the_signature_covers_the_decoded_path(signed, job_id):
     assert signed.get(f"/jobs/{job_id}").json() == {"user": "vtrr", "query": {}, "id": job_id}

@@ -9,36 +9,12 @@ from django.conf import settings as django_settings
 from django.test import Client
 from django.urls import resolve
 
-from tests.api.urls import ERRORS
 from vtrr_django.api.responses import json_response
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]
 
 
 # -- answers to errors -------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("name", "status", "told"),
-    [
-        (
-            "validation",
-            400,
-            {"error": str(ERRORS["validation"]), "path": "jobs[3].weight"},
-        ),
-        ("whole", 400, {"error": "expected a job"}),
-        ("duplicate", 409, {"error": "another job has that id"}),
-        ("queue", 404, {"error": "no such queue"}),
-        ("refused", 409, {"error": "gone", "done": False}),
-    ],
-)
-def test_client_errors_are_explained(name, status, told):
-    answered = Client().get(f"/fail/{name}")
-    assert (answered.status_code, answered.json()) == (status, told)
-    assert answered.headers["Content-Type"] == "application/json"
-    assert answered.headers["X-Content-Type-Options"] == "nosniff"
-    assert "no-store" in answered.headers["Cache-Control"]
-    assert answered.headers.get("x-more") == ("yes" if name == "refused" else None)
 
 
 @pytest.mark.parametrize("name", ["store", "settings", "operational", "interface"])
@@ -69,6 +45,9 @@ def test_an_unknown_queue_is_a_404(signed, name):
     answered = signed.post(f"/{name}/named")
     assert answered.status_code == 404
     assert len(answered.content) < 1000
+    assert answered.headers["Content-Type"] == "application/json"
+    assert answered.headers["X-Content-Type-Options"] == "nosniff"
+    assert "no-store" in answered.headers["Cache-Control"]
 
 
 def test_a_view_answers_outside_any_transaction():

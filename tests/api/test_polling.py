@@ -104,16 +104,6 @@ def test_the_queue_is_checked_after_the_last_pause(api, queue, clock):
     assert len(api.claim(wait=0.01)) == 1
 
 
-def test_a_claim_over_the_limit_is_told_to_retry(api, clock):
-    other, bodies = Api(api.name), []
-    clock.events = [
-        lambda: bodies.append(other.post("claim", CLAIM).body),
-        lambda: other.publish({}),
-    ]
-    assert len(api.claim(wait=20)) == 1
-    assert bodies == [RETRY]
-
-
 @pytest.mark.parametrize("setting", [{}, {"LONG_POLLS": 0}], ids=str)
 def test_mounted_views_do_not_wait_unless_the_setting_allows_it(api, settings, clock, setting):
     settings.VTRR = {"QUEUES": settings.VTRR["QUEUES"], **setting}

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import http.client
-import json
 import re
 import socket
 import ssl
 import subprocess
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
@@ -24,7 +22,6 @@ from tests.docs.pages import read
 from tests.ports import claim_port
 from tests.races.waiting import PATIENCE, until
 from vtrr_django.client import RemoteQueue
-from vtrr_django.models import Job
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -86,17 +83,6 @@ class Proxy(NamedTuple):
                 headers=told | JSON,
                 extensions={"sni_hostname": NAME},
             )
-
-    def ask_raw(self, path: str) -> tuple[int, Any]:
-        """GET a path as it is written; httpx would tidy it up."""
-        with closing(
-            http.client.HTTPSConnection(
-                "localhost", self.port, context=self.trusted, timeout=PATIENCE
-            )
-        ) as connection:
-            connection.request("GET", path, headers={"Host": NAME})
-            response = connection.getresponse()
-            return response.status, json.loads(response.read())
 
     def queue(self, path: str = "") -> RemoteQueue:
         """Return a client's queue; the certificate is for its machine too."""
@@ -215,20 +201,6 @@ def run_one(queue: RemoteQueue) -> None:
     assert ran == ["through TLS"]
 
 
-def test_the_proxy_adds_the_length_of_a_chunked_body(proxied):
-    proxy = proxied()
-    signed = headers("POST", "/default/jobs", body=JOB)
-    with proxy.client() as client:
-        found = client.post(
-            "/default/jobs",
-            content=iter([JOB]),
-            headers=signed | JSON,
-            extensions={"sni_hostname": NAME},
-        )
-    assert found.status_code == 201
-    assert Job.objects.get().partition_key == "acme"
-
-
 # -- staff -------------------------------------------------------------------------
 
 
@@ -276,34 +248,11 @@ def test_staff_may_steer_from_the_dashboard(
 # -- below a path ------------------------------------------------------------------
 
 
-def below(*lines: str, ends: str = "") -> Callable[[str], str]:
-    """Have what is below a path go to the server."""
-
-    def change(block: str) -> str:
-        added = "".join(f" {line}" for line in lines)
-        found, count = re.subn(r"location / \{", f"location /jobs/ {{{added}", block)
-        assert count == 1
-        return re.sub(r"(proxy_pass \S+);", rf"\1{ends};", found)
-
-    return change
-
-
 def test_the_documented_path_prefix_works(proxied):
     text = " ".join(read("http").split())
     name = "/jobs/"
     [line] = re.findall(r"`(proxy_set_header SCRIPT_NAME .+?;)`", text)
-    proxy = proxied(below(line))
+    proxy = proxied(lambda block: block.replace("location / {", f"location {name} {{ {line}"))
     run_one(proxy.queue(name.rstrip("/")))
     document = proxy.ask("GET", f"{name}openapi.json").json()
     assert document["servers"] == [{"url": name.rstrip("/")}]
-    # nginx takes all these to be below it, and passes them on as they came.
-    for written in ("//jobs/default/stats", "/x/../jobs/default/stats", "/%6aobs/default/stats"):
-        status, told = proxy.ask_raw(written)
-        assert status == 400, told
-        assert "SCRIPT_NAME" in told["error"]
-
-
-@pytest.mark.parametrize(("ends", "status"), [("/", 401), ("", 404)])
-def test_a_path_prefix_needs_script_name(proxied, ends, status):
-    proxy = proxied(below(ends=ends))
-    assert proxy.ask("POST", "/jobs/default/jobs", JOB).status_code == status

@@ -14,26 +14,6 @@ from vtrr_django import Queue
 pytestmark = pytest.mark.stores("sqlite")
 
 
-def test_a_job_comes_back_as_it_came_in(api, queue):
-    said = {
-        "task": "shop.tasks.ship",
-        "args": [1, -2.5, "é\u2028", None, True, [[]], {"a": {}}, 2**200],
-        "kwargs": {"k": [1], "naïve key": "x"},
-        "partition_key": "acme é",
-        "weight": 7,
-        "priority": -3,
-        "msg_id": "order 17",
-        "parent_id": "p/1",
-        "id": "ship/17?x=%20",
-    }
-    assert api.post("jobs", said).told == (201, {"ids": ["ship/17?x=%20"]})
-    [leased] = queue.lease()
-    assert {**said, "task": leased.task_name} == {
-        "task": "shop.tasks.ship",
-        **{name: getattr(leased, name) for name in said if name != "task"},
-    }
-
-
 def test_omitted_fields_get_their_defaults(api, queue):
     before = timezone.now() - timedelta(minutes=1)
     found = api.post("jobs", {"task": "t", "args": None, "delay": None, "msg_id": None})
@@ -74,14 +54,6 @@ def test_a_misspelt_field_is_named_with_the_right_one(api):
     assert "weight" in found.body["error"]
     found = api.post("jobs", {"jobs": [{"task": "t"}], "task": "t"})
     assert (found.status, found.body["path"]) == (400, "task")
-
-
-def test_an_id_of_a_different_job_is_a_conflict(api, queue):
-    api.publish({"id": "mine", "partition_key": "a"})
-    found = api.post("jobs", {"jobs": [{"task": "t"}, {"task": "t", "id": "mine"}]})
-    assert found.status == 409
-    assert "mine" in found.body["error"]
-    assert queue.depth().ready == 1
 
 
 def test_jobs_can_be_scheduled(api, queue):

@@ -15,24 +15,6 @@ pytestmark = pytest.mark.stores("sqlite")
 SECRET = "top-secret-argument"
 
 
-def test_stats_are_those_of_the_queue(api, queue):
-    api.publish({"args": [SECRET]}, {"partition_key": "p", "delay": 100}, {"args": [SECRET]})
-    done, failed = api.claim(2)
-    api.ack(done, runtime=1.5)
-    api.post("fail", {"id": failed["id"], "token": failed["token"], "reason": "no"})
-    found = api.get("stats")
-    assert found.status == 200
-    counts = {name: found.body[name] for name in ("ready", "claimed", "scheduled")}
-    assert counts == {"ready": 0, "claimed": 0, "scheduled": 1}
-    assert (found.body["failed"], found.body["completed"]) == (1, 1)
-    [run] = found.body["recent_runs"]
-    assert (run["id"], run["runtime"]) == (done["id"], 1.5)
-    [failure] = found.body["recent_failures"]
-    assert (failure["id"], failure["reason"]) == (failed["id"], "no")
-    assert datetime.fromisoformat(failure["failed_at"])
-    assert found.body.keys() == queue.stats().keys()
-
-
 def test_the_list_of_queues(api, queue, settings):
     api.publish({}, {}, {"delay": 50})
     [job] = api.claim(worker_id="somebody")

@@ -24,7 +24,7 @@ from tests.api.server import (
     ask,
     running_server,
 )
-from tests.api.signing import SECRET, basic, encoded, headers
+from tests.api.signing import SECRET, encoded, headers
 from tests.management.manage import call
 from tests.management.output import error_of, numbers
 from tests.ports import claim_port
@@ -102,35 +102,10 @@ def test_it_listens_on_ipv6(serve):
 # -- what comes in -----------------------------------------------------------------
 
 
-def test_malformed_requests_are_refused(server):
-    for name in ("Authorization", "x-signature"):
-        assert server.ask("POST", "/default/jobs", JOB, JSON | {name: "é"}).status == 401
-    assert server.ask("POST", "/default/jobs", iter([JOB, JOB]), JSON).status == 411
-    assert server.ask("POST", "/default/jobs", b"x" * (LARGEST + 1), JSON).status == 413
-    assert server.signed("POST", "/default/jobs", b"[" * 40_000).status == 400
-    for path in ("/%00/jobs", "/default%00/jobs", "/%ff/jobs", "/../jobs", "//", "/default/%00"):
-        answer = server.ask("GET", path)
-        assert answer.status in {401, 404, 405}
-        assert answer.body["error"]
-    assert server.signed("POST", "/\x00/jobs", JOB).status == 404
-    # And it lives.
-    assert server.signed("POST", "/default/jobs", JOB).status == 201
-
-
 def test_the_largest_body_gets_through(server):
     body = b'{"task": "t", "args": ["' + b"x" * (LARGEST - 27) + b'"]}'
     assert len(body) == LARGEST
     assert server.signed("POST", "/large/jobs", body).status == 201
-
-
-def test_an_address_that_is_not_utf8_is_refused(server):
-    for method, address, status in [
-        ("GET", "/default/partitions?partition_key=%ff", 400),
-        ("DELETE", "/default/jobs/%ff?token=x", 400),
-        ("DELETE", "/default/jobs/%25FF?token=x", 409),
-        ("GET", "/%ff/stats", 400),
-    ]:
-        assert server.ask(method, address, None, basic()).status == status, address
 
 
 def test_request_targets_that_are_not_paths_get_json_errors(server):

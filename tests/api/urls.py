@@ -11,20 +11,14 @@ from django.urls import path, re_path
 from vtrr_django import exceptions
 from vtrr_django.api.endpoint import ApiCall, Endpoint, as_view
 from vtrr_django.api.fields import Field, Object, integer, seconds, text
-from vtrr_django.api.responses import ApiError
 from vtrr_django.api.server_urls import not_found
 
 ERRORS: dict[str, Exception] = {
-    "validation": exceptions.ValidationError("jobs[3].weight", "expected 1, got 2"),
-    "whole": exceptions.ValidationError("", "expected a job"),
-    "duplicate": exceptions.DuplicateJobError("another job has that id"),
     "store": exceptions.StoreUnavailable("redis at SECRETHOST is down"),
     "settings": exceptions.ConfigurationError("SECRETSETTING is wrong"),
-    "queue": exceptions.UnknownQueueError("no such queue"),
     "operational": OperationalError("SECRETHOST"),
     "interface": InterfaceError("SECRETHOST"),
     "suspicious": SuspiciousOperation("SECRET"),
-    "refused": ApiError(409, "gone", done=False, headers={"x-more": "yes"}),
     "bug": ZeroDivisionError("a bug"),
 }
 

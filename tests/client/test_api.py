@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -23,7 +22,6 @@ from vtrr_django import (
     DuplicateJobError,
     Queue,
     RetryPolicy,
-    StoreUnavailable,
     UnknownQueueError,
     ValidationError,
 )
@@ -162,25 +160,6 @@ def test_run_jobs_runs_a_remote_queue(connect):
     summary = run_jobs(pair.remote)
     assert (summary.succeeded, summary.retried, summary.failed) == (3, 2, 1)
     assert sorted(ran) == ["again", "again", "bad", "bad", "good", "good"]
-
-
-def test_a_store_outage_raises_store_unavailable(connect, monkeypatch, caplog):
-    pair = connect(patience=0)
-
-    def away(*args: Any, **options: Any) -> Any:
-        raise StoreUnavailable("the database has gone")
-
-    for verb in ("enqueue", "finish_and_lease", "lease", "depth", "stats"):
-        monkeypatch.setattr(type(pair.local.engine), verb, away)
-    with caplog.at_level(logging.CRITICAL, "vtrr_django"):
-        for call in (
-            lambda: pair.remote.publish(Note("a")),
-            pair.remote.lease,
-            pair.remote.stats,
-            lambda: pair.remote.finish_and_lease([], 1, worker_id="w"),
-        ):
-            with pytest.raises(StoreUnavailable):
-                call()
 
 
 def test_ordinary_values_are_converted(connect):

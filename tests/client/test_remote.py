@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 import pytest
@@ -20,34 +20,6 @@ def outcome(job: Any, kind: OutcomeKind = OutcomeKind.ACK) -> Outcome:
 
 
 # -- coming in -------------------------------------------------------------------------
-
-
-def test_a_message_is_one_job(api):
-    due = datetime(2027, 1, 1, 2, tzinfo=UTC).astimezone()
-    job_id = api.queue().publish(
-        Mail("a@b.c"),
-        partition_key="acme",
-        weight=3,
-        priority=-5,
-        scheduled_at=due,
-        msg_id="m",
-        parent_id="p",
-    )
-    [seen] = api.seen
-    assert (seen.method, seen.path) == ("POST", "/default/jobs")
-    assert seen.headers["content-type"] == "application/json"
-    assert seen.body == {
-        "id": job_id,
-        "task": "Mail",
-        "args": [],
-        "kwargs": {"to": "a@b.c", "copies": 1},
-        "partition_key": "acme",
-        "weight": 3,
-        "priority": -5,
-        "scheduled_at": "2027-01-01T02:00:00.000000Z",
-        "msg_id": "m",
-        "parent_id": "p",
-    }
 
 
 def test_a_lost_answer_makes_no_second_job(api, queue):

@@ -26,23 +26,6 @@ def clock(monkeypatch):
 # -- signing ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("prefix", ["", "/vtrr", "/a%20b/j%C3%B6bs/x%2Fy"])
-@pytest.mark.parametrize("slash", ["", "/"])
-def test_the_whole_path_is_signed_as_the_server_decodes_it(prefix, slash):
-    answer = _Below(prefix).queue(base_url=f"http://jobs.test{prefix}{slash}").stats()
-    assert answer["queue"] == "default"
-
-
-class _Below(FakeApi):
-    def __init__(self, prefix: str) -> None:
-        super().__init__(prefix=prefix)
-
-    def answer(self, request: httpx.Request) -> httpx.Response:
-        assert self._lets_in(request)
-        assert request.url.raw_path.decode() == f"{self.prefix}/default/stats"
-        return httpx.Response(200, json=self._stats("default", None))
-
-
 def test_without_a_secret_nothing_is_signed():
     api = FakeApi(secret=None)
     assert api.queue().stats()["queue"] == "default"

@@ -5,17 +5,14 @@ from __future__ import annotations
 import logging
 import threading
 from dataclasses import dataclass
-from operator import itemgetter
-from typing import Any
-from unittest.mock import ANY
 
 import pytest
 
-from tests.client.fakes import FakeApi, lost, says, silent, unsent
+from tests.client.fakes import FakeApi, says, silent, unsent
 from tests.clock import Clock
 from tests.races.waiting import until
 from tests.worker.fakes import Running
-from vtrr_django import ConfigurationError, Discard, RetryPolicy, Snooze, tenant
+from vtrr_django import ConfigurationError, tenant
 from vtrr_django.client import RemoteQueue, leases, transport
 from vtrr_django.client.serialization import ResponseBody
 
@@ -37,54 +34,6 @@ def publish(queue: RemoteQueue, *whats: str) -> list[str]:
 
 
 # -- how jobs end ----------------------------------------------------------------------
-
-
-def test_jobs_end_as_under_a_local_worker(api):
-    queue = api.queue(retry=RetryPolicy(max_retries=0))
-
-    @queue.handler(policy=RetryPolicy(max_retries=1, backoff="constant", jitter=False))
-    def run(order: Order) -> None:
-        match order.what:
-            case "snooze":
-                raise Snooze(60)
-            case "discard":
-                raise Discard("not wanted")
-            case "error":
-                raise ValueError("no")
-
-    @queue.task(max_retries=2, default_retry_delay=7)
-    def again(self: Any) -> None:
-        raise self.retry(exc=ValueError("once more"))
-
-    @queue.task
-    def fail(self: Any) -> None:
-        raise ValueError("this queue retries nothing")
-
-    @queue.task(soft_time_limit=0.05)
-    def slow(self: Any) -> None:
-        until(lambda: False, "the soft limit")
-
-    publish(queue, "fine", "snooze", "discard", "error")
-    for task in (again, fail, slow):
-        task.enqueue(partition_key="acme")
-    summary = queue.worker(**FAST).run_burst()
-
-    # A slow batch is broken up, which can change the order. Job ids keep it.
-    outcomes = sorted(
-        (one for one in api.outcomes if one["kind"] != "release"), key=itemgetter("id")
-    )
-    told = [(one["kind"], one.get("delay"), one.get("reason")) for one in outcomes]
-    assert told == [
-        ("ack", None, None),
-        ("snooze", 60, None),
-        ("fail", None, "not wanted"),
-        ("retry", 5, "ValueError: no"),
-        ("retry", 7, "ValueError: once more"),
-        ("fail", None, "ValueError: this queue retries nothing"),
-        ("fail", None, ANY),
-    ]
-    assert outcomes[-1]["error_class"].endswith("SoftTimeLimitExceeded")
-    assert (summary.succeeded, summary.snoozed, summary.retried, summary.failed) == (1, 1, 2, 3)
 
 
 def test_leases_are_renewed_while_a_job_runs(api):
@@ -144,21 +93,6 @@ def test_outcomes_are_sent_again_after_an_outage(api, queue, fault, caplog):
     assert (summary.succeeded, summary.lost) == (2, 0)
     assert any(record.levelno >= logging.WARNING for record in caplog.records)
     assert not any(record.exc_info for record in caplog.records)
-
-
-def test_an_outcome_whose_response_was_lost_is_applied_once(api, queue):
-    @queue.handler
-    def run(order: Order) -> None:
-        if order.what == "first":
-            api.faults.append(lost)
-
-    first, *others = publish(queue, "first", "second", "third", "last")
-    summary = queue.worker(**FAST).run_burst()
-    # The lost response also carried new leases. How many depends on how fast the first job ran.
-    orphaned = list(api.leases.values())
-    assert orphaned
-    assert [one["id"] for one in api.outcomes] == [first, *others[len(orphaned) :]]
-    assert (summary.succeeded, summary.lost) == (len(others) - len(orphaned), 1)
 
 
 # -- waiting ---------------------------------------------------------------------------

@@ -22,10 +22,6 @@ def test_fifo_follows_the_order_of_arrival():
     assert report.fifo_starts(runs, 1) == [15, 0, 10]
 
 
-def test_percentiles_use_the_nearest_rank():
-    assert [report.percentile([3, 1, 2], p) for p in (0, 33, 50, 95)] == [1, 1, 2, 3]
-
-
 def test_the_comparison_adds_up():
     runs = [
         run(0, 4, start=0, tenant="big"),

@@ -6,6 +6,7 @@ import io
 import json
 from datetime import datetime, timedelta
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from django.core.management import CommandError, call_command, load_command_class
@@ -54,6 +55,7 @@ def test_each_finding_is_a_line(queue):
         ["ok", "reclaim"],
     ]
     assert findings(queue)["store"].sentence in lines[1]
+    assert "vtrr_worker" in lines[3]
 
 
 @pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
@@ -69,10 +71,18 @@ def test_json_output_has_numbers_and_timestamps(make_queue):
     report = json.loads(out)
     [mine] = report["queues"]
     assert (status, report["status"], mine["queue"]) == (0, "ok", queue.name)
+    assert (report["findings"], mine["status"], mine["findings"][0]["status"]) == ([], "ok", "ok")
     assert mine["findings"][0]["sentence"] == findings(queue)["store"].sentence
     facts = {one["id"]: one["facts"] for one in mine["findings"]}
     assert {name for name, told in facts.items() if told} == set(facts)
-    assert (facts["store"]["ready"], facts["store"]["leased"]) == (1, 1)
+    assert facts["store"] == {
+        "paused": False,
+        "ready": 1,
+        "scheduled": 0,
+        "leased": 1,
+        "partitions_waiting": 1,
+        "oldest_wait_seconds": ANY,
+    }
     assert (facts["backlog"], facts["workers"]["alive"]) == ({"ready": 1, "limit": 5}, 1)
     assert facts["age"]["limit_seconds"] == 60.0
     assert facts["reclaim"]["limit_seconds"] == 180.0

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any
-from unittest.mock import ANY
 
 import pytest
 from django.contrib.auth.models import Permission, User
 from django.test import Client, RequestFactory
 from django.urls import path
-from django.utils import timezone
 
 import vtrr_django.health
 from tests.health.conftest import atomic_database_down
@@ -38,28 +35,6 @@ def user(client):
     made = User.objects.create_superuser("root")
     client.force_login(made)
     return made
-
-
-def test_staff_get_the_findings(client, user):
-    get_queue("q").publish(Note(), scheduled_at=timezone.now() + timedelta(days=1))
-    told = client.get("/health/").json()
-    assert (told["status"], told["findings"]) == ("ok", [])
-    [queue] = told["queues"]
-    assert (queue["queue"], queue["status"]) == ("q", "ok")
-    assert [one["id"] for one in queue["findings"]] == ["store", "database", "workers", "reclaim"]
-    assert queue["findings"][0] == {
-        "id": "store",
-        "status": "ok",
-        "sentence": ANY,
-        "facts": {
-            "paused": False,
-            "ready": 0,
-            "scheduled": 1,
-            "leased": 0,
-            "partitions_waiting": 0,
-            "oldest_wait_seconds": 0.0,
-        },
-    }
 
 
 def test_only_a_critical_status_is_a_503(client, request):

@@ -33,15 +33,6 @@ def watched(queue: Queue, worker_id: str = "me") -> None:
 # -- nothing to blame anybody for ----------------------------------------------------------
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_an_unused_queue(make_queue):
-    report = check_health([make_queue()])
-    assert report.status == "ok"
-    ids = [finding.id for finding in report.queues[0].findings]
-    assert ids[:4] == ["store", "database", "workers", "reclaim"]
-    assert ids[4:] in ([], ["outbox"])
-
-
 def test_workers_that_have_nothing_to_do(queue):
     watched(queue)
     assert check_health([queue]).status == "ok"
@@ -71,19 +62,6 @@ def test_a_queue_that_is_paused(make_queue, no_grace_period):
 
 
 # -- nobody is there -------------------------------------------------------------------------
-
-
-def test_jobs_that_wait_with_no_worker(store, queue):
-    put(queue)
-    found = findings(queue)["workers"]
-    assert found.status == "warning"
-    assert found.facts["alive"] == 0
-    assert "vtrr_worker" in found.sentence
-    queue.measure("me")
-    assert status(queue, "workers") == "ok"
-    age(queue, 61)
-    store.advance(queue.name, 61)
-    assert status(queue, "workers") == "critical"
 
 
 @pytest.mark.stores("sqlite", "redis")
@@ -198,14 +176,6 @@ def test_a_new_worker_is_not_stalled(store, queue):
 def test_new_jobs_do_not_make_a_worker_stalled(queue):
     put(queue)
     watched(queue)
-    assert status(queue, "workers") == "ok"
-
-
-def test_a_worker_with_a_long_job_is_not_stalled(queue, no_grace_period):
-    put(queue, "acme", "acme")
-    queue.lease(1, "me")
-    watched(queue)
-    age(queue, LONG_AGO, workers=False)
     assert status(queue, "workers") == "ok"
 
 

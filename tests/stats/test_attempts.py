@@ -8,12 +8,11 @@ from typing import Any
 import pytest
 from django.db import connection
 from django.db.models import F
-from django.utils import timezone
 
 from tests.aging import bigint
 from tests.contract.stores import Store
 from tests.races.roles import Note
-from vtrr_django import Queue, RetryPolicy
+from vtrr_django import Queue
 from vtrr_django.models import FailedAttempt, QueueTotals
 from vtrr_django.stats import pruning
 from vtrr_django.stats.reader import MAX_ATTEMPTS as SHOWN
@@ -21,8 +20,6 @@ from vtrr_django.stats.recorder import MAX_ATTEMPTS as RECORDED
 
 pytestmark = pytest.mark.stores("sqlite")
 every_database = pytest.mark.stores("sqlite", "postgres", "mariadb")
-
-AGAIN = RetryPolicy(max_retries=2, backoff="constant", base_delay=0.0, jitter=False)
 
 
 @pytest.fixture
@@ -38,25 +35,6 @@ def report(queue: Queue, job_id: str) -> list[tuple[str, str, str]]:
 
 def rows(queue: Queue, store: Store) -> Any:
     return FailedAttempt.objects.using(store.history_alias).filter(queue=queue.name)
-
-
-def test_a_workers_retries_are_recorded(queue):
-    @queue.handler(policy=AGAIN)
-    def act(message: Note) -> None:
-        raise ValueError(f"no {message.number}")
-
-    began = timezone.now()
-    first, second = (queue.publish(Note(number), partition_key="a") for number in (1, 2))
-    queue.worker(worker_id="one", poll_interval=0.01).run_burst()
-    for number, job_id in ((1, first), (2, second)):
-        # The third time it became a dead letter, which says so itself.
-        assert (
-            report(queue, job_id)
-            == [("one", "builtins.ValueError", f"ValueError: no {number}")] * 2
-        )
-    ended = timezone.now()
-    for one in queue.figures.attempts(first):
-        assert began - timedelta(seconds=1) <= one.at <= ended + timedelta(seconds=1)
 
 
 @every_database

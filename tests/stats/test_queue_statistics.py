@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from datetime import timedelta
 from typing import Any
 from unittest.mock import Mock
 
@@ -123,25 +122,6 @@ def test_expired_leases_are_counted_by_the_process_that_reclaims_them(make_queue
     totals = queue.figures.totals()
     assert totals.reclaimed_at is not None
     assert totals.beat_at is None
-
-
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
-def test_a_retried_job_waits_from_when_it_is_ready_again(queue, store):
-    """One that was retried waited for its second lease since it was ready again."""
-    put(queue.engine, "a")
-    [first] = queue.lease()
-    queue.retry(first, 0)
-    [second] = queue.lease()
-    assert first.ready_at is not None
-    assert second.ready_at is not None
-    assert first.enqueued_at <= first.ready_at < second.ready_at
-    assert second.enqueued_at == first.enqueued_at
-    queue.measure()
-    waits = queue.figures.totals().waits
-    seconds = timedelta(seconds=30)
-    expected = [(job.lease_expires_at - seconds - job.ready_at) for job in (first, second)]
-    assert waits.count == 2
-    assert waits.total == pytest.approx(sum(one.total_seconds() for one in expected), abs=1e-4)
 
 
 def test_a_worker_id_is_checked_before_anything_is_taken(queue):

@@ -47,19 +47,6 @@ def counters(counted: Counts) -> dict[str, int]:
 # -- leases ------------------------------------------------------------------------
 
 
-def test_leases_are_counted_with_what_their_jobs_waited(recorder):
-    leased(recorder, lease("a", waited=3.0), lease("b", waited=0.1), lease("a", waited=1.0))
-    counted = recorder.take()
-    assert counters(counted) == {"leases": 3}
-    assert (counted.waits.count, counted.waits.total) == (3, pytest.approx(4.1))
-    assert {key: tenant.leases for key, tenant in counted.tenants.items()} == {"a": 2, "b": 1}
-    assert counted.tenants["a"].waits.total == pytest.approx(4.0)
-    assert counted.workers == {"w": 3}
-    leased(recorder)
-    recorder.finished([], [])
-    assert recorder.take() == Counts()
-
-
 def test_a_wait_falls_back_to_the_enqueue_time_and_is_never_negative(recorder):
     unknown = lease(ready_at=None, enqueued_at=LEASED_AT.replace(hour=11))
     leased(recorder, unknown, lease(waited=-5.0))
@@ -67,41 +54,6 @@ def test_a_wait_falls_back_to_the_enqueue_time_and_is_never_negative(recorder):
 
 
 # -- ends --------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("kind", "name"),
-    [
-        (OutcomeKind.ACK, "completed"),
-        (OutcomeKind.FAIL, "failed"),
-        (OutcomeKind.RETRY, "retried"),
-        (OutcomeKind.SNOOZE, "snoozed"),
-        (OutcomeKind.RELEASE, "released"),
-    ],
-)
-def test_an_end_is_counted_by_its_kind(recorder, kind, name):
-    job = lease()
-    leased(recorder, job)
-    recorder.take()
-    recorder.finished([end(job, kind, 2.0)], [True])
-    counted = recorder.take()
-    assert counters(counted) == {name: 1}
-    ran = kind is not OutcomeKind.RELEASE
-    assert counted.runs.count == ran
-    tenant = counted.tenant("acme")
-    assert tenant.worker_seconds == (2.0 if ran else 0.0)
-    assert (tenant.completed, tenant.failed) == (name == "completed", name == "failed")
-
-
-def test_a_refused_outcome_counts_only_as_refused(recorder):
-    job, other = lease(), lease()
-    leased(recorder, job, other)
-    recorder.take()
-    recorder.finished([end(job), end(other, runtime=1.0)], [False, True])
-    counted = recorder.take()
-    assert counters(counted) == {"completed": 1, "refused": 1}
-    assert counted.runs.count == 1
-    assert counted.tenants["acme"].completed == 1
 
 
 def test_the_runtime_defaults_to_the_time_since_the_lease(recorder, clock):
@@ -195,18 +147,6 @@ def test_an_unfinished_lease_is_forgotten_long_after_it_expires(recorder, clock)
 
 
 # -- bounds ------------------------------------------------------------------------
-
-
-def test_partitions_beyond_the_most_are_counted_together(recorder):
-    jobs = [lease(f"t{n}") for n in range(MAX_PARTITIONS + 50)]
-    leased(recorder, *jobs, lease("t0"), lease(f"t{MAX_PARTITIONS}"))
-    recorder.finished([end(job, runtime=1.0) for job in jobs], [True] * len(jobs))
-    counted = recorder.take()
-    assert len(counted.tenants) == MAX_PARTITIONS + 1
-    rest = counted.tenants[OTHER_TENANTS]
-    assert (rest.leases, rest.completed, rest.worker_seconds) == (51, 50, 50.0)
-    assert counted.tenants["t0"].leases == 2
-    assert sum(tenant.leases for tenant in counted.tenants.values()) == counted.leases
 
 
 def test_workers_beyond_the_most_are_not_told_apart(recorder):

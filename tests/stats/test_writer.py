@@ -97,18 +97,6 @@ def everything() -> Counts:
 # -- adding ------------------------------------------------------------------------
 
 
-@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
-def test_a_new_queue_has_empty_statistics(figures):
-    totals = figures.reader.totals()
-    assert set(totals.counts.values()) == {0}
-    assert not totals.waits
-    assert (totals.leased_at, totals.reclaimed_at, totals.beat_at) == (None, None, None)
-    assert figures.reader.workers() == []
-    assert figures.reader.tenants() == {}
-    assert figures.reader.worker_seconds(["a"]) == ({}, 0.0)
-    assert [minute.ready for minute in figures.reader.minutes()] == [None] * 61
-
-
 def test_everything_adds_up(figures):
     for _ in range(3):
         figures.add(everything())

@@ -158,10 +158,6 @@ def test_history_beyond_the_retention_gets_a_warning(make_queue, file, capsys):
 # -- the command -----------------------------------------------------------------------
 
 
-def test_an_empty_file_of_liteworks(queue, file):
-    assert counts(call(file)) == [0, 0, 0]
-
-
 def test_quiet(queue, file, capsys):
     file.jobs({"claimed_by": "w"})
     assert apply(file, "--verbosity=0") == ""

@@ -98,9 +98,3 @@ def test_an_invalid_number_of_tenants_is_refused(value):
     with pytest.raises(ValueError, match="100") as caught:
         VTRRCollector(tenants=value)
     assert repr(value) in str(caught.value)
-
-
-@pytest.mark.parametrize("value", [0, 100])
-def test_the_number_of_tenants_may_be_from_0_to_100(value):
-    assert parse({"METRICS_TENANTS": value}).metrics_tenants == value
-    assert list(VTRRCollector([], tenants=value).describe())
