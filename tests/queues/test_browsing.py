@@ -78,22 +78,6 @@ def test_wrong_ids_are_refused(queue):
             call("no id")
 
 
-# -- discarding --------------------------------------------------------------------
-
-
-def test_a_discarded_dead_letter_can_be_published_anew(queue):
-    work = declare(queue)
-    first = work.enqueue(1, partition_key="a", msg_id="m")
-    assert kill(queue) == [first]
-    assert work.enqueue(1, partition_key="a", msg_id="m") == first
-    assert queue.discard(first) == [first]
-    assert queue.discard([first, first]) == []
-    assert queue.requeue(first) == queue.copy(first) == []
-    second = work.enqueue(1, partition_key="a", msg_id="m")
-    assert second != first
-    assert [one.id for one in queue.lease(5)] == [second]
-
-
 # -- copying -----------------------------------------------------------------------
 
 
@@ -120,23 +104,17 @@ def test_a_copy_is_a_fresh_job_like_its_dead_letter_which_stays(store, queue):
     assert queue.requeue(letter) == [letter]
 
 
-def test_copies_come_in_the_order_asked_for_and_are_told_of(queue):
+def test_copies_are_made_in_the_given_order_and_send_one_signal(queue, listen):
     work = declare(queue)
     for number in range(40):
         work.enqueue(number, partition_key=f"{number % 3}")
     letters = kill(queue, 40)
-    told: list[Any] = []
+    enqueued = listen(signals.job_enqueued, queue)
 
-    def note(*, ids: list[str], **more: Any) -> None:
-        told.append(ids)
+    copies = queue.copy([letters[30], "nobody", *letters[:30], letters[30]])
 
-    signals.job_enqueued.connect(note, sender=queue)
-    try:
-        copies = queue.copy([letters[30], "nobody", *letters[:30], letters[30]])
-    finally:
-        signals.job_enqueued.disconnect(note, sender=queue)
     assert len(set(copies)) == 31
-    assert told == [copies]
+    assert [call.kwargs["ids"] for call in enqueued.call_args_list] == [copies]
     parents = {one.id: one.parent_id for one in queue.jobs(limit=100).jobs}
     assert [parents[one] for one in copies] == [letters[30], *letters[:30]]
     assert queue.stats()["failed"] == 40

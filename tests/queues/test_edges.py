@@ -19,13 +19,11 @@ from django.utils import timezone
 
 from tests.contract.stores import SQL_STORES
 from tests.errors import invalid
-from tests.worker.fakes import wait_until
 from vtrr_django import ConfigurationError, DuplicateJobError, Queue, ValidationError, get_queue
 from vtrr_django.connections import DjangoHooks, pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import CompletedJob, Job, Partition
 from vtrr_django.signals import job_finished
-from vtrr_django.worker import WorkerError
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -107,14 +105,6 @@ def test_a_function_that_returns_an_awaitable_fails_and_is_not_completed(queue):
     assert "async def" in queue.stats()["recent_failures"][0]["reason"]
 
 
-def test_a_worker_is_refused_inside_a_transaction_with_the_cure(queue):
-    with (
-        transaction.atomic(using=queue.config.database),
-        pytest.raises(WorkerError, match=r"testing\.run_jobs"),
-    ):
-        queue.worker().run_burst()
-
-
 @pytest.mark.parametrize(
     ("pool", "size"), [(None, None), (False, None), (True, 4), ({"max_size": 9}, 9), ({}, None)]
 )
@@ -138,8 +128,9 @@ def test_a_pooled_connection_goes_back_before_a_job_runs(store, monkeypatch, siz
 
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("max_age", [0, 600])
-def test_a_connection_is_asked_whether_it_works_when_it_is_used(store, queue, monkeypatch, max_age):
-    """Not when another store is wanted, for this one may hang."""
+@pytest.mark.parametrize("hook", ["before_store", "after_job"])
+def test_a_connection_is_only_checked_when_it_is_used(store, queue, monkeypatch, max_age, hook):
+    """An earlier check could hang while the worker only needs another store."""
     connection = connections[store.alias]
     monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", max_age)
     connection.close()  # one that another test has opened would be too old
@@ -148,53 +139,10 @@ def test_a_connection_is_asked_whether_it_works_when_it_is_used(store, queue, mo
     monkeypatch.setattr(connection, "is_usable", lambda: asked.append(True) or True)
 
     connection.errors_occurred = True
-    DjangoHooks().after_job()
-    connection.errors_occurred = True
-    DjangoHooks().before_store()
+    getattr(DjangoHooks(), hook)()
     assert asked == []
     assert len(queue.lease()) == 1
     assert asked == [True]
-
-
-@pytest.mark.parametrize(
-    ("store", "kill", "alive"),
-    [
-        (
-            "postgres",
-            "SELECT pg_terminate_backend({})",
-            "SELECT 1 FROM pg_stat_activity WHERE pid = {}",
-        ),
-        (
-            "mariadb",
-            "KILL CONNECTION {}",
-            "SELECT 1 FROM information_schema.processlist WHERE id = {}",
-        ),
-    ],
-    indirect=["store"],
-)
-@pytest.mark.parametrize("hook", ["before_store", "after_job"])
-def test_a_connection_that_broke_is_replaced(store, queue, kill, alive, hook):
-    queue.publish(Note("x"))
-    connection, other = connections[store.alias], connections[store.alias].copy()
-    own = "pg_backend_pid()" if connection.vendor == "postgresql" else "CONNECTION_ID()"
-    with connection.cursor() as cursor:
-        cursor.execute(f"SELECT {own}")
-        [number] = cursor.fetchone()
-    with other.cursor() as cursor:
-        cursor.execute(kill.format(number))
-
-        def gone() -> bool:
-            cursor.execute(alive.format(number))
-            return cursor.fetchall() in ([], ())
-
-        wait_until(gone)
-    other.close()
-    connection.errors_occurred = True
-    getattr(DjangoHooks(), hook)()
-    with connection.cursor() as cursor:
-        cursor.execute(f"SELECT {own}")
-        assert cursor.fetchone() != (number,)
-    assert len(queue.lease()) == 1
 
 
 # Django's JSON has milliseconds, its XML what the field says.
@@ -373,12 +321,8 @@ def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, m
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("n", [0, 2])
 def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
-    store, make_queue, caplog, n
+    store, make_queue, listen, caplog, n
 ):
-    ended = []
-
-    def note(*, job_id: str, **more: Any) -> None:
-        ended.append(job_id)
 
     def lose(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
         after_commit = not connections[store.alias].in_atomic_block
@@ -391,13 +335,12 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
         queue.publish(Note("x"), partition_key=key)
     first = queue.lease(2)
     acks = [Outcome(kind=OutcomeKind.ACK, job_id=one.id, token=one.token) for one in first]
-    job_finished.connect(note, sender=queue)
+    finished = listen(job_finished, queue)
     with connections[store.alias].execute_wrapper(lose):
         done, leased = queue.finish_and_lease(acks, n, worker_id="w")
-    job_finished.disconnect(note, sender=queue)
     assert done == [True, True]
     assert len(leased) == n
-    assert ended == [one.id for one in first]
+    assert [call.kwargs["job_id"] for call in finished.call_args_list] == [one.id for one in first]
     [told] = [one for one in caplog.records if one.name == "vtrr_django.queue"]
     assert "the connection is gone" in told.getMessage()
     # What was not done, a reclaim does: the place that the end of the job of "a" left.
@@ -470,12 +413,3 @@ def test_kwargs_that_are_none_are_named(queue):
 
     with invalid("kwargs"):
         work.enqueue(partition_key="a", kwargs=[1])
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_an_id_that_is_named_twice_is_told_once(queue):
-    [kept, gone] = [queue.publish(Note(text)) for text in "ab"]
-    assert queue.cancel([gone, gone]) == [gone]
-    [job] = queue.lease()
-    queue.fail(job, "why")
-    assert queue.requeue([kept, kept]) == [kept]

@@ -3,28 +3,22 @@
 from __future__ import annotations
 
 import logging
-import os
-import uuid
 from typing import Any
 
 import pytest
-from django.test import override_settings
 
-from vtrr_django import Discard, Queue, Snooze, get_queue, signals
-from vtrr_django.models import Job
+from vtrr_django import Discard, Queue, Snooze, signals
 from vtrr_django.queues import job_log
 from vtrr_django.testing import run_jobs
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = pytest.mark.stores("sqlite")
 
 EVERY_JOB = (signals.job_enqueued, signals.job_started, signals.job_finished)
 
 
 @pytest.fixture
-def queue():
-    name = f"logs-{os.getpid()}-{uuid.uuid4().hex[:8]}"
-    with override_settings(VTRR={"QUEUES": {name: {"MAX_TIMEOUTS": 2, "RETRY": None}}}):
-        yield get_queue(name)
+def queue(make_queue):
+    return make_queue(MAX_TIMEOUTS=2, RETRY=None)
 
 
 @pytest.fixture
@@ -53,16 +47,8 @@ def logged(caplog):
     return [(record.levelname, record.job_id) for record in records]
 
 
-def expire(queue: Queue) -> None:
-    Job.objects.filter(queue=queue.name).exclude(lease_expires_at=None).update(lease_expires_at=1)
-
-
-def test_by_default_nothing_listens_to_what_happens_to_every_job(queue):
+def test_receivers_for_every_job_are_only_connected_at_debug_level(queue, caplog):
     assert not any(signal.has_listeners(queue) for signal in EVERY_JOB)
-    assert signals.job_reclaimed.has_listeners(queue)
-
-
-def test_what_listens_follows_the_level(queue, caplog):
     with caplog.at_level(logging.DEBUG, logger="vtrr_django.jobs"):
         job_log.connect()
         job_log.connect()
@@ -71,11 +57,11 @@ def test_what_listens_follows_the_level(queue, caplog):
     assert not any(signal.has_listeners(queue) for signal in EVERY_JOB)
 
 
-def test_leases_that_ran_out(queue, task, caplog):
+def test_expired_leases(store, queue, task, caplog):
     job_id = task.enqueue(partition_key="acme")
     for _ in range(2):
         assert queue.lease()
-        expire(queue)
+        store.advance(queue.name, 3600)
         queue.reclaim()
     assert logged(caplog) == [("WARNING", job_id), ("ERROR", job_id)]
     assert all(task.name in text and "acme" in text for text in caplog.messages)

@@ -52,16 +52,10 @@ def task(queue):
 
 
 @pytest.fixture
-def delays():
-    """The delays of the jobs that were retried or snoozed."""
-    found = []
-
-    def record(delay, **kwargs):
-        found.append(delay)
-
-    signals.job_retried.connect(record)
-    yield found
-    signals.job_retried.disconnect(record)
+def delays(queue, listen):
+    """A function that returns the delays of the jobs that were retried or snoozed."""
+    retried = listen(signals.job_retried, queue)
+    return lambda: [call.kwargs["delay"] for call in retried.call_args_list]
 
 
 @pytest.mark.stores("sqlite", "redis")
@@ -144,7 +138,7 @@ def test_lease_methods_accept_timedeltas(queue, task, delays):
     assert (queue.job(first.id).lease_expires_at - first.enqueued_at).days == 2
     assert queue.retry(first, MINUTE, runtime=MINUTE)
     assert queue.snooze(second, 2 * MINUTE)
-    assert delays == [60, 120]
+    assert delays() == [60, 120]
 
 
 def test_a_running_job_can_wait_for_a_timedelta(queue, delays):
@@ -158,7 +152,7 @@ def test_a_running_job_can_wait_for_a_timedelta(queue, delays):
     worker = queue.worker(poll_interval=MINUTE, backoff_interval=MINUTE, replace_grace=MINUTE)
     assert worker.poll_interval == worker.backoff_interval == worker.replace_grace == 60
     worker.run_burst()
-    assert delays == [60, 120, 180]
+    assert delays() == [60, 120, 180]
 
 
 def test_snooze_has_one_duration_with_two_names():

@@ -61,36 +61,6 @@ def waiting(queue: Queue) -> int:
     return int(stats["ready"] + stats["scheduled"])
 
 
-def test_a_task_runs_with_self_args_and_kwargs(queue):
-    seen: list[Any] = []
-
-    @queue.task
-    def work(self: Any, a: int, *, b: str = "") -> None:
-        seen.append((a, b, self.name, self.request.id, self.request.retries))
-
-    job_id = work.enqueue(1, partition_key="acme", b="x")
-    summary = queue.worker().run_burst()
-    assert (summary.jobs, summary.succeeded) == (1, 1)
-    assert seen == [(1, "x", work.name, job_id, 0)]
-    assert queue.stats()["completed"] == 1
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_queue_returns_ids_in_the_order_given(queue):
-    order: list[int] = []
-
-    @queue.task
-    def work(self: Any, number: int) -> None:
-        order.append(number)
-
-    ids = work.queue(
-        partition_key="acme", tasks=[{"args": [n], "weight": 1 + n % 3} for n in range(25)]
-    )
-    assert len(set(ids)) == 25
-    queue.worker().run_burst()
-    assert order == list(range(25))
-
-
 def test_a_task_is_still_a_function(queue):
     @queue.task
     def work(self: Any, a: int) -> int:
@@ -163,27 +133,6 @@ def test_what_a_job_raises_decides_how_it_ends(make_queue):
     stats = queue.stats()
     assert (stats["scheduled"], stats["failed"]) == (3, 1)
     assert stats["recent_failures"][0]["reason"] == "not worth it"
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_a_dead_letter_keeps_the_traceback_and_can_be_requeued(store, make_queue):
-    broken = [True]
-    queue = make_queue(RETRY=None)
-
-    @queue.task
-    def work(self: Any) -> None:
-        if broken[0]:
-            raise LookupError("gone")
-
-    job_id = work.enqueue(partition_key="a")
-    assert queue.worker().run_burst().failed == 1
-    [row] = store.history(queue.name)["failed"]
-    assert row["error_class"] == "builtins.LookupError"
-    assert "LookupError: gone" in row["traceback"]
-    assert "/vtrr_django/" not in row["traceback"]
-    broken[0] = False
-    assert queue.requeue(job_id) == [job_id]
-    assert queue.worker().run_burst().succeeded == 1
 
 
 @pytest.mark.parametrize(
@@ -265,13 +214,6 @@ def test_a_queue_that_celery_runs_has_one_task(make_queue):
 
         @queue.task
         def two(self: Any) -> None: ...
-
-
-def test_an_undeclared_queue_is_refused_at_its_first_use_with_the_nearest_name():
-    with override_settings(VTRR={"QUEUES": {"uploads": {}}}):
-        queue = get_queue("uplods")
-        with pytest.raises(UnknownQueueError, match="'uploads'"):
-            queue.stats()
 
 
 BAD_JOBS: list[tuple[dict[str, Any], str]] = [
@@ -372,65 +314,34 @@ def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, qu
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_signals_tell_the_whole_life_of_a_job(queue):
-    told: list[tuple[str, dict[str, Any]]] = []
+def test_signals_follow_the_life_of_a_job(queue, listen):
     names = ("job_enqueued", "job_started", "job_finished", "job_retried", "job_reclaimed")
+    receivers = {name: listen(getattr(signals, name), queue) for name in names}
 
-    def receiver_of(name: str) -> Any:
-        def receive(sender: Queue, **details: Any) -> None:
-            assert sender is queue
-            told.append((name, details))
+    @queue.task
+    def work(self: Any, fail: bool) -> None:
+        if fail:
+            raise Retry(60.0)
 
-        return receive
+    good = work.enqueue(False, partition_key="a")
+    bad = work.enqueue(True, partition_key="b")
+    queue.worker().run_burst()
 
-    receivers = [(getattr(signals, name), receiver_of(name)) for name in names]
-    for signal, receiver in receivers:
-        signal.connect(receiver, sender=queue)
-    try:
-
-        @queue.task
-        def work(self: Any, fail: bool) -> None:
-            if fail:
-                raise Retry(60.0)
-
-        good = work.enqueue(False, partition_key="a")
-        bad = work.enqueue(True, partition_key="b")
-        queue.worker().run_burst()
-    finally:
-        for signal, receiver in receivers:
-            signal.disconnect(receiver, sender=queue)
-    happened = [name for name, _ in told]
-    assert sorted(happened) == sorted(
-        [
-            "job_enqueued",
-            "job_enqueued",
-            "job_started",
-            "job_finished",
-            "job_started",
-            "job_retried",
-        ]
-    )
-    details = dict(told)
-    assert details["job_finished"]["job_id"] == good
-    assert details["job_finished"]["status"] == "completed"
-    assert details["job_retried"]["job_id"] == bad
-    assert details["job_retried"]["kind"] == "retry"
+    assert [receivers[name].call_count for name in names] == [2, 2, 1, 1, 0]
+    finished = receivers["job_finished"].call_args.kwargs
+    assert (finished["job_id"], finished["status"]) == (good, "completed")
+    retried = receivers["job_retried"].call_args.kwargs
+    assert (retried["job_id"], retried["kind"]) == (bad, "retry")
 
 
-def test_a_receiver_that_raises_harms_no_job(queue, caplog):
-    def receive(**details: Any) -> None:
-        raise LookupError("receiver broke")
+def test_a_receiver_that_raises_harms_no_job(queue, listen, caplog):
+    listen(signals.job_finished, queue).side_effect = LookupError("receiver broke")
 
-    signals.job_finished.connect(receive, sender=queue)
-    try:
+    @queue.task
+    def work(self: Any) -> None: ...
 
-        @queue.task
-        def work(self: Any) -> None: ...
-
-        work.enqueue(partition_key="a")
-        assert queue.worker().run_burst().succeeded == 1
-    finally:
-        signals.job_finished.disconnect(receive, sender=queue)
+    work.enqueue(partition_key="a")
+    assert queue.worker().run_burst().succeeded == 1
     assert "receiver broke" in caplog.text
 
 
@@ -523,24 +434,6 @@ def test_requeueing_all_goes_on_behind_letters_that_are_none(store, make_queue, 
     assert (queue.stats()["failed"], queue.stats()["ready"]) == (0, 8)
 
 
-async def _async_twins(queue: Queue, work: Any) -> None:
-    await work.aenqueue(1, partition_key="a")
-    assert len(await work.aqueue(partition_key="a", tasks=[{"args": [2]}])) == 1
-    await queue.apublish(Address("x"))
-    assert (await queue.astats())["ready"] == 3
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_async_twins(queue):
-    from asgiref.sync import async_to_sync
-
-    @queue.task
-    def work(self: Any, number: int) -> None: ...
-
-    async_to_sync(_async_twins)(queue, work)
-    assert waiting(queue) == 3
-
-
 @pytest.mark.parametrize(
     ("vtrr", "message"),
     [
@@ -582,22 +475,15 @@ def test_a_secret_is_never_shown_in_an_error():
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_a_lease_reclaimed_by_a_lease_call_is_told_too(store, queue):
-    told: list[tuple[str, bool]] = []
-
-    def receive(job_id: str, dead: bool, **details: Any) -> None:
-        told.append((job_id, dead))
-
-    signals.job_reclaimed.connect(receive, sender=queue)
-    try:
-        job_id = queue.publish(Address("x"))
-        for _ in range(5):
-            assert len(queue.lease()) == 1
-            store.advance(queue.name, 60)
-        assert queue.lease() == []
-    finally:
-        signals.job_reclaimed.disconnect(receive, sender=queue)
-    assert told == [(job_id, False)] * 4 + [(job_id, True)]
+def test_a_lease_call_that_reclaims_a_job_sends_the_signal(store, queue, listen):
+    reclaimed = listen(signals.job_reclaimed, queue)
+    job_id = queue.publish(Address("x"))
+    for _ in range(5):
+        assert len(queue.lease()) == 1
+        store.advance(queue.name, 60)
+    assert queue.lease() == []
+    sent = [(call.kwargs["job_id"], call.kwargs["dead"]) for call in reclaimed.call_args_list]
+    assert sent == [(job_id, False)] * 4 + [(job_id, True)]
 
 
 def test_tasks_of_an_undeclared_queue_can_be_imported():

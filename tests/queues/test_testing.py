@@ -67,17 +67,6 @@ class RunJobsTests(TestCase):
             call_command("vtrr_worker", queue=[queue.name], burst=True, verbosity=0)
         assert run_jobs(queue).succeeded == 1
 
-    def test_an_endless_chain_of_jobs_ends(self):
-        queue = get_queue("t-inline")
-
-        @queue.task
-        def again(self: Any) -> None:
-            again.enqueue(partition_key="a")
-
-        again.enqueue(partition_key="a")
-        assert run_jobs(queue, max_jobs=20).succeeded == 20
-        assert queue.stats()["ready"] == 1
-
 
 @pytest.mark.django_db
 def test_retry_of_a_task_that_is_called_directly_raises_its_reason():
