@@ -10,7 +10,6 @@ from tests.errors import invalid
 from tests.worker.fakes import FakeTask, MemorySource, burst
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import Retry
-from vtrr_django.execution.error_text import error_class
 from vtrr_django.worker import MaxRetriesExceeded, TaskContext
 
 
@@ -37,7 +36,13 @@ def test_request_tells_about_the_run():
 
 
 @pytest.mark.parametrize(
-    ("options", "delay"), [({}, 180), ({"countdown": 4}, 4), ({"countdown": -4}, 0)]
+    ("options", "delay"),
+    [
+        ({}, 180),
+        ({"countdown": 4}, 4),
+        ({"countdown": -4}, 0),
+        ({"eta": datetime(2020, 1, 1, tzinfo=UTC)}, 0),
+    ],
 )
 def test_retry_raises_with_its_delay(options, delay):
     with pytest.raises(Retry) as info:
@@ -53,12 +58,6 @@ def test_retry_at_a_moment(zone):
     assert 3500 < info.value.delay <= 3600
 
 
-def test_retry_in_the_past_is_at_once():
-    with pytest.raises(Retry) as info:
-        context_of().retry(eta=datetime(2020, 1, 1, tzinfo=UTC))
-    assert info.value.delay == 0
-
-
 def test_retry_accepts_the_jobs_own_arguments():
     context = context_of(1, kwargs={"a": 2})
     with pytest.raises(Retry):
@@ -69,19 +68,6 @@ def test_retry_accepts_the_jobs_own_arguments():
 def test_retry_refuses_other_arguments(change):
     with invalid(f"retry.{next(iter(change))}"):
         context_of(1, kwargs={"a": 2}).retry(**change)
-
-
-def test_the_last_retry_raises_the_reason():
-    error = OSError("disk")
-    with pytest.raises(OSError, match="disk") as info:
-        context_of(delivery_count=3).retry(exc=error)
-    assert info.value is error
-
-
-def test_the_last_retry_without_a_reason():
-    with pytest.raises(MaxRetriesExceeded, match="max_retries") as caught:
-        context_of(delivery_count=3).retry()
-    assert error_class(caught.value) == "vtrr_django.worker.context.MaxRetriesExceeded"
 
 
 def test_max_retries_of_the_call_counts_more():
@@ -116,7 +102,14 @@ def test_retry_that_is_returned_counts_when_the_job_returns():
     assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 8)
 
 
-@pytest.mark.parametrize("exc", [None, OSError("disk")])
-def test_no_retry_left_is_a_dead_letter_whatever_the_policy(exc):
+@pytest.mark.parametrize(
+    ("exc", "error_class", "reason"),
+    [
+        (None, "vtrr_django.worker.context.MaxRetriesExceeded", "max_retries"),
+        (OSError("disk"), "builtins.OSError", "disk"),
+    ],
+)
+def test_a_job_without_retries_left_fails_whatever_the_policy(exc, error_class, reason):
     outcome = run(lambda self: self.retry(exc=exc), delivery_count=3)
-    assert outcome.kind is OutcomeKind.FAIL
+    assert (outcome.kind, outcome.error_class) == (OutcomeKind.FAIL, error_class)
+    assert reason in outcome.reason

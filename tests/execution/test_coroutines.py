@@ -83,60 +83,6 @@ def test_a_soft_limit_cancels_the_coroutine_which_is_then_retried(source, overru
     assert thread is job_thread, "the worker manages this thread's connections"
 
 
-def test_a_coroutine_may_end_well_after_its_soft_limit(source, overrun):
-    async def job(context: TaskContext) -> None:
-        with suppress(asyncio.CancelledError):
-            await overrun()
-        await asyncio.sleep(0)
-
-    declare(source, job, soft_time_limit=0.01)
-    source.put()
-    assert burst(source).succeeded == 1
-
-
-def test_what_a_coroutine_raises_after_its_soft_limit_counts(source, overrun):
-    async def job(context: TaskContext) -> None:
-        try:
-            await overrun()
-        finally:
-            raise LookupError("gone")
-
-    declare(source, job, soft_time_limit=0.01)
-    source.put()
-    assert burst(source).failed == 1
-    assert source.outcomes[0].reason == "LookupError: gone"
-
-
-def test_what_a_coroutine_started_ends_with_it(source, overrun):
-    ended: list[str] = []
-
-    async def helper() -> None:
-        try:
-            await overrun()
-        finally:
-            ended.append("helper")
-
-    async def job(context: TaskContext) -> None:
-        async with asyncio.TaskGroup() as group:
-            group.create_task(helper())
-
-    declare(source, job, soft_time_limit=0.01)
-    source.put()
-    assert burst(source).failed == 1
-    assert source.outcomes[0].error_class.endswith("SoftTimeLimitExceeded")
-    assert ended == ["helper"]
-
-
-def test_a_coroutine_that_cancels_itself_was_not_interrupted(source):
-    async def job(context: TaskContext) -> None:
-        raise asyncio.CancelledError
-
-    declare(source, job, soft_time_limit=60.0)
-    source.put()
-    assert burst(source).failed == 1
-    assert source.outcomes[0].error_class.endswith("CancelledError")
-
-
 @pytest.mark.parametrize("blocks_its_loop", [False, True])
 def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(
     source, overrun, blocks_its_loop

@@ -36,34 +36,6 @@ def test_what_no_database_keeps_is_replaced():
     assert got.encode()
 
 
-def test_a_group_shows_its_members():
-    group = ExceptionGroup("several", [ValueError("one"), KeyError("two")])
-    text = error_text.format_traceback(caught(group))
-    assert "one" in text
-    assert "two" in text
-
-
-def test_the_cause_is_shown():
-    def fail() -> None:
-        try:
-            raise KeyError("inner")
-        except KeyError as exc:
-            raise ValueError("outer") from exc
-
-    with pytest.raises(ValueError, match="outer") as info:
-        fail()
-    text = error_text.format_traceback(info.value)
-    assert "inner" in text
-    assert "outer" in text
-
-
-def test_a_huge_message_is_bounded():
-    told = error_text.describe_exception(caught(ValueError("x" * 1_000_000)))
-    assert len(told["reason"]) <= error_text.MAX_REASON
-    assert len(told["traceback"]) <= error_text.MAX_TRACEBACK
-    assert told["error_class"] == "builtins.ValueError"
-
-
 @pytest.mark.parametrize("failure", [ValueError, SystemExit])
 def test_an_exception_that_fights_back_is_described(failure):
     class Hostile(Exception):

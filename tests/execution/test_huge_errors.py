@@ -8,6 +8,7 @@ from tests.execution.test_run import raising, run_one
 from tests.oversized import little_memory, repeated
 from tests.worker.fakes import logged
 from vtrr_django import Discard
+from vtrr_django.execution.error_text import MAX_REASON
 
 HUGE = "start " + "x" * 1_000_000
 
@@ -42,6 +43,8 @@ def test_a_huge_exception_is_shortened(caplog, error):
     [record] = logged(caplog, "ERROR")
     assert len(caplog.text) < 100_000
     assert "start" in caplog.text
+    assert "start" in outcome.traceback
+    assert len(outcome.reason) <= MAX_REASON
     assert record.exc_info[0].__name__ == type(error).__name__
     assert traceback.extract_tb(record.exc_info[2])[-1].name == "job"
     assert outcome.error_class == f"builtins.{type(error).__name__}"

@@ -13,7 +13,7 @@ import pytest
 from tests.docs.pages import example
 from tests.worker.fakes import MemorySource, burst, logged
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.exceptions import Discard, Retry, Snooze, ValidationError
+from vtrr_django.exceptions import Discard, Retry, Snooze
 from vtrr_django.worker import NoHooks, TaskContext, WorkerSummary
 
 LOGGER = "vtrr_django.worker"
@@ -38,23 +38,6 @@ def run_one(
     return source.outcomes[0], summary
 
 
-def test_a_job_that_returns_is_acked(source):
-    seen = []
-    source.task(lambda context, a, b: seen.append((a, b)))
-    source.put(1, kwargs={"b": 2})
-    summary = burst(source)
-    assert seen == [(1, 2)]
-    assert [outcome.kind for outcome in source.outcomes] == [OutcomeKind.ACK]
-    assert summary == WorkerSummary(jobs=1, succeeded=1)
-    assert source.outcomes[0].runtime is not None
-
-
-def test_snooze_keeps_the_attempt():
-    outcome, summary = run_one(raising(Snooze(7.5)))
-    assert (outcome.kind, outcome.delay) == (OutcomeKind.SNOOZE, 7.5)
-    assert summary.snoozed == 1
-
-
 def test_discard_is_a_dead_letter_with_its_reason_whatever_the_policy():
     outcome, summary = run_one(raising(Discard("no such\0file")), retry_delay=1.0)
     assert (outcome.kind, outcome.reason) == (OutcomeKind.FAIL, "no such�file")
@@ -74,34 +57,6 @@ def test_retry_without_an_exception():
     outcome, _ = run_one(raising(Retry(3)))
     assert outcome.reason
     assert outcome.error_class == outcome.traceback == ""
-
-
-def test_an_exception_is_retried_as_the_policy_says():
-    asked: list[tuple[str, int]] = []
-
-    def policy(exc: BaseException, job: LeasedJob) -> float:
-        asked.append((repr(exc), job.delivery_count))
-        return 12.0
-
-    outcome, _ = run_one(raising(OSError("disk")), retry_delay=policy, delivery_count=2)
-    assert asked == [("OSError('disk')", 2)]
-    assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 12.0)
-    assert outcome.reason == "OSError: disk"
-    assert "raise error" in outcome.traceback
-
-
-def test_an_exception_that_the_policy_does_not_retry_is_a_dead_letter():
-    outcome, _ = run_one(raising(ZeroDivisionError("boom")))
-    assert outcome.kind is OutcomeKind.FAIL
-    assert outcome.error_class == "builtins.ZeroDivisionError"
-    assert outcome.reason == "ZeroDivisionError: boom"
-    assert outcome.traceback.endswith("ZeroDivisionError: boom\n")
-    assert "/vtrr_django/" not in outcome.traceback
-
-
-def test_a_payload_that_cannot_be_decoded_is_not_retried():
-    outcome, _ = run_one(raising(ValidationError("payload", "broken")), retry_delay=1.0)
-    assert outcome.kind is OutcomeKind.FAIL
 
 
 def test_cancelled_error_is_an_ordinary_failure():

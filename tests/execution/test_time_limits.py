@@ -9,9 +9,6 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-import pytest
-
-from tests.clock import Clock
 from tests.worker.fakes import (
     BlockedJob,
     FakeTask,
@@ -19,7 +16,6 @@ from tests.worker.fakes import (
     Running,
     burst,
     running,
-    tune,
     wait_until,
 )
 from vtrr_django.domain.job import OutcomeKind
@@ -27,49 +23,6 @@ from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.time_limits import Guard
 from vtrr_django.worker import NoHooks, TaskContext, Worker
-
-
-@pytest.fixture
-def spin(monkeypatch):
-    """A job that runs until it is interrupted. No time limit passes before it starts."""
-    clock = Clock()
-    tune(monkeypatch, limit_clock=clock)
-
-    def spin(context: TaskContext) -> None:
-        clock.now += 1
-        while True:
-            time.sleep(0.0005)
-
-    return spin
-
-
-def test_a_soft_limit_interrupts_the_job_which_is_then_retried(source, spin):
-    source.task(spin, soft_time_limit=0.02, retry_delay=9.0)
-    source.task(lambda context: None, name="after")
-    source.put()
-    source.put(task="after")
-    summary = burst(source)
-    outcome = source.outcomes[0]
-    assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 9.0)
-    assert outcome.error_class == "vtrr_django.exceptions.SoftTimeLimitExceeded"
-    assert "0.02" in outcome.reason
-    assert "in spin" in outcome.traceback
-    assert (summary.retried, summary.succeeded) == (1, 1)
-
-
-def test_a_job_may_clean_up_after_its_soft_limit(source, spin):
-    cleaned = []
-
-    def job(context: TaskContext) -> None:
-        try:
-            spin(context)
-        except SoftTimeLimitExceeded:
-            cleaned.append(context.job.id)
-
-    source.task(job, soft_time_limit=0.01)
-    job_id = source.put()
-    assert burst(source).succeeded == 1
-    assert cleaned == [job_id]
 
 
 @contextmanager

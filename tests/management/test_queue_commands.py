@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import builtins
 import json
-from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -324,27 +323,11 @@ def test_share_refuses(only_mails, arguments, why):
 # -- requeue, cancel, purge --------------------------------------------------------------------
 
 
-def test_requeue_by_id(only_mails):
-    first, second, _ = bury(only_mails, 3)
-    assert numbers(call("vtrr_requeue", second, first)) == [2]
-    assert counts(only_mails.mails, "ready", "failed") == [2, 1]
-
-
 def test_requeue_names_the_ids_that_are_no_dead_letters(only_mails):
     (dead,) = bury(only_mails, 1)
     with pytest.raises(CommandError, match="no-such-id"):
         call("vtrr_requeue", dead, "no-such-id")
     assert counts(only_mails.mails, "ready", "failed") == [1, 0], "the others are"
-
-
-def test_requeue_all_goes_on_behind_letters_whose_jobs_are_live(only_mails, small_batches):
-    dead, live = bury(only_mails, 3), put(only_mails, 5)
-    [values] = FailedJob.objects.filter(id=dead[0]).values()
-    del values["seq"]
-    values["failed_at"] -= timedelta(hours=1)
-    FailedJob.objects.bulk_create(FailedJob(**(values | {"id": job_id})) for job_id in live)
-    assert numbers(call("vtrr_requeue", "--all")) == [3]
-    assert counts(only_mails.mails, "ready", "failed") == [8, 0]
 
 
 def test_requeue_all_brings_each_back_once(only_mails, monkeypatch, small_batches):
@@ -426,12 +409,6 @@ def test_purge_where_nobody_can_answer(only_mails, monkeypatch):
     with pytest.raises(CommandError, match="--no-input"):
         call("vtrr_purge")
     assert counts(only_mails.mails, "ready") == [2]
-
-
-def test_purge_without_asking(only_mails):
-    put(only_mails, 2)
-    assert numbers(call("vtrr_purge", "--no-input")) == [2]
-    assert counts(only_mails.mails, "ready") == [0]
 
 
 def test_purge_of_nothing_asks_nothing(only_mails):

@@ -74,12 +74,6 @@ def test_a_burst_runs_the_waiting_jobs_and_reports_them(tmp_path, files):
     assert ended.err.count("vtrr.W005") == 1, "System checks run once."
 
 
-def test_max_jobs(shop):
-    shop.send.queue(partition_key="acme", tasks=[{}] * 3)
-    assert numbers(call("vtrr_worker", "--max-jobs=2")) == [2, 2]
-    assert shop.mails.stats()["ready"] == 1
-
-
 # -- signals --------------------------------------------------------------------------------
 
 
@@ -299,17 +293,15 @@ def test_a_worker_waits_for_an_unavailable_database(files):
 # -- in this process ----------------------------------------------------------------------------
 
 
-@pytest.fixture
-def signals_restored():
-    before = signal.getsignal(signal.SIGTERM)
-    yield
-    assert signal.getsignal(signal.SIGTERM) is before
-
-
-def test_it_may_be_called_from_code(shop, signals_restored):
+def test_it_may_be_called_from_code(shop):
+    handlers = signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)
     shop.send.queue(partition_key="acme", tasks=[{}] * 3)
-    assert numbers(call("vtrr_worker", "--burst", queue=["mails"])) == [3, 3]
+
+    assert numbers(call("vtrr_worker", "--max-jobs=2", queue=["mails"])) == [2, 2]
+
     assert connection.connection is None, "the worker's threads have their own"
+    assert (signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)) == handlers
+    assert shop.mails.stats()["ready"] == 1
 
 
 def test_what_a_job_leaves_open_is_closed_before_it_is_acked(shop):

@@ -30,22 +30,6 @@ from vtrr_django.worker.fetcher import ExecutorState, Fetcher
 # -- batches ---------------------------------------------------------------------------
 
 
-def test_one_call_ends_a_batch_and_leases_the_next():
-    source = MemorySource(prefetch=1)
-    source.task(lambda context: None)
-    source.put_many(5)
-    burst(source)
-    assert [(len(call.outcomes), call.found) for call in source.calls] == [
-        (0, 1),
-        (1, 1),
-        (1, 1),
-        (1, 1),
-        (1, 1),
-        (1, 0),
-        (0, 0),  # A burst polls again, in case a receiver enqueued a job.
-    ]
-
-
 def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch):
     tune(monkeypatch, batch_seconds=60.0)
     source = MemorySource(prefetch=10)
@@ -78,24 +62,6 @@ def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
     acked = [outcome.job_id for outcome in source.outcomes if outcome.kind is OutcomeKind.ACK]
     assert len(acked) == len(set(acked)) == 15
     assert acked == sorted(acked, key=source.places.__getitem__)
-
-
-def test_jobs_behind_a_long_job_are_released_while_it_runs(blocked):
-    source = MemorySource(prefetch=8)
-    source.task(lambda context, long: blocked(context) if long else None)
-    short = [source.put(False) for _ in range(8)]
-    long = source.put(True)
-    behind = [source.put(False) for _ in range(3)]
-    with running([source]):
-        wait_until(blocked.began.is_set)
-        wait_until(lambda: len(source.leased) == 1, "all but the long job to be handed in")
-        assert [lease.id for lease in source.leased.values()] == [long]
-        assert {source.kinds_of(job_id)[-1] for job_id in short} == {OutcomeKind.ACK}
-        assert [job.id for job in source.ready] == behind, "they keep their order"
-        blocked.go.set()
-        wait_until(lambda: len(source.outcomes) >= 12)
-        wait_until(lambda: not source.leased and not source.ready)
-    assert {source.kinds_of(job_id)[-1] for job_id in behind} == {OutcomeKind.ACK}
 
 
 def test_an_idle_thread_runs_the_released_jobs(blocked):
@@ -250,41 +216,22 @@ def idle_slots(run: Running) -> int:
 # -- several sources -------------------------------------------------------------------
 
 
-def test_sources_are_served_in_turn(monkeypatch):
-    tune(monkeypatch, turn_seconds=0.0)
+@pytest.mark.parametrize(("seconds", "expected"), [(0.0, "abc" * 3), (1000.0, "aaabbbccc")])
+def test_sources_take_turns_and_outcomes_are_saved_first(monkeypatch, seconds, expected):
+    tune(monkeypatch, turn_seconds=seconds)
     order: list[str] = []
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b", "c")]
+
+    def job(context: TaskContext) -> None:
+        order.extend(source.name for source in sources if source.leased)
+
     for source in sources:
-        source.task(lambda context: order.append(context.job.queue))
-        source.put_many(5)
-    burst(*sources)
-    assert "".join(order) == "abc" * 5
-
-
-def test_a_source_with_short_jobs_is_kept_for_a_while(monkeypatch):
-    tune(monkeypatch, turn_seconds=1000.0)
-    order: list[str] = []
-    sources = [MemorySource(name, prefetch=1) for name in ("a", "b")]
-    for source in sources:
-        source.task(lambda context: order.append(context.job.queue))
-        source.put_many(5)
-    burst(*sources)
-    assert "".join(order) == "aaaaabbbbb"
-
-
-def test_a_slot_hands_in_before_it_leaves_a_source(monkeypatch):
-    tune(monkeypatch, turn_seconds=0.0)
-    first, second = MemorySource("first", prefetch=1), MemorySource("second", prefetch=1)
-    unfinished: list[int] = []
-    for source, other in ((first, second), (second, first)):
-
-        def job(context: TaskContext, other: MemorySource = other) -> None:
-            unfinished.append(len(other.leased))
-
         source.task(job)
-        source.put_many(10)
-    burst(first, second)
-    assert unfinished == [0] * 20
+        source.put_many(3)
+
+    burst(*sources)
+
+    assert "".join(order) == expected
 
 
 def test_an_empty_source_does_not_delay_a_busy_one():

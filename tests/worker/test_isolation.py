@@ -17,7 +17,7 @@ from django.utils import timezone, translation
 from tests.docs.pages import example
 from tests.worker.fakes import MemorySource, burst
 from vtrr_django import get_queue
-from vtrr_django.connections import DjangoHooks, hooks
+from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.signals import job_started
 from vtrr_django.tasks.task import synchronous
@@ -127,17 +127,7 @@ def test_what_a_job_raises_is_logged_in_its_context(source, caplog):
     assert "acme" in seen
 
 
-def test_caches_are_kept_from_one_job_to_the_next(monkeypatch):
-    """They are kept in a context variable, and have connections of their own."""
-    monkeypatch.setattr(hooks, "_thread", hooks._ThreadState())  # of all threads anew
-    source, seen = MemorySource(), []  # type: ignore[var-annotated]
-    source.task(lambda context: seen.append(caches["default"]))
-    source.put_many(3)
-    burst(source, hooks=DjangoHooks())
-    assert len({id(cache) for cache in seen}) == 1
-
-
-def test_a_cache_that_cannot_be_made_stops_nobody(settings):
+def test_caches_are_kept_between_jobs_even_if_one_is_broken(settings):
     settings.CACHES = {"default": {"BACKEND": "not.here"}, "other": settings.CACHES["default"]}
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
     source.task(lambda context: seen.append(caches["other"]))

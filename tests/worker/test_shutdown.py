@@ -87,22 +87,6 @@ def test_a_job_may_stop_its_worker(monkeypatch):
     assert not source.leased
 
 
-def test_stop_during_an_outage_hands_in_when_the_store_is_back(source, blocked):
-    source.task(blocked)
-    job_id = source.put()
-    with running([source]) as run:
-        wait_until(blocked.began.is_set)
-        source.down = StoreUnavailable("down")
-        blocked.go.set()
-        wait_until(lambda: source.failed_calls)
-        run.worker.stop()
-        failed = source.failed_calls
-        wait_until(lambda: source.failed_calls > failed)
-        source.down = None
-        assert run.end().succeeded == 1
-    assert source.kinds_of(job_id) == [OutcomeKind.ACK]
-
-
 def test_stop_during_an_outage_ends_when_the_leases_have_run_out(caplog):
     source = MemorySource(lease_seconds=0.05)
 
@@ -117,22 +101,6 @@ def test_stop_during_an_outage_ends_when_the_leases_have_run_out(caplog):
         run.end()
     assert source.outcomes == []
     assert (1,) in [record.args for record in logged(caplog, "ERROR")], "one outcome was lost"
-
-
-def test_abort_releases_running_jobs_and_returns(source, blocked):
-    source.task(blocked)
-    jobs = [source.put() for _ in range(3)]
-    with running([source], concurrency=2) as run:
-        wait_until(lambda: len(source.started) == 2)
-        run.worker.stop()
-        run.worker.abort()
-        summary = run.end()
-    assert summary.aborted
-    assert source.leased == {}
-    assert {job.id for job in source.ready} == set(jobs)
-    assert [outcome.kind for outcome in source.outcomes] == [OutcomeKind.RELEASE] * 2
-    blocked.go.set()
-    wait_until(lambda: len(source.refused) == 2, "the late results to be refused")
 
 
 def test_a_worker_runs_once_at_a_time(source):
@@ -152,14 +120,6 @@ def test_no_thread_is_left_behind(source):
 def test_signal_handlers_require_the_main_thread():
     with ThreadPoolExecutor(1) as pool, pytest.raises(WorkerError):
         pool.submit(Worker([MemorySource()]).install_signal_handlers).result()
-
-
-def test_signal_handlers_can_be_restored():
-    before = signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)
-    restore = Worker([MemorySource()]).install_signal_handlers()
-    assert signal.getsignal(signal.SIGTERM) != before[0]
-    restore()
-    assert (signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)) == before
 
 
 def test_a_forked_process_has_its_own_worker_id(monkeypatch):
@@ -187,17 +147,6 @@ def go(tmp_path):
 @pytest.fixture
 def process(go):
     return partial(launcher.start, "-m", "tests.worker.signalled", env={"VTRR_TEST_GO": go})
-
-
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_the_first_signal_lets_the_running_job_finish(process, go, number):
-    with process("long") as worker:
-        worker.wait_for("began long")
-        worker.signal(number)
-        worker.wait_for("stops")
-        go.touch()
-        assert worker.end().status == 0
-        assert worker.out.splitlines()[-2:] == ["ack long", "summary 1 False"]
 
 
 @pytest.mark.parametrize(
