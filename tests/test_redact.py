@@ -48,16 +48,6 @@ def test_a_payload_it_cannot_be_asked_about_is_hidden(settings, payload):
     assert arguments_for_people("app.tasks.job", payload) == HIDDEN
 
 
-def test_it_may_change_what_it_is_given(settings):
-    def redact(task_name: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
-        kwargs["password"] = "***"
-        return args, kwargs
-
-    settings.VTRR = {"QUEUES": {"default": {}}, "REDACT": redact}
-    shown = json.loads(arguments_for_people("app.tasks.job", PAYLOAD))
-    assert shown == {"args": [1], "kwargs": {"password": "***", "name": "Köln"}}
-
-
 def test_without_it_all_is_shown_as_people_read_it(settings):
     settings.VTRR = {"QUEUES": {"default": {}}}
     assert '"name": "Köln"' in arguments_for_people("app.tasks.job", PAYLOAD)

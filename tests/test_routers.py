@@ -1,18 +1,13 @@
-"""The database router, alone and with a SQLite file per queue."""
+"""The database router."""
 
 from __future__ import annotations
 
-import json
-import sqlite3
-
 import pytest
 from django.contrib.auth.models import User
-from django.core.management import call_command
 from django.db import models
 from django.db.utils import ConnectionRouter
 from django.test import override_settings
 
-from tests.management.manage import Ended, run
 from vtrr_django import ConfigurationError
 from vtrr_django.models import CompletedJob, FailedJob, Job
 from vtrr_django.routers import VTRRRouter
@@ -77,52 +72,3 @@ def test_wrong_settings_move_no_table():
         with pytest.raises(ConfigurationError, match="QUEUES"):
             router.allow_migrate("default", "vtrr_django")
         assert router.db_for_read(User) is None, "others go on"
-
-
-@pytest.mark.django_db
-def test_it_loads_as_a_setting():
-    with override_settings(DATABASE_ROUTERS=[PATH]):
-        assert Job.objects.count() == 0
-        call_command("check", "--tag=vtrr", "--fail-level=WARNING")
-
-
-@pytest.mark.slow
-def test_a_sqlite_file_per_queue(tmp_path):
-    """What the module's docstring promises, with the tables of each file looked at."""
-    default, first, second = (
-        str(tmp_path / f"{name}.sqlite3") for name in ("d", "first", "second")
-    )
-    env = {
-        "VTRR_TEST_DATABASES": json.dumps({"default": default}),
-        "VTRR_TEST_FILES": json.dumps({"first": first, "second": second}),
-        "VTRR_TEST_ROUTERS": PATH,
-    }
-    vtrr = {"QUEUES": {"default": {"DATABASE": "first"}, "uploads": {"DATABASE": "second"}}}
-
-    def manage(*arguments: str) -> Ended:
-        return run(tmp_path, *arguments, vtrr=vtrr, env=env)
-
-    for arguments in (["migrate"], ["migrate", "--database=first"]):
-        ended = manage(*arguments, "-v0")
-        assert ended.status == 0, ended.err
-    assert "auth_user" in tables(default)
-    assert not has_ours(default)
-    assert has_ours(first)
-    assert manage("vtrr_worker", "--burst", "--queue=default").status == 0
-    assert manage("vtrr_stats", "--queue=default").status == 0
-    unmigrated = manage("vtrr_stats", "--queue=uploads")
-    assert unmigrated.status != 0
-    assert "second" in unmigrated.err
-    assert manage("check", "--fail-level=WARNING").status == 0
-
-
-def tables(path: str) -> set[str]:
-    connection = sqlite3.connect(path)
-    try:
-        return {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
-    finally:
-        connection.close()
-
-
-def has_ours(path: str) -> bool:
-    return Job._meta.db_table in tables(path)

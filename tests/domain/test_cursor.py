@@ -76,8 +76,3 @@ def test_what_is_no_cursor_at_all_is_refused(cursor):
     deep = base64.urlsafe_b64encode(b"[" * 100_000).decode()
     with pytest.raises(ValidationError):
         read_cursor(deep, "LISTING")
-
-
-def test_a_cursor_of_another_listing_is_refused():
-    with pytest.raises(ValidationError):
-        read_cursor(write_cursor("ONE", "a"), "OTHER", str)

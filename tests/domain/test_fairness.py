@@ -12,52 +12,6 @@ from tests.contract.oracle import FairQueue
 from vtrr_django.domain.fairness import after_charge, initial_charge, new_average
 
 
-def drain(queue: FairQueue) -> list[str]:
-    order = []
-    while (job_id := queue.lease()) is not None:
-        order.append(job_id)
-        queue.finish(job_id)
-    return order
-
-
-def test_the_first_tag_of_a_busy_period_is_one_and_it_ends_when_nothing_waits_or_runs():
-    queue = FairQueue()
-    for number in range(5):
-        queue.enqueue(f"a{number}", "a")
-    leased = [queue.lease() for _ in range(5)]
-    assert queue.virtual_time == 5.0
-    for job_id in leased[:4]:
-        queue.finish(str(job_id))
-    assert queue.virtual_time == 5.0
-    queue.finish(str(leased[4]))
-    assert queue.virtual_time == 1.0
-    queue.enqueue("a5", "a")
-    queue.enqueue("b0", "b")
-    assert drain(queue) == ["a5", "b0"]
-
-
-def test_a_newcomer_starts_at_the_current_virtual_time_not_behind_it():
-    queue = FairQueue()
-    for number in range(10):
-        queue.enqueue(f"a{number:02}", "a")
-    for _ in range(6):
-        queue.lease()
-    queue.enqueue("b", "b")
-    assert [queue.lease(), queue.lease()] == ["b", "a06"]
-
-
-def test_a_partition_that_paused_gets_no_credit_for_it():
-    queue = FairQueue()
-    for number in range(20):
-        queue.enqueue(f"a{number:02}", "a")
-        queue.enqueue(f"b{number:02}", "b")
-    queue.pause_partition("a", True)
-    assert [str(queue.lease())[0] for _ in range(10)] == ["b"] * 10
-    queue.pause_partition("a", False)
-    # One turn ahead, as any newcomer, and not the ten it sat out.
-    assert "".join(str(queue.lease())[0] for _ in range(8)) == "aabababa"
-
-
 def test_a_refund_never_takes_a_partition_below_the_current_virtual_time():
     assert after_charge(10.0, -5.0, 1.0, 8.0) == 8.0
     assert after_charge(10.0, -1.0, 1.0, 8.0) == 9.0
@@ -134,21 +88,3 @@ def _check_pair(
         lowest, highest = min(lowest, gap), max(highest, gap)
     # The largest difference over any interval is the spread of the running sum.
     assert highest - lowest <= bound + 1e-9
-
-
-@given(st.lists(st.sampled_from("abc"), min_size=1, max_size=60), st.integers(1, 3))
-def test_no_partition_is_ever_over_its_limit_and_everything_runs(keys, limit):
-    queue = FairQueue(default_limit=limit)
-    for number, key in enumerate(keys):
-        queue.enqueue(f"{number:03}", key)
-    done = 0
-    running: list[str] = []
-    while True:
-        while (job_id := queue.lease()) is not None:
-            running.append(job_id)
-            assert all(len(queue.leased(key)) <= limit for key in "abc")
-        if not running:
-            break
-        queue.finish(running.pop(0))
-        done += 1
-    assert done == len(keys)

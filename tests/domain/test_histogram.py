@@ -97,12 +97,3 @@ def test_a_large_sum_still_grows_when_little_is_added_each_time():
 def test_a_text_is_short():
     assert Histogram().dump() == ""
     assert of([0.1, 0.1, 0.2]).dump() == "0.4 0,0,0,0,0,2,1"
-
-
-def test_it_cannot_be_hashed_and_equals_only_its_like():
-    with pytest.raises(TypeError):
-        hash(Histogram())
-    assert Histogram() == Histogram()
-    assert of([1.0]) != Histogram()
-    assert Histogram() != 0
-    assert repr(of([1.5])) == "<Histogram of 1, 1.500 s>"

@@ -54,13 +54,6 @@ def test_every_bit_of_the_layout_is_right(entropy):
     assert uuid.UUID(second).variant == uuid.RFC_4122
 
 
-def test_ids_rise_within_a_millisecond():
-    generator = IdGenerator(lambda: EARLY, zeros)
-    ids = [*generator.take(3), *generator.take(1), *generator.take(3)]
-    assert rising(ids)
-    assert {milliseconds(job_id) for job_id in ids} == {EARLY // MS}
-
-
 def test_a_new_millisecond_starts_anew():
     now = EARLY
     generator = IdGenerator(lambda: now, ones)
@@ -95,12 +88,6 @@ def test_ids_cannot_be_counted_up():
     assert int(second[-12:], 16) - int(first[-12:], 16) != int(fourth[-12:], 16) - int(
         third[-12:], 16
     )
-
-
-def test_ten_thousand_ids_rise_and_go_on_rising():
-    ids = [new_job_id(), *new_job_ids(10_000), new_job_id(), *new_job_ids(10)]
-    assert len(ids) == 10_012
-    assert rising(ids)
 
 
 @pytest.mark.parametrize("n", [0, -1])

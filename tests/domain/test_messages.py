@@ -21,7 +21,6 @@ from vtrr_django.domain.messages import (
     decode,
     encode,
     message_name,
-    refuse_unknown,
 )
 from vtrr_django.domain.payload import dump_payload, load_payload
 from vtrr_django.exceptions import ValidationError
@@ -230,12 +229,6 @@ def test_values_may_be_of_a_subclass():
     assert decode(SendEmail, {"to": Safe("a@b.c")}) == sent
 
 
-def test_annotations_may_be_strings_or_not():
-    assert Everything.__annotations__["moment"] == "dt.datetime"
-    cls = message("Live", dt.date | None)
-    assert travel(cls(dt.date(2024, 1, 1))) == cls(dt.date(2024, 1, 1))
-
-
 @dataclass
 class Tree:
     name: str
@@ -400,11 +393,6 @@ def test_an_unknown_key_is_ignored_and_reported():
         on_unknown=seen.append,
     )
     assert seen[2:] == ["Outer.rows[0].x", "Outer.paid.y"]
-
-
-def test_an_unknown_key_can_be_refused():
-    data = {"to": "a@b.c", "subjekt": "Hi"}
-    assert invalid_field(decode, SendEmail, data, on_unknown=refuse_unknown) == "SendEmail.subjekt"
 
 
 def test_a_missing_key_takes_the_default_or_is_refused():

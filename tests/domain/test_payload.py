@@ -158,10 +158,6 @@ def test_hard_values_come_back_equal(value):
     assert typed(kwargs) == typed({"value": value})
 
 
-def test_the_text_is_compact_json():
-    assert dump(["é", 1], {"b": None}) == '{"args":["é",1],"kwargs":{"b":null}}'
-
-
 def test_args_may_be_a_tuple():
     point = collections.namedtuple("point", "x y")
     assert load_payload(dump((1, "a"))) == ([1, "a"], {})

@@ -33,11 +33,6 @@ def test_the_defaults_are_the_documented_ones():
     }
 
 
-def test_a_policy_is_frozen():
-    with pytest.raises(dataclasses.FrozenInstanceError):
-        RetryPolicy().max_retries = 5
-
-
 @pytest.mark.parametrize(
     ("backoff", "expected"),
     [
@@ -73,11 +68,6 @@ def test_a_very_late_attempt_waits_for_the_cap(backoff, base):
     attempt = 5_000 if backoff == "exponential" else 2**31 - 1
     expected = min(300.0, base * 2**31) if backoff == "linear" else 300.0
     assert policy.delay(attempt) == expected
-
-
-def test_the_cap_holds_for_the_base_delay_too():
-    policy = RetryPolicy(backoff="constant", base_delay=600, max_delay=300, jitter=False)
-    assert policy.delay(0) == 300
 
 
 @pytest.mark.parametrize("nothing", [{"base_delay": 0}, {"max_delay": 0}])

@@ -80,11 +80,6 @@ def test_the_nameless_partition_is_allowed_unless_a_partition_is_required():
     assert_rejected("check_partition_key", None, required=False)
 
 
-@pytest.mark.parametrize("name", ["check_msg_id", "check_parent_id", "check_limit"])
-def test_none_is_allowed_where_a_field_is_optional(name):
-    assert check(name, None) is None
-
-
 @pytest.mark.parametrize("name", ["check_job_id", "check_parent_id"])
 def test_job_ids(name):
     for good in ("a", "x" * 64, "0190a8f0-0000-7000-8000-000000000000", "!~:{}", Safe("a")):

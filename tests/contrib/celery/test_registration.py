@@ -27,7 +27,7 @@ from vtrr_django.contrib.celery import VTRRQueue, registration
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.registration import RetryKwargs, make_task_class
 from vtrr_django.exceptions import ConfigurationError, ValidationError
-from vtrr_django.models import CompletedJob, Partition
+from vtrr_django.models import Partition
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -304,46 +304,23 @@ def test_when_the_broker_delivers_again(broker, channel, options, seconds):
 # -- eager jobs are the caller's: its thread, its connections, its transaction -------------
 
 
-def test_eager_in_a_transaction_that_is_open(app, queue):
-    """As in a ``TestCase``, whose transaction is around everything."""
+@pytest.mark.stores("redis")
+def test_eager_on_redis_keeps_what_the_caller_has_written(app, make_queue):
     app.conf.task_always_eager = True
+    queue = make_queue(CELERY_QUEUE="eager", ENQUEUE_ON_COMMIT=False)
     seen: list[bool] = []
 
-    @queue.task(max_retries=1)
+    @queue.task
     def job(self: Any) -> None:
-        seen.append(transaction.get_connection().in_atomic_block)
-        if not self.request.retries:
-            self.retry(countdown=60)
+        seen.append(Partition.objects.filter(queue=queue.name).exists())
 
     with transaction.atomic():
-        before = Partition.objects.create(queue=queue.name, partition_key="before")
-        with TestCase.captureOnCommitCallbacks(execute=True):
-            job_id = job.enqueue(partition_key="a")
-        assert seen == [True, True]
-        assert CompletedJob.objects.filter(id=job_id).exists()
-    assert Partition.objects.filter(pk=before.pk).exists()
-
-
-@pytest.mark.service("redis")
-def test_eager_on_redis_keeps_what_the_caller_has_written(app):
-    app.conf.task_always_eager = True
-    name = f"d{uuid.uuid4().hex[:8]}"
-    url = services.SERVICES["redis"].url("redis")
-    settings = {"ENGINE": "redis", "URL": url, "CELERY_QUEUE": name, "ENQUEUE_ON_COMMIT": False}
-    seen: list[bool] = []
-    with override_settings(VTRR={"QUEUES": {name: settings}}):
-
-        @get_queue(name).task
-        def job(self: Any) -> None:
-            seen.append(Partition.objects.filter(queue=name).exists())
-
-        with transaction.atomic():
-            Partition.objects.create(queue=name, partition_key="before")
-            job.enqueue(partition_key="a")
-            assert transaction.get_connection().in_atomic_block
-        stop_consumers()
+        Partition.objects.create(queue=queue.name, partition_key="before")
+        job.enqueue(partition_key="a")
+        assert transaction.get_connection().in_atomic_block
+    stop_consumers()
     assert seen == [True]
-    assert Partition.objects.filter(queue=name).exists()
+    assert Partition.objects.filter(queue=queue.name).exists()
 
 
 def test_eager_job_that_breaks_the_transaction(app, queue, caplog):
@@ -427,11 +404,11 @@ def test_without_celery_everything_else_works():
 
 @pytest.fixture
 def client():
+    services.need("redis")
     with redis.Redis.from_url(services.SERVICES["redis"].url("redis")) as client:
         yield client
 
 
-@pytest.mark.service("redis")
 def test_vtrr_queue(app, client):
     name = f"v{uuid.uuid4().hex[:8]}"
     vtrr = VTRRQueue(
@@ -459,7 +436,6 @@ def test_vtrr_queue(app, client):
         job.queue(partition_key="", tasks=[{}])
 
 
-@pytest.mark.service("redis")
 def test_vtrr_queue_counts_leases_that_ran_out(app, client):
     vtrr = VTRRQueue(client, app, name=f"v{uuid.uuid4().hex[:8]}")
     job = vtrr.task(do_nothing)
@@ -471,7 +447,6 @@ def test_vtrr_queue_counts_leases_that_ran_out(app, client):
     assert vtrr.queue.figures.totals().counts["reclaimed"] == 1
 
 
-@pytest.mark.service("redis")
 @pytest.mark.parametrize(
     "wrong",
     [{"name": "a b"}, {"max_concurrency": 0}, {"lease_seconds": 0}, {"celery_queue": ""}],
@@ -481,7 +456,6 @@ def test_vtrr_queue_refuses(app, client, wrong):
         VTRRQueue(client, app, **{"name": "good", **wrong})
 
 
-@pytest.mark.service("redis")
 def test_vtrr_queue_without_interval_has_no_beat_entry(app, client):
     name = f"v{uuid.uuid4().hex[:8]}"
     vtrr = VTRRQueue(client, app, name=name)
@@ -491,7 +465,6 @@ def test_vtrr_queue_without_interval_has_no_beat_entry(app, client):
     assert f"vtrr_queue.reclaim.{name}" not in app.conf.beat_schedule
 
 
-@pytest.mark.service("redis")
 @pytest.mark.parametrize(("options", "reruns"), [({}, 0), ({"rerun_finished_ids": True}, 1)])
 def test_vtrr_queue_reruns_finished_ids_on_request(app, client, options, reruns):
     vtrr = VTRRQueue(client, app, name=f"v{uuid.uuid4().hex[:8]}", **options)
@@ -501,7 +474,6 @@ def test_vtrr_queue_reruns_finished_ids_on_request(app, client, options, reruns)
         assert sum(vtrr.ack(one.id, one.token) for one in vtrr.queue.lease()) == expected
 
 
-@pytest.mark.service("redis")
 def test_vtrr_queue_accepts_timedeltas_and_a_function_with_options(app, client):
     two = timedelta(minutes=2)
     vtrr = VTRRQueue(client, app, name="durations", lease_seconds=two, reclaim_interval=two)

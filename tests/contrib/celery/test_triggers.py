@@ -37,22 +37,15 @@ def test_at_most_max_concurrency_wait(site):
     assert site.triggers("plain") == 4
 
 
-def test_sent_after_the_commit(site):
+@pytest.mark.parametrize(("rollback", "count"), [(False, 3), (True, 0)])
+def test_triggers_are_only_sent_after_a_commit(site, rollback, count):
     alias = site.queue("plain").engine.transaction_alias or "default"
     with transaction.atomic(using=alias):
         for label in ("one", "two", "three"):
             site.enqueue("plain", label)
         assert site.triggers("plain") == 0
-    assert site.triggers("plain") == 3
-
-
-def test_nothing_is_sent_after_a_rollback(site):
-    alias = site.queue("plain").engine.transaction_alias or "default"
-    with pytest.raises(ZeroDivisionError), transaction.atomic(using=alias):
-        site.enqueue("plain", "never")
-        raise ZeroDivisionError
-    assert site.triggers("plain") == 0
-    assert site.queue("plain").stats()["ready"] == 0
+        transaction.set_rollback(rollback, using=alias)
+    assert site.triggers("plain") == site.queue("plain").stats()["ready"] == count
 
 
 def test_reclaim_and_dispatch_sends_what_waits(site):

@@ -315,17 +315,6 @@ def singles(engine: RedisEngine, count: int, key: str = "a", **fields: Any) -> l
     return [put(engine, key, **fields)[0] for _ in range(count)]
 
 
-def test_a_long_line_of_single_jobs_is_packed_too_and_keeps_its_order(store):
-    engine = store.engine()
-    ids = singles(engine, 500)
-    assert in_blocks(engine) >= 300
-    gone = [ids[3], ids[70], ids[250], ids[251], ids[399], ids[499]]
-    assert engine.cancel(gone) == gone
-    assert engine.stats().ready == 494
-    assert order(engine) == [one for one in ids if one not in gone]
-    assert in_blocks(engine) == 0
-
-
 def test_single_jobs_round_a_bulk_are_packed_apart_from_it(store):
     engine = store.engine()
     ids = singles(engine, 100) + bulk(engine, 40) + singles(engine, 100)

@@ -52,7 +52,9 @@ def test_e012_no_way_to_a_server(options):
 
 def test_e012_a_cache_that_is_not_in_redis():
     with given(backend=LOCMEM, url=""):
-        assert ids(CACHE="jobs") == ["vtrr.E012"]
+        (message,) = found(CACHE="jobs")
+    assert message.id == "vtrr.E012"
+    assert LOCMEM in message.msg
 
 
 def test_e003_without_redis_py(monkeypatch):

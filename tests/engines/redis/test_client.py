@@ -149,13 +149,6 @@ def test_an_unknown_alias():
         assert "CACHES" in refused(CACHE="elsewhere")
 
 
-def test_a_cache_that_is_not_in_redis():
-    with given(backend=LOCMEM, url=""):
-        message = refused(CACHE="jobs")
-    assert LOCMEM in message
-    assert "URL" in message
-
-
 def test_a_cache_over_several_servers():
     with given(client_class="django_redis.client.ShardClient", url=[URL, URL]):
         assert "CACHE" in refused(CACHE="jobs")

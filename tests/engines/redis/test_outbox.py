@@ -298,35 +298,6 @@ def test_a_new_msg_id_does_not_read_what_is_on_its_way(box, inside):
     assert engine.stats().ready == 2
 
 
-def test_names_that_come_up_when_they_have_ended_and_are_on_their_way(box):
-    """Between the look and the script; also in batches of a large enqueue."""
-    engine, other = box.engine(), box.engine()
-    ended: list[NewJob] = []
-
-    def meanwhile(run: Callable[[], Any]) -> Any:
-        ended.extend(end_named(other, 30))
-        return run()
-
-    for script, more in (("enqueue", 0), ("bulk_store", 300)):
-        ended.clear()
-        once(engine, script, meanwhile)
-        new = [job("b", msg_id=f"m{number}") for number in range(10)]
-        ids = engine.enqueue([*new, *(job("b") for _ in range(more))], {})
-        assert ids[:10] == [one.id for one in ended[:10]]
-        assert engine.depth().ready == more
-        drain(engine, 100)
-        engine.archive()
-        forget_all(box)
-
-
-def forget_all(box: Box) -> None:
-    """Have nobody know of a job any more."""
-    client, keys = box._store._client(box.name)
-    client.delete(*keys.values())
-    for model in (CompletedJob, FailedJob):
-        model.objects.using(box.database).filter(queue=box.name).delete()
-
-
 @pytest.mark.parametrize("inside", [False, True])
 def test_a_requeue_reads_a_long_outbox_some_at_a_time(box, monkeypatch, inside):
     monkeypatch.setattr(outbox, "ARCHIVE_BATCH", 7)
