@@ -57,6 +57,8 @@ def test_bulks_are_sent_in_bounded_requests(api, queue):
         ([Mail("a"), (Mail(7), {"weight": 2})], {}, "messages[1].to"),
         ([Mail("a"), "no message"], {}, "messages[1]"),
         ([Mail("a"), Mail], {}, "messages[1]"),
+        (Mail("a"), {}, "messages"),
+        ([Mail("a")], {"on_commit": True}, "on_commit"),
         ([Mail("a"), (Mail("b"), {"weight": 0})], {}, "messages[1].weight"),
         ([Mail("a"), (Mail("b"), {"wait": 0})], {}, "messages[1].wait"),
         ([Mail("a"), (Mail("b"), 5)], {}, "messages[1]"),

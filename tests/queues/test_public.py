@@ -308,9 +308,9 @@ def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, qu
     with transaction.atomic():
         job_id = work.enqueue(partition_key="a")
         [at_once] = work.queue(partition_key="a", tasks=[{}], on_commit=False)
-        assert waiting(queue) == 1
-    assert waiting(queue) == 2
-    assert {one.id for one in queue.lease(2)} == {job_id, at_once}
+        [message] = queue.publish_many([Address("x")], on_commit=False)
+        assert waiting(queue) == 2
+    assert {one.id for one in queue.lease(3)} == {job_id, at_once, message}
 
 
 @pytest.mark.stores("sqlite", "redis")

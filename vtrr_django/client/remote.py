@@ -144,10 +144,12 @@ class RemoteQueue(RemoteLeases):
         item = message_item(message, options, MAX_PAYLOAD_BYTES)
         return (await self._transport.arun(self._enqueue([item], "")))[0]
 
-    async def apublish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
+    async def apublish_many(
+        self, messages: Iterable[object], *, on_commit: bool | None = None, **options: Any
+    ) -> list[str]:
         """Asynchronous version of :meth:`publish_many`."""
         items = message_items(messages, options, MAX_PAYLOAD_BYTES)
-        return await self._transport.arun(self._enqueue(items, "messages"))
+        return await self._transport.arun(self._enqueue(items, "messages", on_commit))
 
     def put(
         self,
@@ -158,7 +160,7 @@ class RemoteQueue(RemoteLeases):
         path: str = "",
         on_commit: bool | None = None,
     ) -> list[str]:
-        flow = self._put(task, items, partition_key, path, on_commit)
+        flow = self._enqueue(items, path, on_commit, task, partition_key)
         return self._transport.run(flow)
 
     async def aput(
@@ -170,19 +172,21 @@ class RemoteQueue(RemoteLeases):
         path: str = "",
         on_commit: bool | None = None,
     ) -> list[str]:
-        flow = self._put(task, items, partition_key, path, on_commit)
+        flow = self._enqueue(items, path, on_commit, task, partition_key)
         return await self._transport.arun(flow)
 
-    def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
-        return self._transport.run(self._enqueue(items, path))
+    def put_all(
+        self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
+    ) -> list[str]:
+        return self._transport.run(self._enqueue(items, path, on_commit))
 
-    def _put(
+    def _enqueue(
         self,
-        task: Task,
         items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
         path: str,
-        on_commit: bool | None,
+        on_commit: bool | None = None,
+        task: Task | None = None,
+        key: Key = "",
     ) -> Flow[list[str]]:
         if on_commit:
             raise ValidationError(
@@ -190,11 +194,6 @@ class RemoteQueue(RemoteLeases):
                 "A remote queue does not support on_commit=True. Enqueue from a "
                 "transaction.on_commit() callback instead.",
             )
-        return self._enqueue(items, path, task, partition_key)
-
-    def _enqueue(
-        self, items: Sequence[Mapping[str, Any]], path: str, task: Task | None = None, key: Key = ""
-    ) -> Flow[list[str]]:
         jobs = new_jobs(items, max_bytes=MAX_PAYLOAD_BYTES, path=path, task=task, partition_key=key)
         ids: list[str] = []
         for batch in batches(map(dump_job, jobs), MAX_JOBS_PER_REQUEST if path else 1):

@@ -120,8 +120,10 @@ class Queue(InspectableQueue, FinishMixin):
         jobs = new_jobs(named, max_bytes=self.config.max_payload_bytes)
         return [job_id for batch in batched(jobs, BATCH) for job_id in store(self, batch, None)]
 
-    def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
-        return enqueue(self, items, path=path)
+    def put_all(
+        self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
+    ) -> list[str]:
+        return enqueue(self, items, path=path, on_commit=on_commit)
 
     def take_over(self, task_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Import a vtrr-queue job for tenant ``""`` immediately and return its id.

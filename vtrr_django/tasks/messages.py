@@ -31,6 +31,10 @@ def message_items(
 ) -> list[dict[str, Any]]:
     """Convert the arguments of ``publish_many()``."""
     _check_option_names(options, "")
+    try:
+        messages = iter(messages)
+    except TypeError:
+        raise ValidationError("messages", f"Must be a list, not {describe(messages)}.") from None
     items, size = [], 0
     for index, entry in enumerate_limited(messages, "messages"):
         path = f"messages[{index}]"

@@ -56,7 +56,9 @@ class TaskRegistry(ABC):
         return await put(task, items, partition_key, path=path, on_commit=on_commit)
 
     @abstractmethod
-    def put_all(self, items: Sequence[Mapping[str, Any]], *, path: str = "") -> list[str]:
+    def put_all(
+        self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
+    ) -> list[str]:
         """Enqueue jobs for any tasks and tenants, and return their ids.
 
         This is atomic on a local queue. A remote queue sends atomic batches of up to 500 jobs or
@@ -66,6 +68,7 @@ class TaskRegistry(ABC):
             items: Dicts as in :meth:`Task.queue`, each with a ``task`` name and an optional
                 ``partition_key``. The task doesn't have to be registered in this process.
             path: The name of the list in error messages. Leave it empty for a single item.
+            on_commit: See :meth:`Task.enqueue`.
 
         Raises:
             ValidationError: An item is invalid. Nothing was stored.
@@ -73,15 +76,18 @@ class TaskRegistry(ABC):
             StoreUnavailable: The database or Redis is unavailable.
         """
 
-    def publish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
+    def publish_many(
+        self, messages: Iterable[object], *, on_commit: bool | None = None, **options: Any
+    ) -> list[str]:
         """Enqueue messages as :meth:`put_all` does, and return their ids in order.
 
         Args:
             messages: Messages, or pairs such as ``(message, {"msg_id": "welcome-17"})``.
+            on_commit: See :meth:`Task.enqueue`.
             options: The options for all messages, as for ``publish()``.
         """
         items = message_items(messages, options, self.config.max_payload_bytes)
-        return self.put_all(items, path="messages")
+        return self.put_all(items, path="messages", on_commit=on_commit)
 
     async def apublish_many(self, messages: Iterable[object], **options: Any) -> list[str]:
         """Asynchronous version of :meth:`publish_many`."""
