@@ -109,7 +109,7 @@ AUTH_PASSWORD_VALIDATORS = [
 LOGIN_URL = "login"
 LOGIN_REDIRECT_URL = "uploads:index"
 LOGOUT_REDIRECT_URL = "login"
-# Cookies are not told apart by port: another Django project on this host keeps its own.
+# Browsers share cookies between ports, so avoid the names that other local projects use.
 SESSION_COOKIE_NAME = "vtrr_example_session"
 CSRF_COOKIE_NAME = "vtrr_example_csrf"
 CSRF_COOKIE_HTTPONLY = True
@@ -128,7 +128,7 @@ FILE_UPLOAD_DIRECTORY_PERMISSIONS = 0o700
 UPLOADS_MAX_FILES = 200
 UPLOADS_MAX_FILE_BYTES = 10 * 1024 * 1024
 UPLOADS_MAX_REQUEST_BYTES = 200 * 1024 * 1024
-# Django itself refuses a request with more files than this, without a friendly word.
+# Above this number of files, Django rejects the request before the form can explain why.
 DATA_UPLOAD_MAX_NUMBER_FILES = 5 * UPLOADS_MAX_FILES
 
 LOGGING = {

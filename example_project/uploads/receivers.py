@@ -1,4 +1,4 @@
-"""What must happen when a job is given up, and when an upload is deleted."""
+"""Mark an upload as failed when its job fails, and delete its files with its row."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ def connect() -> None:
 
 
 def on_finished(job_id: str, status: str, **kwargs: Any) -> None:
-    """A job whose attempts are used up will not end its upload any more."""
+    """Fail the upload if its job has no attempts left."""
     if status == "failed":
         _give_up(job_id)
 
 
 def on_reclaimed(job_id: str, dead: bool, **kwargs: Any) -> None:
-    """So it is for a job whose workers died once too often."""
+    """Fail the upload if its job has reached ``MAX_TIMEOUTS``."""
     if dead:
         _give_up(job_id)
 
@@ -41,5 +41,5 @@ def _give_up(job_id: str) -> None:
 
 
 def on_deleted(instance: Upload, using: str, **kwargs: Any) -> None:
-    """Without its row nobody would ever find the file again."""
+    """Delete the upload's files once the deletion of its row is committed."""
     transaction.on_commit(instance.delete_files, using=using)

@@ -1,4 +1,4 @@
-"""Taking files in: stored, recorded and queued together, or not at all."""
+"""Store uploaded files, create their rows and enqueue their jobs, all or nothing."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ MIB = 1024 * 1024
 
 
 def weight_of(size: int) -> int:
-    """Return what a file of ``size`` bytes costs its tenant: 1 for every begun MiB."""
+    """Return a job's weight, which is the file's size in MiB, rounded up."""
     return max(1, -(-size // MIB))
 
 
 def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile]) -> list[Upload]:
     """Store ``files`` of ``owner`` and queue one job for each.
 
-    When it fails there are neither rows nor files. In the database, rows and jobs are
-    written in one transaction; Redis gets the jobs when the rows are committed.
+    A failure leaves no rows or files. A database queue stores the jobs in the same transaction as
+    the rows. Redis receives them after the commit.
     """
     uploads: list[Upload] = []
     try:
@@ -59,6 +59,6 @@ def _undo(uploads: Sequence[Upload]) -> None:
     for upload in uploads:
         default_storage.delete(upload.file.name)
     if uploads and not transaction.get_connection().in_atomic_block:
-        # A Redis that is down says so after the commit. Should it have got the jobs all the
-        # same, they find no row and end.
+        # An enqueue to Redis fails after the commit, so delete the rows. If Redis stored the jobs
+        # anyway, they do nothing without their rows.
         Upload.objects.filter(key__in=[upload.key for upload in uploads]).delete()

@@ -18,10 +18,10 @@ uploads = get_queue("uploads")
 
 @uploads.task(soft_time_limit=60, time_limit=90)
 def process_upload(self: Any, upload_id: int) -> None:
-    """Write what is in the file into its row.
+    """Examine a file and save the results in its row.
 
-    A job may run twice: a second run writes the same values again. What is wrong with
-    the file itself is a result, not an exception, since another attempt would not help.
+    A job may run twice, and then saves the same values again. A damaged file is recorded as a
+    result instead of raising an exception, because a retry wouldn't help.
     """
     upload = Upload.objects.filter(pk=upload_id).first()
     if upload is None:
@@ -35,7 +35,7 @@ def process_upload(self: Any, upload_id: int) -> None:
     )
     try:
         findings = processing.examine(upload.file.path, upload.thumbnail_paths())
-    except Exception:  # the queue tries again, or gives up and tells receivers.py
+    except Exception:  # The queue retries the job. After the last attempt, see receivers.py.
         upload.set_state(Upload.State.WAITING)
         raise
     results = asdict(findings)
