@@ -30,7 +30,7 @@ def configure(settings):
 def test_jobs_of_a_renamed_queue(request, configure, root, engine):
     config = {"ENGINE": engine}
     if engine == "redis":
-        config["URL"] = request.getfixturevalue("own_redis")().url()
+        config["URL"] = request.getfixturevalue("disposable_redis").url()
     queue = configure("legacy", config)
     put(queue.engine, *["acme"] * 4)
     put(queue.engine, "acme", "acme", delay=3600)
@@ -52,9 +52,9 @@ def test_jobs_of_a_renamed_queue(request, configure, root, engine):
     assert warnings(root) == []
 
 
-def test_jobs_of_a_queue_that_moved_to_another_store(configure, own_redis, root):
+def test_jobs_of_a_queue_that_moved_to_another_store(configure, disposable_redis, root):
     put(configure("legacy", {}).engine, "acme")
-    configure("legacy", {"ENGINE": "redis", "URL": own_redis().url()})
+    configure("legacy", {"ENGINE": "redis", "URL": disposable_redis.url()})
 
     [warning] = warnings(root)
 
@@ -68,8 +68,8 @@ def test_only_ten_queues_are_listed(configure, root):
     assert [numbers(text) for text in warnings(root)] == [[1]] * 10 + [[2]]
 
 
-def test_redis_scan_is_bounded_and_ignores_foreign_keys(configure, own_redis, root, limits):
-    server = own_redis()
+def test_redis_scan_is_bounded_and_ignores_foreign_keys(configure, disposable_redis, root, limits):
+    server = disposable_redis
     config = {"ENGINE": "redis", "URL": server.url()}
     put(configure("legacy", config).engine, "acme")
     configure("renamed", config)

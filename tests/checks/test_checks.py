@@ -642,7 +642,7 @@ def test_allow_loopback_fails_the_deployment_check(vtrr, expected):
 def test_w018_jobs_of_a_renamed_queue(request, settings, engine):
     config, options = {}, {"databases": ["default"], "tags": ["database"]}
     if engine == "redis":
-        config = {"ENGINE": "redis", "URL": request.getfixturevalue("own_redis")().url()}
+        config = {"ENGINE": "redis", "URL": request.getfixturevalue("disposable_redis").url()}
         options = {"databases": [], "include_deployment_checks": True}
     settings.VTRR = {"QUEUES": {"legacy": config}}
     get_queue("legacy").publish(Note())

@@ -5,7 +5,6 @@ import contextlib
 import os
 import re
 import signal
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -18,8 +17,8 @@ from example_project.demo.browser import Browser
 from example_project.demo.fairness_report import Run
 from example_project.demo.processes import DemoFailed
 from example_project.demo.sample_files import File
-from example_project.environment import ROOT, secret_key
-from tests import services
+from example_project.environment import secret_key
+from tests import launcher, services
 from tests.own_redis import PROGRAM
 from tests.ports import claim_port
 from tests.races.waiting import PATIENCE, until
@@ -34,28 +33,23 @@ def engine(request):
 
 @contextlib.contextmanager
 def python(*arguments, **variables):
-    """Start Python without the tests' settings. Its stdout includes stderr."""
+    """Start Python without the tests' settings. Stop it with SIGTERM, which ends its children."""
     private = ("CELERY_", "DJANGO_", "PYTEST_", "VTRR_")
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith(private)}
-    with subprocess.Popen(
-        [sys.executable, *arguments],
-        cwd=ROOT,
-        env=inherited | {"PYTHONIOENCODING": "utf-8"} | variables,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        encoding="utf-8",
-    ) as process:
+    unset = {name: None for name in os.environ if name.startswith(private)}
+    env = unset | {"PYTHONIOENCODING": "utf-8"} | variables
+    with launcher.start(*arguments, env=env, fresh=True) as process:
         try:
             yield process
         finally:
             process.terminate()
+            process.join()
 
 
 def output_of(*arguments, **variables):
     with python(*arguments, **variables) as process:
-        output, _ = process.communicate()
-    assert process.returncode == 0, output
-    return output
+        status, out, err = process.end(2 * PATIENCE)
+    assert status == 0, out + err
+    return out
 
 
 def processes_of(data_dir):
@@ -89,11 +83,8 @@ def test_the_demo_is_fair(engine, tmp_path):
 def test_the_site_processes_uploads_until_it_is_interrupted(engine, tmp_path):
     variables = {"VTRR_ENGINE": engine, "VTRR_EXAMPLE_DATA": str(tmp_path)}
     with python("-m", "example_project.serve", "--port=0", **variables) as process:
-        output = ""
-        for line in process.stdout:
-            output += line
-            if "Ctrl-C" in line:
-                break
+        process.wait_for("Ctrl-C")
+        output = process.out
         for account in ACCOUNTS:
             assert re.search(rf"{account.username}.*{account.password}", output)
         address = re.search(r"http://127\.0\.0\.1:\d+/", output).group()
@@ -105,8 +96,8 @@ def test_the_site_processes_uploads_until_it_is_interrupted(engine, tmp_path):
         until(lambda: browser.counts()["done"], "the upload to be processed")
 
         assert len(processes_of(tmp_path)) > 2
-        process.send_signal(signal.SIGINT)
-        assert process.wait(PATIENCE) == 0
+        process.signal(signal.SIGINT)
+        assert process.end().status == 0
     assert processes_of(tmp_path) == []
 
 

@@ -100,8 +100,8 @@ def test_a_database_that_lacks_the_tables(settings, unmigrated):
 
 
 @pytest.mark.usefixtures("memory_broker")
-def test_a_database_outage_while_redis_is_up(own_redis, settings, broken):
-    one = {"ENGINE": "redis", "URL": own_redis().url(), "DATABASE": broken}
+def test_a_database_outage_while_redis_is_up(disposable_redis, settings, broken):
+    one = {"ENGINE": "redis", "URL": disposable_redis.url(), "DATABASE": broken}
     settings.VTRR = {"QUEUES": {"q": one}}
     queue = get_queue("q")
     queue.publish(Note(), on_commit=False)
@@ -114,9 +114,11 @@ def test_a_database_outage_while_redis_is_up(own_redis, settings, broken):
     }
 
 
-def test_a_growing_outbox_is_a_warning(own_redis, settings, monkeypatch):
+def test_a_growing_outbox_is_a_warning(disposable_redis, settings, monkeypatch):
     """Though it answers, and workers run jobs as ever."""
-    settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": own_redis().url()}, "other": {}}}
+    settings.VTRR = {
+        "QUEUES": {"q": {"ENGINE": "redis", "URL": disposable_redis.url()}, "other": {}}
+    }
     queue = get_queue("q")
     assert "outbox" not in findings(get_queue("other"))
     assert findings(queue)["outbox"].facts["jobs"] == 0

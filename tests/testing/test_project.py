@@ -94,8 +94,8 @@ for task in in_redis:
 }
 
 
-def test_both_test_runners(own_redis, tmp_path):
-    server = own_redis()
+def test_both_test_runners(disposable_redis, tmp_path):
+    server = disposable_redis
     for name, text in FILES.items():
         (tmp_path / name).write_text(text)
     python = f"URL={server.url()} DJANGO_SETTINGS_MODULE=settings python -W error::UserWarning"

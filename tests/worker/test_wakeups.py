@@ -160,8 +160,10 @@ def test_the_listener_reconnects(store, queue, caplog, monkeypatch):
 
 
 @pytest.mark.stores("redis")
-def test_a_redis_listener_fails_if_its_client_has_replaced_the_socket(store, own_redis):
-    client = own_redis().client(retry=Retry(NoBackoff(), 3), retry_on_error=[redis.ConnectionError])
+def test_a_redis_listener_fails_if_its_client_has_replaced_the_socket(store, disposable_redis):
+    client = disposable_redis.client(
+        retry=Retry(NoBackoff(), 3), retry_on_error=[redis.ConnectionError]
+    )
     with closing(subscribe(client, {"channel": "q"})) as listener:
         client.client_kill_filter(_type="pubsub")
         with pytest.raises(redis.ConnectionError):

@@ -18,8 +18,8 @@ __all__ = ["broken"]
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
-def test_a_redis_that_is_down(own_redis, settings, monkeypatch):
-    server = own_redis()
+def test_a_redis_that_is_down(disposable_redis, settings, monkeypatch):
+    server = disposable_redis
     one = {"ENGINE": "redis", "URL": server.url()}
     settings.VTRR = {"QUEUES": {"down": one, "too": one, "up": {}}, "METRICS_TENANTS": 10}
     queue = get_queue("down")
@@ -63,8 +63,8 @@ def test_an_outage_of_a_database_with_atomic_requests(settings, tmp_path):
     assert 'vtrr_store_up{queue="up"} 1.0' in response.text
 
 
-def test_a_database_outage_while_redis_is_up(own_redis, settings, broken):
-    one = {"ENGINE": "redis", "URL": own_redis().url(), "DATABASE": broken}
+def test_a_database_outage_while_redis_is_up(disposable_redis, settings, broken):
+    one = {"ENGINE": "redis", "URL": disposable_redis.url(), "DATABASE": broken}
     settings.VTRR = {"QUEUES": {"q": one}, "METRICS_TENANTS": 10}
     queue = get_queue("q")
     queue.publish(Note(), partition_key="acme", on_commit=False)
@@ -77,8 +77,10 @@ def test_a_database_outage_while_redis_is_up(own_redis, settings, broken):
     assert not found.has("vtrr_partition_worker_seconds")
 
 
-def test_outbox_metrics(own_redis, settings):
-    settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis", "URL": own_redis().url()}, "other": {}}}
+def test_outbox_metrics(disposable_redis, settings):
+    settings.VTRR = {
+        "QUEUES": {"q": {"ENGINE": "redis", "URL": disposable_redis.url()}, "other": {}}
+    }
     queue = get_queue("q")
     queue.publish(Note())
     assert scrape().by("queue", "vtrr_outbox_jobs") == {"q": 0}
