@@ -11,8 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
+from functools import cache
+from typing import NamedTuple
 
 from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
+from vtrr_django.engines.sql.dialect import Dialect
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
 from vtrr_django.engines.sql.store import Store
@@ -48,12 +51,16 @@ class Arrivals:
     can_wait: bool = False
 
 
-def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arrivals:
-    """Read everything that must be done before a lease, without locking.
+class _Statements(NamedTuple):
+    """The columns of the queue's state, the source of marked jobs, and a query for both."""
 
-    With ``unless_behind``, marked jobs are left out if that many partitions come before them.
-    """
-    dialect = store.dialect
+    state: str
+    marked: str
+    arrivals: str
+
+
+@cache
+def _statements(dialect: Dialect, limit: int) -> _Statements:
     paused = f"(SELECT paused FROM {QUEUE} WHERE queue = %s)"
     # PostgreSQL takes twice as long to plan these with MIN().
     due = (
@@ -66,17 +73,35 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
     )
     columns = (paused, due, expires, dialect.clock)  # The arguments of _queue_state().
     state = ", ".join(columns)
-    params = [queue, queue, queue, *dialect.clock_params()]
     marked = (
         f"FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
         f"AND lease_expires_at <= {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT"
     )
+    # One row has the queue's state and no key. The others are marked jobs.
+    arrivals = (
+        f"SELECT NULL, {state} UNION ALL "
+        f"SELECT partition_key, ({_UP_TO_DATE.one(dialect, 'marked.partition_key')}), seq"
+        f"{', NULL' * (len(columns) - 2)} "
+        f"FROM (SELECT seq, partition_key, precedence {marked} {limit}) marked"
+    )
+    return _Statements(state, marked, arrivals)
+
+
+def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arrivals:
+    """Read everything that must be done before a lease, without locking.
+
+    With ``unless_behind``, marked jobs are left out if that many partitions come before them.
+    """
+    dialect = store.dialect
+    statements = _statements(dialect, MAX_ARRIVALS)
+    params = [queue, queue, queue, *dialect.clock_params()]
     if unless_behind:
         # A new job's tag is at least the queue's virtual time, and the older id wins a tie.
         [(*values, can_wait)] = store.read(
-            f"SELECT {state}, (SELECT virtual_time <= (SELECT leased_tag FROM {PARTITION}"
+            f"SELECT {statements.state}, "
+            f"(SELECT virtual_time <= (SELECT leased_tag FROM {PARTITION}"
             f"{dialect.using('vtrr_partition_tag')} WHERE queue = %s AND period = p.period "
-            f"ORDER BY leased_tag DESC LIMIT 1) AND head_id < (SELECT id {marked} 1) "
+            f"ORDER BY leased_tag DESC LIMIT 1) AND head_id < (SELECT id {statements.marked} 1) "
             f"FROM (SELECT virtual_time, head_id, period FROM {PARTITION}"
             f"{dialect.using('vtrr_partition_next')} WHERE queue = %s AND eligible = %s "
             f"ORDER BY virtual_time, head_id LIMIT 1 OFFSET {unless_behind - 1:d}) p)",
@@ -84,15 +109,8 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
         )
         if can_wait:
             return replace(_queue_state(*values), can_wait=True)
-    # One row has the queue's state and no key. The others are marked jobs.
-    rows = store.read(
-        f"SELECT NULL, {state} UNION ALL "
-        f"SELECT partition_key, ({_UP_TO_DATE.one(dialect, 'marked.partition_key')}), seq"
-        f"{', NULL' * (len(columns) - 2)} "
-        f"FROM (SELECT seq, partition_key, precedence {marked} {MAX_ARRIVALS}) marked",
-        [*params, queue, queue],
-    )
-    [arrivals] = [_queue_state(*values) for key, *values in rows if key is None]
+    rows = store.read(statements.arrivals, [*params, queue, queue])
+    arrivals = next(_queue_state(*values) for key, *values in rows if key is None)
     for key, up_to_date, seq, *_ in rows:
         if key is not None:
             arrivals.jobs[seq] = key

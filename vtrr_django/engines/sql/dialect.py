@@ -22,7 +22,7 @@ _SQLITE_NAMES = {
 """SQLite numbers the indexes of a table's unique constraints, in the order of their definition."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
 class Dialect:
     """SQL fragments and feature flags for one kind of database.
 

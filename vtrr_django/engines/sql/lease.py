@@ -170,6 +170,9 @@ class Leaser:
 
     def _leased_job(self, job: ReadyJob, prefix: str, expires_at: datetime) -> LeasedJob:
         payload = json.loads(job.payload)
+        enqueued_at = ready_at = from_microseconds(job.created_at)
+        if job.scheduled_at != job.created_at:
+            ready_at = from_microseconds(job.scheduled_at)
         return LeasedJob(
             id=job.id,
             queue=self.name,
@@ -182,11 +185,11 @@ class Leaser:
             token=f"{prefix}{job.seq}",
             delivery_count=job.delivery_count,
             timeouts=job.timeouts,
-            enqueued_at=from_microseconds(job.created_at),
+            enqueued_at=enqueued_at,
             lease_expires_at=expires_at,
             msg_id=job.msg_id,
             parent_id=job.parent_id,
-            ready_at=from_microseconds(job.scheduled_at),
+            ready_at=ready_at,
             metadata=payload.get("metadata"),
             earlier_attempts=read_attempts(job.attempts),
         )
