@@ -63,12 +63,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
-    """Keep the garbage collector away from the modules and tests, which live until the end."""
+    """Pause the garbage collector. Don't add gc.freeze(), which breaks a check in Hypothesis."""
     gc.disable()
     try:
         return (yield)
     finally:
-        gc.freeze()
         gc.enable()
 
 
