@@ -12,15 +12,23 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 
 from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.values import MAX_INT32, as_seconds, check_delay, child_path, describe
+from vtrr_django.domain.values import (
+    MAX_INT32,
+    as_seconds,
+    check_delay,
+    check_task_name,
+    child_path,
+    describe,
+)
 from vtrr_django.exceptions import ValidationError
 
 DEFAULT_MAX_RETRIES = 3
 DEFAULT_RETRY_DELAY = 180.0
-OWN_OPTIONS = ("store_result", "atomic")
-"""The options that Celery doesn't have."""
+OWN_OPTIONS = ("store_result", "atomic", "bind", "name", "aliases")
+"""The options that are not passed on to Celery."""
 
 _RETRY_KWARGS = ("max_retries", "countdown")
+_FLAGS = ("retry_jitter", "acks_late", "reject_on_worker_lost", "store_result", "atomic", "bind")
 _DURATIONS = ("retry_backoff", "retry_backoff_max", "soft_time_limit", "time_limit")
 
 
@@ -47,6 +55,9 @@ class TaskOptions:
         reject_on_worker_lost: With ``acks_late``, whether a lost worker's trigger is redelivered.
         store_result: Whether to keep the return value, which must then be JSON, for ``RESULT_TTL``.
         atomic: Whether the job's writes and its completion are one transaction.
+        bind: Whether the function's first argument is ``self``.
+        name: The name that is stored with jobs. Defaults to the function's dotted path.
+        aliases: Other names whose jobs this task runs, such as its name before it was moved.
         given: The names of the explicit options. The others may come from ``base``.
     """
 
@@ -64,6 +75,9 @@ class TaskOptions:
     reject_on_worker_lost: bool = False
     store_result: bool = False
     atomic: bool = False
+    bind: bool = True
+    name: str | None = None
+    aliases: tuple[str, ...] = ()
     given: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
@@ -71,8 +85,16 @@ class TaskOptions:
             object.__setattr__(self, name, as_seconds(getattr(self, name)))
         self._check_limits()
         self._check_retries()
-        for name in ("retry_jitter", "acks_late", "reject_on_worker_lost", *OWN_OPTIONS):
+        self._check_names()
+        for name in _FLAGS:
             object.__setattr__(self, name, _boolean(getattr(self, name), name))
+
+    def _check_names(self) -> None:
+        if self.name is not None:
+            object.__setattr__(self, "name", check_task_name(self.name, "name"))
+        aliases = enumerate(_as_tuple(self.aliases or ()))
+        checked = [check_task_name(alias, f"aliases[{index}]") for index, alias in aliases]
+        object.__setattr__(self, "aliases", tuple(checked))
 
     def _check_limits(self) -> None:
         for name in ("soft_time_limit", "time_limit"):
@@ -114,12 +136,9 @@ class TaskOptions:
             raise TypeError(
                 f"Tasks do not support {', '.join(unknown)}. The supported options are "
                 f"{', '.join(allowed)}."
-                + (" Remove bind=True: tasks always receive self." if "bind" in unknown else "")
             )
         if "autoretry_for" in given:
-            value = given["autoretry_for"]
-            classes = tuple(value) if isinstance(value, (list, tuple, set, frozenset)) else (value,)
-            given = {**given, "autoretry_for": classes}
+            given = {**given, "autoretry_for": _as_tuple(given["autoretry_for"])}
         return cls(**given, given=frozenset(given))
 
     def autoretry_policy(self) -> RetryPolicy:
@@ -141,6 +160,10 @@ class TaskOptions:
             max_delay=int(self.retry_backoff_max),
             jitter=self.retry_jitter,
         )
+
+
+def _as_tuple(value: object) -> tuple[Any, ...]:
+    return tuple(value) if isinstance(value, (list, tuple, set, frozenset)) else (value,)
 
 
 def _boolean(value: object, name: str) -> bool:

@@ -24,6 +24,7 @@ class TaskRegistry(ABC):
     def __init__(self, name: str) -> None:
         self.name = name
         self._runnables: dict[str, Runnable] = {}
+        self._aliases: dict[str, Runnable] = {}
 
     @property
     @abstractmethod
@@ -96,12 +97,12 @@ class TaskRegistry(ABC):
 
     @property
     def runnables(self) -> Mapping[str, Runnable]:
-        """The tasks and handlers that are registered in this process, by name."""
+        """The tasks and handlers that are registered in this process, by name, without aliases."""
         return self._runnables
 
     def resolve(self, task_name: str) -> Runnable | None:
-        """Return the task or handler of that name, or None."""
-        return self._runnables.get(task_name)
+        """Return the task or handler with that name or alias, or None."""
+        return self._runnables.get(task_name) or self._aliases.get(task_name)
 
     def resolve_job(self, job: LeasedJob) -> Runnable | None:
         """Return what runs a job, or None. Workers call this."""
@@ -174,10 +175,12 @@ class TaskRegistry(ABC):
         return decorate if function is None else decorate(function)
 
     def _register(self, runnable: Runnable) -> None:
-        known = self._runnables.get(runnable.name)
-        if known is not None and not same_function(known, runnable):
-            raise ValueError(
-                f"A task or handler named {runnable.name!r} is already registered on queue "
-                f"{self.name!r}. Rename one of them or use another queue."
-            )
+        for name in (runnable.name, *runnable.aliases):
+            known = self.resolve(name)
+            if known is not None and not same_function(known, runnable):
+                raise ValueError(
+                    f"A task or handler named {name!r} is already registered on queue "
+                    f"{self.name!r}. Rename one of them or use another queue."
+                )
         self._runnables[runnable.name] = runnable
+        self._aliases |= dict.fromkeys(runnable.aliases, runnable)

@@ -87,6 +87,7 @@ class Runnable:
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue
         self.name = name
+        self.aliases = tuple(alias for alias in dict.fromkeys(options.aliases) if alias != name)
         self.options = options
         if options.time_limit or options.soft_time_limit:
             self.time_limit = options.time_limit
@@ -151,7 +152,8 @@ class Task(Runnable):
     """
 
     def __init__(self, queue: Owner, function: Callable[..., Any], options: TaskOptions) -> None:
-        super().__init__(queue, f"{function.__module__}.{function.__qualname__}", options)
+        name = options.name or f"{function.__module__}.{function.__qualname__}"
+        super().__init__(queue, name, options)
         self.function = function
         self._call = synchronous(function, self.name)
         self._signature = _signature_without_self(function, self.name)
