@@ -12,12 +12,15 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from vtrr_django.domain.current_job import JobLogFilter, current_job
     from vtrr_django.domain.current_tenant import current_tenant, tenant
+    from vtrr_django.domain.propagation import Propagator
     from vtrr_django.domain.retry import RetryPolicy
     from vtrr_django.exceptions import (
         ConfigurationError,
         Discard,
         DuplicateJobError,
+        JobExpired,
         Snooze,
         SoftTimeLimitExceeded,
         StoreUnavailable,
@@ -34,6 +37,9 @@ __all__ = [
     "ConfigurationError",
     "Discard",
     "DuplicateJobError",
+    "JobExpired",
+    "JobLogFilter",
+    "Propagator",
     "Queue",
     "RetryPolicy",
     "Snooze",
@@ -43,6 +49,7 @@ __all__ = [
     "VTRRError",
     "ValidationError",
     "__version__",
+    "current_job",
     "current_tenant",
     "get_queue",
     "tenant",
@@ -50,8 +57,11 @@ __all__ = [
 
 if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
     _MODULES = {
+        "JobLogFilter": "domain.current_job",
+        "Propagator": "domain.propagation",
         "Queue": "queues.queue",
         "RetryPolicy": "domain.retry",
+        "current_job": "domain.current_job",
         "current_tenant": "domain.current_tenant",
         "get_queue": "queues.registry",
         "tenant": "domain.current_tenant",

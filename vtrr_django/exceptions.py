@@ -77,6 +77,10 @@ class StoreUnavailable(VTRRError):
     """The database or Redis is unavailable or rejected a write."""
 
 
+class JobExpired(VTRRError):
+    """A job failed without running, because it had not started when it expired."""
+
+
 class WorkerError(VTRRError):
     """A worker was used incorrectly or had an internal error."""
 
@@ -129,9 +133,9 @@ class Retry(Exception):
     """
 
     def __init__(self, delay: float, exc: BaseException | None = None) -> None:
-        self.delay = delay
+        self.delay = self.when = delay  # The second name is Celery's.
         self.exc = exc
-        super().__init__(delay, exc)
+        Exception.__init__(self, delay, exc)  # A subclass may also extend Celery's Retry.
 
     def __str__(self) -> str:
         return f"Retry in {self.delay} s" + (f": {self.exc!r}" if self.exc is not None else "")

@@ -1,4 +1,4 @@
-"""Apply ``VTRR["REDACT"]`` to a job's arguments and result before they are displayed."""
+"""Apply ``VTRR["REDACT"]`` to a job's arguments, context and result before they are displayed."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import logging
 from typing import Any, Final
 
 from vtrr_django.conf import get_settings
+from vtrr_django.domain.payload import load_options, load_result
 
 logger = logging.getLogger("vtrr_django.redact")
 
@@ -18,7 +19,8 @@ def arguments_for_people(task_name: str, payload: str) -> str:
 
     ``payload`` is the JSON text ``{"args": [...], "kwargs": {...}}``. The ``REDACT`` function
     receives the task name and copies of the arguments, and returns JSON-serializable ``(args,
-    kwargs)``. If it fails, all arguments are hidden.
+    kwargs)``. If it fails, all arguments are hidden. Values such as UUIDs stay strings, so that a
+    function that masks strings also masks them.
     """
     redact = get_settings().redact
     if redact is None:
@@ -28,6 +30,7 @@ def arguments_for_people(task_name: str, payload: str) -> str:
             return payload
         if isinstance(body, dict):
             body.pop("metadata", None)
+            body.pop("options", None)
         return _indented(body)
     try:
         body = json.loads(payload)
@@ -61,8 +64,23 @@ def redact_result(task_name: str, result: Any) -> Any:
 
 def result_for_people(task_name: str, result_json: str) -> str:
     """Return a job's redacted return value as indented JSON."""
-    result = redact_result(task_name, json.loads(result_json))
+    result = redact_result(task_name, load_result(result_json)["value"])
     return HIDDEN if result is HIDDEN else _indented(result)
+
+
+def context_for_people(task_name: str, payload: str) -> str:
+    """Return a job's redacted context as indented JSON, or "" if it has none.
+
+    ``REDACT`` receives the context as ``kwargs``, and then each dict in it, such as structlog's.
+    """
+    if not (context := load_options(payload).get("context", {}).get("value")):
+        return ""
+    if (context := redact_result(task_name, context)) is HIDDEN:
+        return HIDDEN
+    for name, value in context.items():
+        if isinstance(value, dict):
+            context[name] = redact_result(task_name, value)
+    return _indented(context)
 
 
 def _hidden(error: Exception, task_name: str, subject: str) -> str:

@@ -187,7 +187,7 @@ def test_a_policy_of_the_handler_counts_alone(queue):
     assert len(attempts) == 3
 
 
-@pytest.mark.parametrize("option", ["queue", "bind", "name", "rate_limit"])
+@pytest.mark.parametrize("option", ["queue", "rate_limit"])
 def test_unsupported_task_options_are_refused_at_decoration(queue, option):
     with pytest.raises(TypeError, match=f"(?s){option}.*max_retries"):
         queue.task(**{option: 1})

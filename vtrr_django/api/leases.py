@@ -19,6 +19,7 @@ from vtrr_django.api.tokens import decode_token, encode_token
 from vtrr_django.domain.http_protocol import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.payload import dump_result
+from vtrr_django.domain.typed_values import unpack
 from vtrr_django.domain.values import MAX_DELAY
 from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import (
@@ -162,13 +163,14 @@ def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outco
             runtime=item.get("runtime"),
         )
         if "result" in item and outcome.kind is OutcomeKind.ACK:
-            outcome = _with_result(queue, outcome, item["result"].get("value"))
+            outcome = _with_result(queue, outcome, item["result"])
         outcomes.append(outcome)
     return outcomes
 
 
-def _with_result(queue: Queue, outcome: Outcome, value: object) -> Outcome:
+def _with_result(queue: Queue, outcome: Outcome, packed: Data) -> Outcome:
     try:
+        value = unpack(packed, "result")
         return replace(outcome, result=dump_result(value, max_bytes=queue.config.max_result_bytes))
     except ValidationError as error:
         details: Data = describe_exception(error) | {"traceback": ""}

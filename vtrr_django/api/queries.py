@@ -9,6 +9,7 @@ from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http_protocol import with_unix_times
+from vtrr_django.domain.payload import load_result
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
@@ -73,7 +74,9 @@ def job(call: ApiCall) -> Any:
     if not call.may_see_payloads:
         hidden = {"reason": found.reason and HIDDEN, "result": HIDDEN if found.has_result else None}
         return data | hidden
-    result = redact_result(found.task_name, found.result) if found.has_result else None
+    result = None
+    if found.result_json is not None:
+        result = redact_result(found.task_name, load_result(found.result_json)["value"])
     return data | {"reason": found.reason, "result": result}
 
 

@@ -7,7 +7,9 @@ from typing import Any
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.api.endpoint import ApiCall
-from vtrr_django.domain.values import describe
+from vtrr_django.domain.payload import restore_arguments
+from vtrr_django.domain.typed_values import unpack
+from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
 
@@ -23,7 +25,19 @@ def publish(call: ApiCall) -> dict[str, Any]:
     if call.queue.config.celery_queue is not None:
         for index, job in enumerate(jobs):
             _check_celery_task(call.queue, job["task"], f"jobs[{index}].task" if path else "task")
-    return {"ids": call.queue.put_all(jobs, path=path)}
+    items = [
+        _with_options(job, f"jobs[{index}]" if path else "") if "options" in job else job
+        for index, job in enumerate(jobs)
+    ]
+    return {"ids": call.queue.put_all(items, path=path)}
+
+
+def _with_options(job: dict[str, Any], path: str) -> dict[str, Any]:
+    """Convert a job's payload options back to what was passed, so that it is validated again."""
+    options = job["options"]
+    args, kwargs = restore_arguments(job.get("args", []), job.get("kwargs", {}), options, path)
+    context = unpack(options.get("context", {}), child_path(path, "context"))
+    return {**options, **job, "args": args, "kwargs": kwargs, "context": context}
 
 
 def _check_celery_task(queue: Queue, task: object, path: str) -> None:

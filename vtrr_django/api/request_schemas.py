@@ -10,7 +10,7 @@ from vtrr_django.api.fields import Cleaner, Field, Object, array, choice, intege
 from vtrr_django.api.schema import Schema, ref
 from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
 from vtrr_django.domain import http_protocol, values
-from vtrr_django.domain import job as limits
+from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job_options import ITEM_KEYS
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
@@ -50,13 +50,29 @@ def _key(string: Schema, description: str = "", clean: Cleaner = fields.unchecke
 
 
 def _worker_id(description: str) -> Field:
-    return _key(schema.printable(limits.MAX_WORKER_ID_LENGTH), description, values.check_worker_id)
+    return _key(schema.printable(values.MAX_WORKER_ID_LENGTH), description, values.check_worker_id)
 
 
 # Enqueuing. Queue.put_all() validates every job, so only values that need conversion from JSON
 # have to be cleaned here.
 
+_EXPIRES_IN = seconds("Seconds from now.", 0.001)
+_EXPIRES_AT = fields.timestamp("A timestamp with a UTC offset.")
+_EXPIRES = Field(
+    {"anyOf": [_EXPIRES_IN.schema, _EXPIRES_AT.schema | {"type": "string"}]},
+    lambda value, path: (_EXPIRES_AT if isinstance(value, str) else _EXPIRES_IN).clean(value, path),
+    "When the job fails instead of starting. It must be due before then. Default: never.",
+)
+_TYPES = Field(
+    {"type": ["object", "string"]},
+    description='The strings that stand for Python types, as in {"kwargs": {"due": "date"}}.',
+)
+_VALUE = Object(value=Field({}, description="Default: null."), types=_TYPES)
+_CONTEXT = Field(_VALUE.schema, _VALUE.clean, "The job's context: an object with a value per name.")
+_OPTIONS = Object(types=_TYPES, expires=_EXPIRES, context=_CONTEXT)
+
 _ITEM_FIELDS = {
+    "expires": _EXPIRES,
     "args": Field(
         {"type": "array", "items": ref("Value")},
         description="Positional arguments. Together with kwargs, they must fit in "
@@ -66,13 +82,13 @@ _ITEM_FIELDS = {
         ref("Arguments"), description="Keyword arguments, or the message's fields. Default: {}."
     ),
     "weight": integer(
-        limits.MIN_WEIGHT,
-        limits.MAX_WEIGHT,
+        values.MIN_WEIGHT,
+        values.MAX_WEIGHT,
         "The job's cost, charged against its tenant's share. Default: 1.",
     ),
     "priority": integer(
-        limits.MIN_PRIORITY,
-        limits.MAX_PRIORITY,
+        values.MIN_PRIORITY,
+        values.MAX_PRIORITY,
         "Higher priorities run first within a tenant, never across tenants. Default: 0.",
     ),
     "delay": seconds(
@@ -97,6 +113,9 @@ _JOB = _component(
         task=Field(schema.TASK),
         partition_key=_key(schema.PARTITION_KEY),
         **{name: _ITEM_FIELDS[name] for name in ITEM_KEYS},
+        options=Field(
+            _OPTIONS.schema, _OPTIONS.clean, "What the Python client stores with the arguments."
+        ),
     ),
 )
 # Both keys may be present as long as one of them is null.
@@ -137,9 +156,8 @@ _EFFECTS = {
     "release": "Make the job ready again now. This does not count as a retry.",
     "renew": "Extend the lease.",
 }
-_KINDS = [kind.value for kind in limits.OutcomeKind]
+_KINDS = [kind.value for kind in OutcomeKind]
 _KIND = choice(_KINDS, " ".join(f"{kind}: {_EFFECTS[kind]}" for kind in _KINDS))
-_VALUE = Object(value=Field({}, description="The return value. Default: null."))
 _RESULT = Field(
     _VALUE.schema,
     _VALUE.clean,
@@ -232,7 +250,7 @@ QUEUES = Object(
 )
 
 _LOOKUP_ID = _key(
-    schema.JOB_ID | {"pattern": rf"^\s*[!-~]{{1,{limits.MAX_ID_LENGTH}}}\s*$"},
+    schema.JOB_ID | {"pattern": rf"^\s*[!-~]{{1,{values.MAX_ID_LENGTH}}}\s*$"},
     clean=values.check_lookup_id,
 )
 _BY_IDS = Object(

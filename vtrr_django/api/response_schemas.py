@@ -118,6 +118,10 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         enqueued_at=doc(_TIME, "When the job was enqueued."),
         lease_expires_at=doc(_TIME, "When the lease expires unless it is renewed."),
         ready_at=doc(nullable(_TIME), "When the job became ready, if known."),
+        options=doc(
+            nullable({"type": "object"}),
+            "The job's expires, context and argument types, if it has any. Workers apply these.",
+        ),
     ),
     "JobStatus": _object(
         id=JOB_ID,

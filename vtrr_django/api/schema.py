@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from vtrr_django.domain import job as limits
+from vtrr_django.domain import values
 
 Schema = dict[str, Any]
 
@@ -35,19 +35,19 @@ def printable(max_length: int, *, min_length: int = 1) -> Schema:
 
 QUEUE_NAME: Final[Schema] = {
     "type": "string",
-    "pattern": rf"^[A-Za-z0-9_-]{{1,{limits.MAX_QUEUE_NAME_LENGTH}}}$",
+    "pattern": rf"^[A-Za-z0-9_-]{{1,{values.MAX_QUEUE_NAME_LENGTH}}}$",
     "description": "The queue's name in VTRR['QUEUES'].",
 }
 JOB_ID: Final[Schema] = {
     "type": "string",
-    "pattern": rf"^[!-~]{{1,{limits.MAX_ID_LENGTH}}}$",
+    "pattern": rf"^[!-~]{{1,{values.MAX_ID_LENGTH}}}$",
     "description": "The job's id: 1 to 64 printable ASCII characters without spaces.",
 }
 PARTITION_KEY: Final = doc(
-    printable(limits.MAX_PARTITION_KEY_LENGTH, min_length=0),
+    printable(values.MAX_PARTITION_KEY_LENGTH, min_length=0),
     "The tenant's key. Jobs without a tenant use the empty string.",
 )
 TASK: Final = doc(
-    printable(limits.MAX_TASK_NAME_LENGTH), "The task's dotted name, or the message's class name."
+    printable(values.MAX_TASK_NAME_LENGTH), "The task's dotted name, or the message's class name."
 )
-MSG_ID: Final = printable(limits.MAX_MSG_ID_LENGTH)
+MSG_ID: Final = printable(values.MAX_MSG_ID_LENGTH)

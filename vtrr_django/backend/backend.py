@@ -94,9 +94,10 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
             "weight": getattr(task, "weight", 1),
             "msg_id": getattr(task, "msg_id", None),
         }
-        [job] = new_jobs([item], max_bytes=max_bytes)
-        payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
-        [job_id] = store(queue, [job._replace(id=fresh_id, payload=payload)], None)
+        with queue.capture_context([item]) as context:
+            [job] = new_jobs([item], max_bytes=max_bytes, context=context)
+            payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
+            [job_id] = store(queue, [job._replace(id=fresh_id, payload=payload)], None)
         if job_id != fresh_id:
             update(result, id=job_id)
             first = queue.find(job_id)  # It may be waiting for a commit, or have expired.

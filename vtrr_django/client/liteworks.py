@@ -85,7 +85,7 @@ class Liteworks:
 
     def task(self, function: Any = None, /, **options: Any) -> Any:
         """Register a function as a task. See :meth:`Queue.task`."""
-        decorate = self.queue.task(**options)
+        decorate: Any = self.queue.task(**options)
         return decorate if function is None else decorate(function)
 
     def publish(self, message: object, **options: Any) -> str:

@@ -16,7 +16,9 @@ from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.current_tenant import CURRENT
 from vtrr_django.domain.http_protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job_options import JobOptions
+from vtrr_django.domain.propagation import Propagator, check_propagators
 from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import (
     Duration,
@@ -57,6 +59,7 @@ class RemoteQueue(RemoteLeases):
         patience: Seconds during which a failed request is retried. The last attempt can take up to
             ``timeout`` longer. Workers wait out any outage regardless.
         http_options: Arguments for ``httpx.Client`` and ``httpx.AsyncClient``, such as ``verify``.
+        context: What to carry from the code that enqueues to the jobs, as in ``VTRR["CONTEXT"]``.
 
     Raises:
         ConfigurationError: An argument is invalid.
@@ -73,8 +76,10 @@ class RemoteQueue(RemoteLeases):
         timeout: Duration = 10.0,
         patience: Duration = 30.0,
         http_options: Mapping[str, Any] | None = None,
+        context: Sequence[object] = (),
     ) -> None:
         try:
+            self._propagators = check_propagators(context, "context")
             transport = Transport(
                 queue_name=check_queue_name(name, "name"),
                 base_url=(base_url := check_base_url(base_url)),
@@ -107,6 +112,11 @@ class RemoteQueue(RemoteLeases):
     def config(self) -> QueueConfig:
         """The client-side settings: ``lease_seconds`` and ``retry``."""
         return self._config
+
+    @property
+    def propagators(self) -> Sequence[Propagator]:
+        """The entries of the ``context`` argument."""
+        return self._propagators
 
     def __enter__(self) -> Self:
         return self
@@ -194,7 +204,18 @@ class RemoteQueue(RemoteLeases):
                 "A remote queue does not support on_commit=True. Enqueue from a "
                 "transaction.on_commit() callback instead.",
             )
-        jobs = new_jobs(items, max_bytes=MAX_PAYLOAD_BYTES, path=path, task=task, partition_key=key)
+        with self.capture_context(items, task) as context:
+            jobs = new_jobs(
+                items,
+                max_bytes=MAX_PAYLOAD_BYTES,
+                path=path,
+                task=task,
+                partition_key=key,
+                context=context,
+            )
+            return (yield from self._send_jobs(jobs, path))
+
+    def _send_jobs(self, jobs: Sequence[NewJob], path: str) -> Flow[list[str]]:
         ids: list[str] = []
         for batch in batches(map(dump_job, jobs), MAX_JOBS_PER_REQUEST if path else 1):
             content = dump_list("jobs", batch) if path else batch[0]

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 from vtrr_django.domain.batches import batched_by_size
 from vtrr_django.domain.http_protocol import job_from_json, time_from_text, time_to_text
 from vtrr_django.domain.job import LeasedJob, NewJob
-from vtrr_django.domain.job_options import JOB_OPTIONS
+from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")
@@ -42,8 +42,9 @@ def dump_list(name: str, items: Iterable[bytes], **extra: Any) -> bytes:
 def dump_job(job: NewJob) -> bytes:
     """Return a job as JSON, omitting empty options."""
     values = {**job._asdict(), "task": job.task_name, "scheduled_at": time_to_text(job.due_at)}
-    data = {name: values[name] for name in ("task", "partition_key", *JOB_OPTIONS) if values[name]}
-    # The payload is already a JSON object with args and kwargs, so extend it.
+    names = ("task", "partition_key", *ENQUEUE_KEYWORDS)
+    data = {name: values[name] for name in names if values[name]}
+    # The payload is already a JSON object with args, kwargs and options, so extend it.
     return job.payload[:-1].encode() + b"," + dump(data)[1:]
 
 

@@ -14,6 +14,7 @@ from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.parsers import Parser
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.propagation import Propagator, check_propagators
 from vtrr_django.domain.values import MAX_INT32, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
 
@@ -47,6 +48,7 @@ class Settings:
     tenant_names: TenantNames | None = None
     tenant_scope: Callable[[str], Any] | None = None
     request_tenant: Callable[[Any], Any] | None = None
+    context: tuple[Propagator, ...] = ()
     standalone: bool = False
     django_tasks: bool = False
 
@@ -161,6 +163,7 @@ _TOP_KEYS: Mapping[str, Parser] = {
     "TENANT_NAMES": parsers.mapping_or_callable,
     "TENANT_SCOPE": parsers.function,
     "REQUEST_TENANT": parsers.function,
+    "CONTEXT": check_propagators,
     "METRICS_TENANTS": parsers.integer(0, MAX_METRICS_TENANTS),
     "LONG_POLLS": parsers.integer(0, _MAX_LONG_POLLS, optional=True),
 }
@@ -192,6 +195,7 @@ def parse(value: Any) -> Settings:
         tenant_names=top.get("TENANT_NAMES"),
         tenant_scope=top.get("TENANT_SCOPE"),
         request_tenant=top.get("REQUEST_TENANT"),
+        context=top.get("CONTEXT", ()),
     )
 
 

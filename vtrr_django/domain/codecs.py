@@ -128,7 +128,8 @@ def _seconds(value: timedelta) -> int | float:
 
 
 SCALARS: dict[Any, Codec] = {
-    Any: plain("anything", KINDS.values(), lambda _: True),
+    # The empty kind covers values such as UUIDs, whose types the payload restores.
+    Any: plain("anything", [*KINDS.values(), ""], lambda _: True),
     type(None): plain("None", ["null"], instance(type(None))),
     bool: plain("True or False", ["bool"], instance(bool)),
     # As in the type system, a bool is an int, and an int will do for a float.

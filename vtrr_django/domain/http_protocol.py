@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.domain.payload import load_result
 
 # The limits of one request.
 MAX_OUTCOMES: Final = 100
@@ -58,14 +58,14 @@ def job_to_json(job: LeasedJob, token: str) -> dict[str, Any]:
     """Serialize a leased job, replacing the engine's token with the client's."""
     data = {name: getattr(job, name) for name in _JOB_FIELDS}
     times = {name: time_to_text(getattr(job, name)) for name in _JOB_TIMES}
-    return {**data, "task": job.task_name, "token": token, **times}
+    return {**data, "task": job.task_name, "token": token, **times, "options": job.options}
 
 
 def job_from_json(body: Mapping[str, Any]) -> LeasedJob:
     """Deserialize a leased job. Invalid data raises KeyError, TypeError or ValueError."""
     fields = {name: body[name] for name in _JOB_FIELDS}
     times: dict[str, Any] = {name: time_from_text(body[name]) for name in _JOB_TIMES}
-    return LeasedJob(task_name=body["task"], **fields, **times)
+    return LeasedJob(task_name=body["task"], options=body.get("options"), **fields, **times)
 
 
 def outcome_to_json(outcome: Outcome) -> dict[str, Any]:
@@ -80,5 +80,5 @@ def outcome_to_json(outcome: Outcome) -> dict[str, Any]:
         if value:
             data[name] = value
     if outcome.result is not None:
-        data["result"] = {"value": json.loads(outcome.result)}
+        data["result"] = load_result(outcome.result)
     return data

@@ -6,22 +6,15 @@ Timestamps are aware UTC datetimes from the store's clock. Durations are in seco
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, field
-from datetime import datetime
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
 from vtrr_django.domain.attempts import Attempt
+from vtrr_django.domain.payload import restore_arguments, same_arguments
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import DuplicateJobError
-
-MAX_ID_LENGTH = 64
-MAX_QUEUE_NAME_LENGTH = 64
-MAX_PARTITION_KEY_LENGTH = 255
-MAX_TASK_NAME_LENGTH = 255
-MAX_MSG_ID_LENGTH = 255
-MAX_WORKER_ID_LENGTH = 255
-MIN_WEIGHT, MAX_WEIGHT = 1, 1_000_000
-MIN_PRIORITY, MAX_PRIORITY = -100, 100
 
 
 class NewJob(NamedTuple):
@@ -69,7 +62,8 @@ class MatchedId(str):
 
 def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str) -> None:
     """Raise DuplicateJobError if ``job`` differs from the existing job with its id."""
-    if (partition_key, task_name, payload) != (job.partition_key, job.task_name, job.payload):
+    same_owner = (partition_key, task_name) == (job.partition_key, job.task_name)
+    if not (same_owner and same_arguments(payload, job.payload)):
         raise DuplicateJobError(
             f"The id {job.id!r} already belongs to a different job (task {task_name}, tenant "
             f"{partition_key!r}). Use another id, or omit it."
@@ -82,7 +76,8 @@ class LeasedJob:
 
     ``token`` is unique to this lease and is required to finish or renew it. ``ready_at`` is when
     the job last became ready, or None if that is unknown. Only jobs of Django's Tasks framework
-    have ``metadata``.
+    have ``metadata``. ``options`` has the job's ``expires``, ``context`` and the ``types`` of its
+    arguments, if it has any of them.
     """
 
     id: str
@@ -103,6 +98,29 @@ class LeasedJob:
     ready_at: datetime | None = None
     metadata: dict[str, Any] | None = None
     earlier_attempts: tuple[Attempt, ...] = ()
+    options: dict[str, Any] | None = None
+
+    def decoded(self) -> LeasedJob:
+        """Return the job with arguments such as UUIDs as they were passed, instead of as strings.
+
+        Workers do this before they run a job.
+
+        Raises:
+            ValidationError: An argument cannot be restored.
+        """
+        if not isinstance(self.options, dict) or "types" not in self.options:
+            return self
+        args, kwargs = restore_arguments(self.args, self.kwargs, self.options)
+        others = {name: value for name, value in self.options.items() if name != "types"}
+        return replace(self, args=args, kwargs=kwargs, options=others or None)
+
+
+def expiry_time(options: Mapping[str, Any] | None, enqueued_at: datetime) -> datetime | None:
+    """Return when a job with these payload options expires, or None if it doesn't."""
+    expires = (options or {}).get("expires")
+    if isinstance(expires, str):
+        return datetime.fromisoformat(expires)
+    return None if expires is None else enqueued_at + timedelta(seconds=expires)
 
 
 LEASE_TIMEOUT = "vtrr_django.LeaseTimeout"

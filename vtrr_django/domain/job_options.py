@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Final, TypedDict
 
 from vtrr_django.domain.values import Duration, Key, Timestamp
@@ -17,9 +18,22 @@ class JobOptions(TypedDict, total=False):
     parent_id: Key | None
     delay: Duration | None
     scheduled_at: Timestamp | None
+    expires: Duration | datetime | None
+
+
+class UsingOptions(JobOptions, total=False):
+    """The options of ``task.using()``."""
+
+    partition_key: Key
+    on_commit: bool | None
 
 
 JOB_OPTIONS: Final = tuple(JobOptions.__annotations__)
+
+ENQUEUE_KEYWORDS: Final[tuple[str, ...]] = (
+    *("weight", "priority", "id", "msg_id", "parent_id", "delay", "scheduled_at"),
+)
+"""The options that ``task.enqueue()`` takes. Another would hide a task's parameter of that name."""
 
 ITEM_KEYS: Final = ("args", "kwargs", *JOB_OPTIONS)
 """The valid keys of an item in ``.queue(tasks=[...])``."""

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal
 
 from vtrr_django.domain.attempts import Attempt
 from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.payload import load_result
 from vtrr_django.domain.states import State
+from vtrr_django.domain.typed_values import unpack
 
 Status = Literal["waiting", "running", "completed", "failed"]
 
@@ -21,7 +22,7 @@ class JobStatus:
     Attributes:
         payload: The JSON text ``{"args": [...], "kwargs": {...}}``.
         worker_id, started_at: Those of the current or last run. None while the job is waiting.
-        result_json: The return value as JSON text, or None if it was not stored or has expired.
+        result_json: The return value as it is stored, or None if it was not stored or has expired.
         reason, error_class, traceback: Why the job failed.
         earlier_attempts: Expired leases, and the retries of a task that stores results. A completed
             job keeps them as long as its result.
@@ -56,7 +57,7 @@ class JobStatus:
     @property
     def result(self) -> Any:
         """The task's return value, or None if there is none."""
-        return None if self.result_json is None else json.loads(self.result_json)
+        return None if self.result_json is None else unpack(load_result(self.result_json), "result")
 
 
 def unfinished_status(job: JobInfo, earlier_attempts: tuple[Attempt, ...] = ()) -> JobStatus:

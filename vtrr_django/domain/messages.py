@@ -38,7 +38,6 @@ import types
 import typing
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, fields
-from decimal import Decimal
 from typing import Any, Final, Literal, NoReturn, TypeVar, Union
 
 from vtrr_django.domain.codecs import (
@@ -135,8 +134,6 @@ def encode(
 
 
 def _contents(value: object) -> str | int | Iterable[Any] | None:
-    if isinstance(value, Decimal):
-        return str(value)
     if isinstance(value, (set, frozenset)):
         return value
     contents = json_contents(value)

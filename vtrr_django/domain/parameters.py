@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import warnings
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from vtrr_django.domain.current_tenant import CURRENT
@@ -14,6 +14,41 @@ from vtrr_django.exceptions import ValidationError
 _MAX_CACHED_SHAPES = 100
 _MAX_PROBLEM = 300
 _CELERY_OPTIONS = {"countdown": "delay", "eta": "scheduled_at"}
+_SELF_NAMES = {"self", "task", "context", "ctx", ""}
+"""What a task's first parameter is commonly called, without leading and trailing underscores."""
+_POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+
+
+def task_signature(function: Callable[..., Any], name: str, *, bind: bool) -> inspect.Signature:
+    """Return the signature of a task's function without ``self``, or raise TypeError."""
+    signature = inspect.signature(function)
+    parameters = list(signature.parameters.values())
+    kind = parameters[0].kind if parameters else None
+    if not bind or kind is inspect.Parameter.VAR_POSITIONAL:
+        return signature
+    if kind not in _POSITIONAL:
+        raise TypeError(
+            f"Task {name}{signature} must take self as its first argument, as in def task(self, "
+            "...). Otherwise, use @queue.task(bind=False)."
+        )
+    return signature.replace(parameters=parameters[1:])
+
+
+def warn_unless_self(function: Callable[..., Any], name: str) -> None:
+    """Warn if a task's first parameter seems to be meant for one of the job's arguments."""
+    first = next(iter(inspect.signature(function).parameters.values()))
+    annotated = str(first.annotation).strip("'>").endswith(("Task", "TaskContext"))
+    if first.kind in _POSITIONAL and not (annotated or first.name.strip("_") in _SELF_NAMES):
+        code = getattr(inspect.unwrap(function), "__code__", None)
+        warnings.warn_explicit(
+            f"The first parameter of task {name}, {first.name!r}, receives the task's self rather "
+            "than a job's argument. Use @queue.task(bind=False) if the function doesn't take "
+            "self, or bind=True if it does.",
+            UserWarning,
+            code.co_filename if code else name,
+            code.co_firstlineno if code else 0,
+            module=function.__module__,
+        )
 
 
 def celery_hint(names: Collection[str]) -> str:
@@ -32,9 +67,13 @@ class Parameters:
         name: The task's name.
         signature: Its signature, without ``self``.
         options: The names that ``enqueue()`` uses itself and doesn't pass to the task.
+        bind: Whether the function also takes ``self``.
     """
 
-    def __init__(self, name: str, signature: inspect.Signature, options: Collection[str]) -> None:
+    def __init__(
+        self, name: str, signature: inspect.Signature, options: Collection[str], *, bind: bool
+    ) -> None:
+        self._bind = bind
         self._name = name
         self._signature = signature
         self._valid_shapes: set[object] = set()
@@ -59,7 +98,10 @@ class Parameters:
                 for param in self._without_value(args, kwargs)
                 if param.default is param.empty
             )
-            hint = hint or " The function's first parameter is self, which is passed automatically."
+            if "expires" in kwargs and "expires" not in self._signature.parameters:
+                hint += " To let the job expire, use task.using(expires=...).enqueue(...)."
+            if self._bind and not hint:
+                hint = " The function's first parameter is self, which is passed automatically."
             problem = str(error)[:_MAX_PROBLEM]  # It can quote the name of an argument.
             raise ValidationError(
                 path or "args",
@@ -111,5 +153,5 @@ class Parameters:
 def _shadow_hint(name: str) -> str:
     return (
         f"{name}= is a job option and is not passed to the task. To set the task's parameter, use "
-        f'kwargs={{"{name}": ...}}.'
+        f'kwargs={{"{name}": ...}}, or task.using(...).enqueue({name}=...).'
     )

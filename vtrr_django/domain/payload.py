@@ -3,25 +3,27 @@
 from __future__ import annotations
 
 import dataclasses
-import decimal
 import enum
 import json
 import math
 import re
 import sys
-import uuid
-from collections.abc import Callable
-from datetime import date, time, timedelta
+from collections.abc import Callable, Mapping
 from typing import Any, NoReturn
 
 from vtrr_django.domain.sizes import MAX_DEPTH, SAFE_INT_BITS, Contents, Meter
+from vtrr_django.domain.typed_values import to_text, types_of, with_types
 from vtrr_django.domain.values import child_path, describe, simplify
 from vtrr_django.exceptions import ValidationError
 
 MAX_INT_DIGITS = 4300
 """Python's default limit for reading a number back from text (sys.set_int_max_str_digits)."""
 
+MAX_CONTEXT_BYTES = 64 * 1024
+
 _RESULT = "result"
+_TYPED_RESULT = '{"\\u0000":'
+"""Starts a result that has types. No other result can start like this, because NUL is rejected."""
 _TOO_DEEP = f"Must not contain itself or be nested more than {MAX_DEPTH} levels deep."
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
@@ -44,13 +46,9 @@ def _make_encode() -> Callable[[Any], str]:
 
 _encode = _make_encode()
 
-_HANDLER_HINT = "You can also use a handler, whose dataclass fields support this type."
 _HINTS: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (enum.Enum, "Pass its .value instead."),
     ((set, frozenset), "Pass a list instead."),
-    ((date, time), f"Convert it to a string with .isoformat(). {_HANDLER_HINT}"),
-    (timedelta, f"Convert it with .total_seconds(). {_HANDLER_HINT}"),
-    ((decimal.Decimal, uuid.UUID), f"Pass it as a string. {_HANDLER_HINT}"),
     (
         (bytes, bytearray, memoryview),
         "Encode it as base64, or store it elsewhere and pass its key.",
@@ -59,9 +57,17 @@ _HINTS: tuple[tuple[type | tuple[type, ...], str], ...] = (
 
 
 def dump_payload(
-    args: list[Any] | tuple[Any, ...], kwargs: dict[str, Any], *, max_bytes: int, path: str = ""
+    args: list[Any] | tuple[Any, ...],
+    kwargs: dict[str, Any],
+    *,
+    max_bytes: int,
+    path: str = "",
+    options: Mapping[str, Any] | None = None,
 ) -> str:
     """Return the JSON text ``{"args": [...], "kwargs": {...}}``.
+
+    A third key, ``options``, holds the given options and the arguments' ``types``, if there are
+    any. Only the types count towards ``max_bytes``.
 
     Tuples are stored as lists, and choices and lazy strings as their values. Subclasses of the JSON
     types, such as ``SafeString`` and ``OrderedDict``, are stored as the plain type if the result
@@ -74,12 +80,61 @@ def dump_payload(
     """
     is_plain = _measure(args, kwargs, max_bytes, path)[1]
     text = _encode_plain({"args": args, "kwargs": kwargs}) if is_plain else None
+    size = 0
     if text is None:
-        text = _encode(_inspect(args, kwargs, path))
-    size = len(text) if text.isascii() else len(text.encode())
+        body = _inspect(args, kwargs, path)
+        text = _encode(body)
+        if types := types_of(body):
+            options, size = {**(options or {}), "types": types}, len(_encode(types).encode())
+    size += len(text) if text.isascii() else len(text.encode())
     if size > max_bytes:
         _raise_too_large(path, max_bytes, size)
-    return text
+    return f'{text[:-1]},"options":{_encode(options)}}}' if options else text
+
+
+def restore_arguments(
+    args: list[Any], kwargs: dict[str, Any], options: Mapping[str, Any] | None, path: str = ""
+) -> tuple[list[Any], dict[str, Any]]:
+    """Return stored arguments as they were passed, or raise ValidationError."""
+    body = with_types({"args": args, "kwargs": kwargs}, (options or {}).get("types"), path)
+    return body["args"], body["kwargs"]
+
+
+def load_options(payload: str) -> dict[str, Any]:
+    """Return a payload's options. A corrupt payload has none."""
+    try:
+        return dict(json.loads(payload)["options"])
+    except (KeyError, RecursionError, TypeError, ValueError):
+        return {}
+
+
+def same_arguments(first: str, second: str) -> bool:
+    """Return whether two payloads differ only in their options, such as the id of a trace."""
+    try:
+        return first == second or _without_options(first) == _without_options(second)
+    except (RecursionError, TypeError, ValueError):
+        return False  # One is corrupt.
+
+
+def _without_options(payload: str) -> str:
+    return json.dumps(json.loads(payload) | {"options": None}, sort_keys=True)
+
+
+def pack_context(values: object, path: str) -> tuple[dict[str, Any], int]:
+    """Return a job's context as ``{"value": ..., "types": ...}``, and its size in bytes."""
+    if not isinstance(values, dict):
+        raise ValidationError(path, f"Must be a dict, not {describe(values)}.")
+    meter = Meter()
+    if _subtract_result(meter, values, MAX_CONTEXT_BYTES) >= 0 or meter.too_deep:
+        packed = _pack(values, path)
+        if (size := len(_encode(packed).encode())) <= MAX_CONTEXT_BYTES:
+            return packed, size
+    raise ValidationError(path, f"Must not exceed {MAX_CONTEXT_BYTES:,} bytes as JSON.")
+
+
+def _pack(value: object, path: str) -> dict[str, Any]:
+    plain = _visit(value, path, 1)
+    return {"value": plain, "types": types} if (types := types_of(plain)) else {"value": plain}
 
 
 def add_metadata(payload: str, metadata: dict[str, Any]) -> str:
@@ -96,10 +151,17 @@ def dump_result(value: object, *, max_bytes: int) -> str:
         _raise_too_large(_RESULT, max_bytes)
     text = _encode_plain(value) if meter.plain and not meter.too_deep else None
     if text is None:
-        text = _encode(_visit(value, _RESULT, 1))
+        packed = _pack(value, _RESULT)
+        text = _encode({"\0": packed} if "types" in packed else packed["value"])
     if (size := len(text.encode())) > max_bytes:
         _raise_too_large(_RESULT, max_bytes, size)
     return text
+
+
+def load_result(text: str) -> dict[str, Any]:
+    """Convert the text from :func:`dump_result` to ``{"value": ...}``, with ``types`` if needed."""
+    body = json.loads(text)
+    return dict(body["\0"]) if text.startswith(_TYPED_RESULT) else {"value": body}
 
 
 def payload_size(args: object, kwargs: object, *, max_bytes: int, path: str) -> int:
@@ -197,6 +259,8 @@ def _visit(value: Any, path: str, depth: int) -> Any:
     """The slow path, which converts unusual values and reports the location of invalid ones."""
     value = simplify(value)
     if not isinstance(value, (list, dict)):
+        if (text := to_text(value)) is not None:
+            return text
         _check_scalar(value, path)
         return value
     if depth > MAX_DEPTH:
@@ -294,9 +358,12 @@ def _raise_unsupported(value: object, path: str) -> NoReturn:
         if dataclasses.is_dataclass(value):
             hint = "Convert it with dataclasses.asdict(), or publish it to a handler."
         elif hasattr(value, "_meta") and hasattr(value, "pk"):
-            hint = "Pass its primary key and fetch the object in the task."
+            hint = "Pass its primary key, as in obj.pk, and fetch the object in the task."
         else:
-            hint = "Pass a str, int, float, bool, None, list or dict."
+            hint = (
+                "Pass a str, int, float, bool, None, UUID, datetime, date, time, timedelta, "
+                "Decimal, list or dict."
+            )
     raise ValidationError(path, f"Cannot store {describe(value)} as JSON. {hint}")
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from itertools import chain, islice
 from typing import Any
 
+from vtrr_django.domain.typed_values import to_text
 from vtrr_django.domain.values import simplify
 
 MAX_DEPTH = 30
@@ -31,7 +32,7 @@ def json_contents(value: object) -> str | int | Iterable[Any] | None:
     if isinstance(value, dict):
         return chain.from_iterable(value.items())
     text = simplify(value)
-    return text if isinstance(text, str) else None
+    return text if isinstance(text, str) else to_text(value)
 
 
 class Meter:

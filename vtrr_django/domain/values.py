@@ -14,19 +14,16 @@ from decimal import Decimal
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from vtrr_django.domain.job import (
-    MAX_ID_LENGTH,
-    MAX_MSG_ID_LENGTH,
-    MAX_PARTITION_KEY_LENGTH,
-    MAX_PRIORITY,
-    MAX_QUEUE_NAME_LENGTH,
-    MAX_TASK_NAME_LENGTH,
-    MAX_WEIGHT,
-    MAX_WORKER_ID_LENGTH,
-    MIN_PRIORITY,
-    MIN_WEIGHT,
-)
 from vtrr_django.exceptions import ValidationError
+
+MAX_ID_LENGTH = 64
+MAX_QUEUE_NAME_LENGTH = 64
+MAX_PARTITION_KEY_LENGTH = 255
+MAX_TASK_NAME_LENGTH = 255
+MAX_MSG_ID_LENGTH = 255
+MAX_WORKER_ID_LENGTH = 255
+MIN_WEIGHT, MAX_WEIGHT = 1, 1_000_000
+MIN_PRIORITY, MAX_PRIORITY = -100, 100
 
 Key: TypeAlias = str | int | UUID
 """A tenant key or an id. Integers and UUIDs are used as their text."""

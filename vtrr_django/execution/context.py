@@ -11,6 +11,7 @@ from typing import Any, Protocol
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, ValidationError, VTRRError
+from vtrr_django.execution.celery_exceptions import catchable
 
 
 class Runnable(Protocol):
@@ -102,7 +103,7 @@ class TaskContext:
         self.given_up: BaseException | None = None
         """An exception that fails the job without a retry, as when no retry is left."""
         self.pending_retry: Retry | None = None
-        """The result of ``retry(throw=False)``."""
+        """The first retry that was requested. As in Celery, catching it doesn't cancel it."""
 
     @property
     def name(self) -> str:
@@ -118,6 +119,11 @@ class TaskContext:
     def default_retry_delay(self) -> float:
         """The default ``countdown`` of :meth:`retry`, in seconds."""
         return self._runnable.default_retry_delay
+
+    @property
+    def MaxRetriesExceededError(self) -> type[MaxRetriesExceeded]:  # noqa: N802 - Celery's name
+        """The exception that :meth:`retry` raises if no retries are left."""
+        return catchable(MaxRetriesExceeded, "MaxRetriesExceededError")
 
     @property
     def request(self) -> TaskRequest:
@@ -174,21 +180,27 @@ class TaskContext:
         job = self.job
         check_same_arguments(job, args, kwargs)
         delay = self.default_retry_delay if countdown is None else as_seconds(countdown)
-        if self._called_directly:
-            raise exc or Retry(max(0.0, delay))
-        limit = self.max_retries if max_retries is None else max_retries
-        if limit is not None and job.delivery_count >= limit:
-            self.given_up = exc or MaxRetriesExceeded(
-                f"Job {job.id} of task {self.name} has no retries left (max_retries is {limit})."
-            )
-            raise self.given_up
         if eta is not None:
             delay = seconds_until(eta)
-        retry = Retry(max(0.0, delay), exc)
+        if self._called_directly:
+            raise exc or retry_after(delay)
+        if self.pending_retry is None:
+            limit = self.max_retries if max_retries is None else max_retries
+            if limit is not None and job.delivery_count >= limit:
+                self.given_up = exc or self.MaxRetriesExceededError(
+                    f"Job {job.id} of task {self.name} has no retries left (max_retries is "
+                    f"{limit})."
+                )
+                raise self.given_up
+            self.pending_retry = retry_after(delay, exc)
         if throw:
-            raise retry
-        self.pending_retry = retry
-        return retry
+            raise self.pending_retry
+        return self.pending_retry
+
+
+def retry_after(delay: float, exc: BaseException | None = None) -> Retry:
+    """Return a ``Retry`` that a handler for Celery's class catches too."""
+    return catchable(Retry, "Retry")(max(0.0, delay), exc)
 
 
 def check_same_arguments(

@@ -7,10 +7,11 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
 
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.propagation import Propagator
 from vtrr_django.domain.tokens import PREFIX
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
@@ -62,6 +63,7 @@ class Lease:
     saved: bool = False
     dropped_as: str = ""
     save_attempts: int = 0
+    received_at: float = field(default_factory=time.monotonic)
 
     @property
     def log_extra(self) -> dict[str, str]:
@@ -93,6 +95,7 @@ class LeaseTracker:
         self.source = source
         self.name = source.name
         self.config = source.config
+        self.propagators: Sequence[Propagator] = getattr(source, "propagators", ())
         self.worker_id = worker_id
         self.hooks = hooks
         self._prefix = prefix

@@ -7,15 +7,26 @@ import threading
 import time
 from contextvars import copy_context
 from dataclasses import replace
+from typing import Any
 
+from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.current_tenant import set_job_tenant
 from vtrr_django.domain.job import UNKNOWN_TASK, Outcome, OutcomeKind
 from vtrr_django.domain.payload import dump_result
 from vtrr_django.domain.values import check_delay
-from vtrr_django.exceptions import Discard, Retry, Snooze, SoftTimeLimitExceeded, ValidationError
+from vtrr_django.exceptions import (
+    Discard,
+    JobExpired,
+    Retry,
+    Snooze,
+    SoftTimeLimitExceeded,
+    ValidationError,
+)
 from vtrr_django.execution import error_text
-from vtrr_django.execution.context import MaxRetriesExceeded, Runnable, TaskContext
+from vtrr_django.execution.celery_exceptions import is_celery
+from vtrr_django.execution.context import MaxRetriesExceeded, Runnable, TaskContext, seconds_until
 from vtrr_django.execution.hooks import call_hook
+from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.time_limits import Watchdog
@@ -41,7 +52,7 @@ class Runner:
             runnable = self.resolve(lease)
             if runnable is None:
                 lease.outcome = postpone(lease, UNKNOWN_TASK)
-            else:
+            elif lease.job.options is None or _decode_arguments(lease):
                 context = self.make_context(runnable, lease)
                 # Context variables, such as Django's active language, must not reach the next job.
                 lease.outcome = copy_context().run(self._attempt, lease, runnable, context)
@@ -60,18 +71,33 @@ class Runner:
         job, tracker = lease.job, lease.tracker
         call_hook(tracker.hooks.before_job, tracker.worker_id, job)
         set_job_tenant(job.partition_key)
+        CURRENT_JOB.set(job)
+        restored = RestoredContext(lease) if tracker.propagators else None
+        try:
+            return self._decide(lease, runnable, context, restored)
+        finally:
+            if restored is not None:
+                restored.leave()
+            call_hook(tracker.hooks.after_job, tracker.worker_id, job)
+
+    def _decide(
+        self,
+        lease: Lease,
+        runnable: Runnable,
+        context: TaskContext,
+        restored: RestoredContext | None,
+    ) -> Outcome | None:
+        job = lease.job
         lease.started_at = started_at = time.monotonic()
         try:
-            try:
-                tracker.source.job_started(job, tracker.worker_id)
-            except Exception:  # noqa: BLE001 - a receiver must not fail the job
-                logger.exception(
-                    "A job_started receiver raised an exception.", extra=lease.log_extra
-                )
-            runnable.started(lease, context)
+            if restored is not None:
+                restored.enter()
+            _start(lease, runnable, context)
             outcome = self.call(lease, runnable, context)
         except BaseException as exc:  # noqa: BLE001 - the exception decides the outcome
             lease.runtime = time.monotonic() - started_at
+            if restored is not None:
+                restored.raised = exc
             if lease.saved:
                 message = "Job %s raised an exception after its transaction had ended."
                 logger.exception(message, label(job), extra=lease.log_extra)
@@ -81,8 +107,6 @@ class Runner:
         else:
             if outcome is not None:
                 return _ended(lease, runnable, outcome)
-        finally:
-            call_hook(tracker.hooks.after_job, tracker.worker_id, job)
         logger.warning(
             "Job %s finished after its hard time limit. Its result was discarded.",
             label(job),
@@ -98,7 +122,12 @@ class Runner:
         """Call the task in its scope. Return its outcome, or None after the hard time limit."""
 
         def complete() -> Outcome | None:
-            value = self.call_with_limits(lease, runnable, context)
+            try:
+                value = self.call_with_limits(lease, runnable, context)
+            except Exception as exc:
+                if not (runnable.atomic and is_celery(exc, "Ignore")):
+                    raise
+                value = None  # Ignore completes the job, so its writes must be committed.
             if context.pending_retry is not None:
                 raise context.pending_retry
             if lease.overdue:
@@ -134,8 +163,8 @@ class Runner:
             )
             return None
         try:
-            if isinstance(exc, (Snooze, Discard, Retry)):
-                return _requested_outcome(lease, exc)
+            if outcome := _requested_outcome(lease, context.pending_retry or exc, runnable):
+                return outcome
         except BaseException as error:  # noqa: BLE001 - an invalid delay or reason fails the job
             return fail(lease, error)
         reason = ""
@@ -186,6 +215,26 @@ class Runner:
             return True
 
 
+def _decode_arguments(lease: Lease) -> bool:
+    """Restore the types of the job's arguments. If that fails, fail the job and return False."""
+    try:
+        lease.job = lease.job.decoded()
+    except ValidationError as error:
+        lease.outcome = fail(lease, error)
+    return lease.outcome is None
+
+
+def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
+    """Report that the job is starting, unless it has expired."""
+    if lease.job.options is not None:
+        check_expiry(lease)
+    try:
+        lease.tracker.source.job_started(lease.job, lease.tracker.worker_id)
+    except Exception:  # noqa: BLE001 - a receiver must not fail the job
+        logger.exception("A job_started receiver raised an exception.", extra=lease.log_extra)
+    runnable.started(lease, context)
+
+
 def _ended(lease: Lease, runnable: Runnable, outcome: Outcome | None) -> Outcome | None:
     """Report an outcome to its task. An exception from the task doesn't change it."""
     if outcome is None:
@@ -206,7 +255,8 @@ def is_fatal(exc: BaseException) -> bool:
     return isinstance(exc, FATAL_EXCEPTIONS)
 
 
-def _requested_outcome(lease: Lease, exc: Snooze | Discard | Retry) -> Outcome:
+def _requested_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | None:
+    """Return the outcome that one of our or Celery's control exceptions stands for."""
     match exc:
         case Snooze():
             delay = check_delay(exc.delay, "Snooze.delay")
@@ -215,6 +265,24 @@ def _requested_outcome(lease: Lease, exc: Snooze | Discard | Retry) -> Outcome:
             return fail(lease, exc, error_text.given_reason(exc.reason))
         case Retry():
             return _retry(lease, exc.exc, check_delay(exc.delay, "Retry.delay"))
+        case JobExpired():
+            logger.warning("Job %s did not run. %s", label(lease.job), exc, extra=lease.log_extra)
+            return make_outcome(OutcomeKind.FAIL, lease, exc=exc.with_traceback(None))
+    return _celery_outcome(lease, exc, runnable)
+
+
+def _celery_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | None:
+    if is_celery(exc, "Ignore"):
+        return make_outcome(OutcomeKind.ACK, lease)
+    if is_celery(exc, "Reject"):
+        reason = error_text.given_reason(exc.reason, "Rejected: ")
+        return postpone(lease, reason) if exc.requeue else fail(lease, exc, reason)
+    if is_celery(exc, "Retry"):  # It didn't come from self.retry(), which checks the limit itself.
+        if runnable.max_retries is not None and lease.job.delivery_count >= runnable.max_retries:
+            return fail(lease, exc)
+        delay = runnable.default_retry_delay if exc.when is None else seconds_until(exc.when)
+        return _retry(lease, exc.exc, check_delay(delay or 0, "Retry.when"))
+    return None
 
 
 def _retry_delay(lease: Lease, exc: BaseException, runnable: Runnable) -> float | None:

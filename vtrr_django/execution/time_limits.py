@@ -16,6 +16,7 @@ from collections.abc import Callable
 
 from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution import coroutines
+from vtrr_django.execution.celery_exceptions import catchable
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.interruptions import Interruption
@@ -112,7 +113,10 @@ class Guard:
             self.soft_at = now - now % RECHECK_SECONDS + RECHECK_SECONDS  # One wakeup for all jobs.
             if self._closed or not self._open:
                 return
-            self._interruption = self._interruption or Interruption(self._thread, self._exception)
+            if self._interruption is None:
+                # The job itself may have imported Celery's class.
+                self._exception = catchable(self._exception, "SoftTimeLimitExceeded")
+                self._interruption = Interruption(self._thread, self._exception)
             if self._interruption.delivered.acquire(blocking=False) and not coroutines.interrupt(
                 self._thread, self._exception, self._depth
             ):

@@ -7,7 +7,7 @@ import os
 import secrets
 import socket
 
-from vtrr_django.domain.job import MAX_WORKER_ID_LENGTH
+from vtrr_django.domain.values import MAX_WORKER_ID_LENGTH
 
 
 def new_worker_id() -> str:

@@ -35,8 +35,16 @@ def enqueue(
     if task is not None and task.atomic:
         require_database(queue)
     max_bytes = queue.config.max_payload_bytes
-    jobs = new_jobs(items, max_bytes=max_bytes, path=path, task=task, partition_key=partition_key)
-    return store(queue, jobs, on_commit) if jobs else []
+    with queue.capture_context(items, task) as context:
+        jobs = new_jobs(
+            items,
+            max_bytes=max_bytes,
+            path=path,
+            task=task,
+            partition_key=partition_key,
+            context=context,
+        )
+        return store(queue, jobs, on_commit) if jobs else []
 
 
 def store(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:

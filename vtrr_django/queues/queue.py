@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
 from decimal import Decimal
 from functools import partial
 from typing import Any
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import batched, enumerate_limited
@@ -19,6 +21,7 @@ from vtrr_django.domain.job import (
     Outcome,
     Renewal,
 )
+from vtrr_django.domain.propagation import Propagator
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.engines.sql.transactions import after_commit
@@ -54,6 +57,11 @@ class Queue(InspectableQueue, FinishMixin):
     The API calls a tenant a partition and identifies it by its ``partition_key``.
     """
 
+    @property
+    def propagators(self) -> Sequence[Propagator]:
+        """The entries of ``VTRR["CONTEXT"]``."""
+        return get_settings().context
+
     # Enqueuing
 
     def publish(
@@ -69,11 +77,12 @@ class Queue(InspectableQueue, FinishMixin):
         parent_id: Key | None = None,
         id: Key | None = None,
         on_commit: bool | None = None,
+        expires: Duration | datetime | None = None,
     ) -> str:
         """Enqueue a dataclass instance for its handler and return the job's id.
 
         Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
-        See :meth:`Task.enqueue` for the other arguments and the exceptions.
+        See :meth:`Task.enqueue` and :meth:`Task.using` for the other arguments and the exceptions.
         """
         options = {
             "partition_key": partition_key,
@@ -85,6 +94,8 @@ class Queue(InspectableQueue, FinishMixin):
             "parent_id": parent_id,
             "id": id,
         }
+        if expires is not None:
+            options["expires"] = expires
         item = message_item(message, options, self.config.max_payload_bytes)
         return enqueue(self, [item], on_commit=on_commit)[0]
 
@@ -117,8 +128,9 @@ class Queue(InspectableQueue, FinishMixin):
             StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
-        jobs = new_jobs(named, max_bytes=self.config.max_payload_bytes)
-        return [job_id for batch in batched(jobs, BATCH) for job_id in store(self, batch, None)]
+        with self.capture_context(named) as context:
+            jobs = new_jobs(named, max_bytes=self.config.max_payload_bytes, context=context)
+            return [job_id for batch in batched(jobs, BATCH) for job_id in store(self, batch, None)]
 
     def put_all(
         self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None

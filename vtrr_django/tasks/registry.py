@@ -4,18 +4,26 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, overload
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any, Concatenate, Literal, ParamSpec, TypeVar, overload
 
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.parameters import warn_unless_self
+from vtrr_django.domain.propagation import Propagator, capturing
 from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import Key, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.messages import message_items
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_NO_CONTEXT = nullcontext()
 
 
 class TaskRegistry(ABC):
@@ -30,6 +38,22 @@ class TaskRegistry(ABC):
     @abstractmethod
     def config(self) -> QueueConfig:
         """The queue's settings."""
+
+    @property
+    def propagators(self) -> Sequence[Propagator]:
+        """What is carried from the code that enqueues a job to the job."""
+        return ()
+
+    def capture_context(
+        self, items: Sequence[Mapping[str, Any]], task: Task | None = None
+    ) -> AbstractContextManager[Mapping[str, Any] | None]:
+        """Return a context manager that surrounds an enqueue and yields the jobs' context."""
+        if not (items and (propagators := self.propagators)):
+            return _NO_CONTEXT
+        name = "" if task is None else task.name
+        if task is None and len(items) == 1:
+            name = str(items[0].get("task"))
+        return capturing(propagators, self.name, name, len(items))
 
     @abstractmethod
     def put(
@@ -109,26 +133,35 @@ class TaskRegistry(ABC):
         return self.resolve(job.task_name)
 
     @overload
-    def task(self, function: Callable[..., Any], /) -> Task: ...
-    @overload
-    def task(self, /, **options: Any) -> Callable[[Callable[..., Any]], Task]: ...
     def task(
-        self, function: Callable[..., Any] | None = None, /, **options: Any
-    ) -> Task | Callable[[Callable[..., Any]], Task]:
-        """Register a function as a task. Its first argument must be ``self``.
+        self, function: Callable[P, R], /, *, bind: Literal[False], **options: Any
+    ) -> Task[P, R]: ...
+    @overload
+    def task(self, function: Callable[Concatenate[Any, P], R], /, **options: Any) -> Task[P, R]: ...
+    @overload
+    def task(
+        self, /, *, bind: Literal[False], **options: Any
+    ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    @overload
+    def task(
+        self, /, **options: Any
+    ) -> Callable[[Callable[Concatenate[Any, P], R]], Task[P, R]]: ...
+    def task(self, function: Callable[..., Any] | None = None, /, **options: Any) -> Any:
+        """Register a function as a task. Its first argument is ``self``, unless ``bind=False``.
 
         Use it as ``@queue.task``, or with options, as in ``@queue.task(max_retries=5)``.
 
         Raises:
             TypeError: An option is not supported, or the function has no ``self`` argument.
             ValidationError: An option has an invalid value.
-            ValueError: The name is already registered, or Celery runs the queue and it already
-                has a task. During startup, ``django.setup()`` raises the latter error.
+            ValueError: The name or an alias is already registered.
         """
         checked = TaskOptions.of(options)
 
         def decorate(function: Callable[..., Any]) -> Task:
-            task = Task(self, function, checked)
+            task: Task = Task(self, function, checked)
+            if "bind" not in checked.given:
+                warn_unless_self(function, task.name)
             self._register(task)
             return task
 

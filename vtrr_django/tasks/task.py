@@ -7,29 +7,31 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import is_dataclass, replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, get_type_hints
-
-from asgiref.sync import sync_to_async
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast, get_type_hints
 
 from vtrr_django.connections.async_jobs import closing_connections
-from vtrr_django.domain.batches import check_total_size, enumerate_limited
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.domain.job_options import ITEM_KEYS, JOB_OPTIONS
+from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS, UsingOptions
 from vtrr_django.domain.messages import check_message, decode
-from vtrr_django.domain.parameters import Parameters, celery_hint
-from vtrr_django.domain.payload import payload_size
+from vtrr_django.domain.parameters import Parameters, task_signature
 from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.values import Duration, Key, Timestamp, child_path, describe
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.domain.values import Duration, Key, Timestamp
+from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.leases import Lease
+from vtrr_django.tasks.items import (
+    achecked_items,
+    atask_tenant,
+    checked_items,
+    enqueue_item,
+    merge_kwargs,
+)
 from vtrr_django.tasks.options import TaskOptions
-
-_ITEM_KEYS = frozenset(ITEM_KEYS)
+from vtrr_django.tasks.using import P, R, TaskWithOptions
 
 
 class Owner(Protocol):
@@ -144,11 +146,11 @@ def _reports_mistakes(enqueue: _Method) -> _Method:
     return cast("_Method", wrapper)
 
 
-class Task(Runnable):
+class Task(Runnable, Generic[P, R]):
     """A function that is registered with ``@queue.task``.
 
-    Use :meth:`enqueue` or :meth:`queue` to run it in the background. Calling the task directly
-    runs the function immediately, without the queue.
+    Use :meth:`enqueue`, :meth:`queue` or :meth:`using` to run it in the background. Calling the
+    task directly runs the function immediately, without the queue.
     """
 
     def __init__(self, queue: Owner, function: Callable[..., Any], options: TaskOptions) -> None:
@@ -156,11 +158,12 @@ class Task(Runnable):
         super().__init__(queue, name, options)
         self.function = function
         self._call = synchronous(function, self.name)
-        self._signature = _signature_without_self(function, self.name)
+        self.signature = task_signature(function, self.name, bind=options.bind)
         self._parameters = Parameters(
             self.name,
-            self._signature,
-            ("partition_key", "on_commit", *JOB_OPTIONS),
+            self.signature,
+            ("partition_key", "on_commit", *ENQUEUE_KEYWORDS),
+            bind=options.bind,
         )
         functools.update_wrapper(self, function)
 
@@ -177,16 +180,29 @@ class Task(Runnable):
                 "partition_key=...), with delay= or scheduled_at= to run the job later."
             )
 
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return self.function(
-            TaskContext(self, unqueued_job(self, args, kwargs), "direct", called_directly=True),
-            *args,
-            **kwargs,
-        )
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        if not self.options.bind:
+            return cast("R", self.function(*args, **kwargs))
+        job = unqueued_job(self, args, kwargs)
+        context = TaskContext(self, job, "direct", called_directly=True)
+        return cast("R", self.function(context, *args, **kwargs))
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Call the function with the job's arguments."""
-        return reject_awaitable(self._call(context, *job.args, **job.kwargs), self.name)
+        if self.options.bind:
+            return reject_awaitable(self._call(context, *job.args, **job.kwargs), self.name)
+        return reject_awaitable(self._call(*job.args, **job.kwargs), self.name)
+
+    def using(self, **options: Unpack[UsingOptions]) -> TaskWithOptions[P]:
+        """Return an object that enqueues this task with these options.
+
+        Its ``enqueue()`` passes every argument to the task, so type checkers can check them.
+
+        Args:
+            options: Those of :meth:`enqueue`, and ``expires``: a duration or an aware datetime
+                after which the job fails instead of starting.
+        """
+        return TaskWithOptions(self, options)
 
     def check_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
         """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
@@ -232,7 +248,7 @@ class Task(Runnable):
             DuplicateJobError: ``id`` belongs to a different job.
             StoreUnavailable: The database or Redis is unavailable.
         """
-        item: dict[str, Any] = {"args": list(args), "kwargs": _merge(kwargs, task_kwargs)}
+        item: dict[str, Any] = {"args": list(args), "kwargs": merge_kwargs(kwargs, task_kwargs)}
         item |= {"weight": weight, "priority": priority}
         if not (delay is scheduled_at is msg_id is parent_id is id is None):
             item |= {"delay": delay, "scheduled_at": scheduled_at}
@@ -260,7 +276,7 @@ class Task(Runnable):
             DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable.
         """
-        tasks = _checked_items(tasks, self.owner)
+        tasks = checked_items(tasks, self.owner.config.max_payload_bytes)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
         key = task_tenant(partition_key)
         return self.owner.put(self, tasks, key, path="tasks", on_commit=on_commit)
@@ -269,9 +285,9 @@ class Task(Runnable):
         self, *args: Any, partition_key: Key = CURRENT, on_commit: bool | None = None, **more: Any
     ) -> str:
         """Asynchronous version of :meth:`enqueue`."""
-        item = _item(args, **more)
+        item = enqueue_item(args, **more)
         self._parameters.warn_shadowed([item], partition_key=partition_key, on_commit=on_commit)
-        key = await _atenant(partition_key)
+        key = await atask_tenant(partition_key)
         return (await self.owner.aput(self, [item], key, on_commit=on_commit))[0]
 
     async def aqueue(
@@ -282,12 +298,9 @@ class Task(Runnable):
         on_commit: bool | None = None,
     ) -> list[str]:
         """Asynchronous version of :meth:`queue`."""
-        if isinstance(tasks, Sequence):
-            tasks = _checked_items(tasks, self.owner)
-        else:  # a generator or a QuerySet may query the database
-            tasks = await sync_to_async(_checked_items)(tasks, self.owner)
+        tasks = await achecked_items(tasks, self.owner.config.max_payload_bytes)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
-        key = await _atenant(partition_key)
+        key = await atask_tenant(partition_key)
         return await self.owner.aput(self, tasks, key, path="tasks", on_commit=on_commit)
 
 
@@ -301,6 +314,11 @@ class Handler(Runnable):
         options: TaskOptions,
         policy: RetryPolicy | None,
     ) -> None:
+        if unsupported := sorted(options.given & {"bind", "name"}):
+            raise TypeError(
+                f"Handlers do not support {', '.join(unsupported)}. A handler receives only its "
+                "message, and has the name of its dataclass or the class's message_name."
+            )
         self.message_type = message_type_of(function)
         super().__init__(queue, check_message(self.message_type), options)
         self.function = function
@@ -321,50 +339,6 @@ class Handler(Runnable):
     def policy(self, exc: BaseException) -> RetryPolicy | None:
         """Return the handler's own policy, or the queue's."""
         return self._policy if self._policy is not None else super().policy(exc)
-
-
-async def _atenant(partition_key: Key) -> Key:
-    """Resolve the tenant in a thread, because ``REQUEST_TENANT`` may query the database."""
-    return await sync_to_async(task_tenant)(CURRENT) if partition_key is CURRENT else partition_key
-
-
-def _item(
-    args: Sequence[Any], /, *, kwargs: Mapping[str, Any] | None = None, **more: Any
-) -> dict[str, Any]:
-    """Convert the arguments of :meth:`Task.enqueue` to an item of :meth:`Task.queue`."""
-    options = {name: more.pop(name) for name in JOB_OPTIONS if name in more}
-    return {"args": list(args), "kwargs": _merge(kwargs, more), **options}
-
-
-def _merge(kwargs: Mapping[str, Any] | None, keywords: dict[str, Any]) -> dict[str, Any]:
-    if kwargs is None:
-        return keywords
-    if not isinstance(kwargs, Mapping):
-        raise ValidationError("kwargs", f"Must be a dict, not {describe(kwargs)}.")
-    return {**kwargs, **keywords}
-
-
-def _checked_items(tasks: object, queue: Owner) -> list[Mapping[str, Any]]:
-    """Read the items, stopping at the first limit so that a generator cannot fill the memory."""
-    if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Iterable):
-        raise ValidationError("tasks", f"Must be a list of dicts, not {describe(tasks)}.")
-    items: list[Mapping[str, Any]] = []
-    size, max_bytes = 0, queue.config.max_payload_bytes
-    for index, item in enumerate_limited(tasks, "tasks"):
-        path = f"tasks[{index}]"
-        if type(item) is not dict and not isinstance(item, Mapping):
-            raise ValidationError(path, f"Must be a dict, not {describe(item)}.")
-        if not _ITEM_KEYS.issuperset(item):
-            unknown = item.keys() - _ITEM_KEYS
-            raise ValidationError(
-                child_path(path, min(map(str, unknown))),
-                f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}.{celery_hint(unknown)}",
-            )
-        args, kwargs = item.get("args", ()), item.get("kwargs", {})
-        size += payload_size(args, kwargs, max_bytes=max_bytes, path=path)
-        check_total_size(size, index + 1, "tasks")
-        items.append(item)
-    return items
 
 
 def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
@@ -408,24 +382,6 @@ def unqueued_job(task: Runnable, args: Sequence[Any], kwargs: Mapping[str, Any])
         enqueued_at=now,
         lease_expires_at=now,
     )
-
-
-def _signature_without_self(function: Callable[..., Any], name: str) -> inspect.Signature:
-    signature = inspect.signature(function)
-    parameters = list(signature.parameters.values())
-    positional = (
-        inspect.Parameter.POSITIONAL_ONLY,
-        inspect.Parameter.POSITIONAL_OR_KEYWORD,
-        inspect.Parameter.VAR_POSITIONAL,
-    )
-    if not parameters or parameters[0].kind not in positional:
-        raise TypeError(
-            f"Task {name}{signature} must take self as its first argument, as in def task(self, "
-            "...)."
-        )
-    if parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
-        parameters = parameters[1:]
-    return signature.replace(parameters=parameters)
 
 
 def message_type_of(function: Callable[..., Any]) -> type:

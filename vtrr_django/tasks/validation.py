@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from django.conf import settings
 from django.utils import timezone
 
 from vtrr_django.domain import values as checks
+from vtrr_django.domain.batches import check_total_size
 from vtrr_django.domain.config import Shares
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.payload import dump_payload
+from vtrr_django.domain.payload import dump_payload, pack_context
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.tasks.task import Task
@@ -29,17 +30,24 @@ def new_jobs(
     path: str = "",
     task: Task | None = None,
     partition_key: Key = "",
+    context: Mapping[str, Any] | None = None,
 ) -> list[NewJob]:
     """Validate items and build their jobs. Every way to enqueue, local or remote, calls this.
 
     Args:
         items: Dicts as in :meth:`Task.queue`. Without ``task``, each also has a ``task`` name and
-            an optional ``partition_key``.
+            an optional ``partition_key`` and ``context``.
         max_bytes: The largest payload.
         path: The name of the list in error messages, or "" for a single item.
         task: The task of all items. Their arguments must match its signature.
         partition_key: The tenant of all items, which is required with ``task``.
+        context: The captured context, for items that don't have their own.
     """
+    shared = None
+    if context:
+        packed, size = pack_context(context, "context")
+        check_total_size(size * len(items), len(items), path)
+        shared = {"context": packed}
     if task is not None:
         name = task.name
         key = checks.check_partition_key(partition_key, "partition_key", required=True)
@@ -53,7 +61,10 @@ def new_jobs(
                 item.get("partition_key", ""), prefix + "partition_key", required=False
             )
         args, kwargs = item.get("args", []), item.get("kwargs", {})
-        payload = dump_payload(args, kwargs, max_bytes=max_bytes, path=item_path)
+        options = shared
+        if "expires" in item or "context" in item:
+            options = (shared or {}) | _payload_options(item, prefix)
+        payload = dump_payload(args, kwargs, max_bytes=max_bytes, path=item_path, options=options)
         if jobs and payload == jobs[-1].payload:
             payload = jobs[-1].payload  # Jobs for many tenants share one copy.
         jobs.append(_new_job(job_id, name, payload, key, item=item, prefix=prefix))
@@ -102,6 +113,38 @@ def _new_job(
         msg_id=optional("msg_id", checks.check_msg_id),
         parent_id=optional("parent_id", checks.check_parent_id),
     )
+
+
+def _payload_options(item: Mapping[str, Any], prefix: str) -> dict[str, Any]:
+    """Return an item's options that only workers read. They are stored in the payload."""
+    options: dict[str, Any] = {}
+    if item.get("expires") is not None:
+        options["expires"] = _check_expires(item, prefix)
+    if item.get("context"):
+        options["context"] = pack_context(item["context"], prefix + "context")[0]
+    return options
+
+
+def _check_expires(item: Mapping[str, Any], prefix: str) -> float | str:
+    """Return a duration in seconds or a timestamp. Reject a job that could never start in time."""
+    value, path, now = item["expires"], prefix + "expires", datetime.now(UTC)
+    stored: float | str
+    if isinstance(value, datetime):
+        deadline = _check_due_at(value, path)
+        stored = deadline.isoformat()
+    else:
+        stored = checks.check_seconds(value, path, 0.001, checks.MAX_DELAY)
+        deadline = now + timedelta(seconds=stored)
+    due_at = now
+    if item.get("delay") is not None:
+        due_at += timedelta(seconds=checks.check_delay(item["delay"], prefix + "delay"))
+    elif item.get("scheduled_at") is not None:
+        due_at = _check_due_at(item["scheduled_at"], prefix + "scheduled_at")
+    if now < deadline <= due_at:
+        raise ValidationError(
+            path, "The job would expire before it is due. A duration counts from now."
+        )
+    return stored
 
 
 def _check_due_at(value: Any, path: str) -> datetime:

@@ -9,9 +9,15 @@ from functools import partial
 from typing import Any
 
 from vtrr_django.domain.job import JobInfo, NewJob
-from vtrr_django.domain.job_options import JOB_OPTIONS
+from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS, JOB_OPTIONS
 from vtrr_django.domain.messages import encode
-from vtrr_django.domain.payload import check_arguments, dump_payload, load_payload
+from vtrr_django.domain.payload import (
+    check_arguments,
+    dump_payload,
+    load_options,
+    load_payload,
+    restore_arguments,
+)
 from vtrr_django.domain.sizes import json_contents
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
@@ -19,6 +25,7 @@ from vtrr_django.queues.inspect import MAX_PER_PAGE
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.task import Handler, Task
+from vtrr_django.tasks.using import TaskWithOptions
 from vtrr_django.tasks.validation import new_jobs
 from vtrr_django.testing.isolation import warn_unless_isolated
 
@@ -42,7 +49,7 @@ def assert_enqueued(
     Pass the same arguments as to ``enqueue()``. Any that are omitted are not compared.
 
     Args:
-        task: A task, a handler, or a task of Django's Tasks framework.
+        task: A task, the result of its ``using()``, a handler, or one of Django's tasks.
         args: The task's positional arguments, or the handler's message.
         partition_key: The job's tenant.
         times: The exact number of matching jobs, which may be 0. Defaults to at least one.
@@ -53,7 +60,14 @@ def assert_enqueued(
         AssertionError: The jobs don't match. The message lists the waiting jobs.
         TypeError: The arguments don't fit the task, so no job could match.
     """
-    if hasattr(task, "module_path"):
+    if isinstance(task, TaskWithOptions):
+        # Its enqueue() passes every keyword to the task.
+        kwargs, more, task = {**(kwargs or {}), **more}, dict(task.options), task.task
+        partition_key = more.pop("partition_key", partition_key)
+    elif isinstance(task, Task):
+        newer = set(JOB_OPTIONS).difference(ENQUEUE_KEYWORDS)  # enqueue() passes these to the task.
+        kwargs = {**(kwargs or {}), **{name: more.pop(name) for name in newer & more.keys()}}
+    elif hasattr(task, "module_path"):
         task = _DjangoTask(task)
         kwargs, more = task.split(kwargs or {}, more | {"partition_key": partition_key})
         partition_key = more.pop("partition_key", None)
@@ -99,11 +113,12 @@ class _DjangoTask:
 
     def __init__(self, task: Any) -> None:
         self.owner = get_queue(task.queue_name)
-        self.name = task.module_path
+        self.name, self.aliases = task.module_path, ()
         self.signature = inspect.signature(
             partial(task.func, None) if task.takes_context else task.func
         )
-        defaults = {"partition_key": None, "priority": 0, "weight": 1, "msg_id": None}
+        unset = dict.fromkeys(("partition_key", "msg_id", "expires"))
+        defaults = unset | {"priority": 0, "weight": 1}
         self.options = {
             name: value
             for name, default in defaults.items()
@@ -136,9 +151,11 @@ def _waiting(queue: Queue) -> Iterator[JobInfo]:
 def _matches(
     job: JobInfo, task: _AnyTask, arguments: Mapping[str, Any], options: Mapping[str, Any]
 ) -> bool:
-    if job.task_name != task.name or any(options[name] != _option(job, name) for name in options):
+    if job.task_name not in (task.name, *task.aliases):
         return False
-    actual = _as_stored(_by_name(task, *load_payload(job.payload), defaults=True))
+    if any(options[name] != _option(job, name) for name in options):
+        return False
+    actual = _as_stored(_by_name(task, *_arguments(job.payload), defaults=True))
     return all(name in actual and value == actual[name] for name, value in arguments.items())
 
 
@@ -148,11 +165,7 @@ def _by_name(
     """Return arguments by parameter name, so that it doesn't matter how they were passed."""
     if isinstance(task, Handler):
         return dict(kwargs)
-    if isinstance(task, _DjangoTask):
-        signature = task.signature
-    else:
-        signature = inspect.signature(partial(task.function, None))
-    bound = signature.bind_partial(*args, **kwargs)
+    bound = task.signature.bind_partial(*args, **kwargs)
     if defaults:
         bound.apply_defaults()
     named: dict[str, Any] = {}
@@ -169,18 +182,26 @@ def _as_stored(value: Any) -> Any:
     if isinstance(value, (list, tuple)):
         return [_as_stored(item) for item in value]
     try:
-        return load_payload(dump_payload([value], {}, max_bytes=sys.maxsize))[0][0]
+        return _arguments(dump_payload([value], {}, max_bytes=sys.maxsize))[0][0]
     except ValidationError:
         return value
 
 
+def _arguments(payload: str) -> tuple[list[Any], dict[str, Any]]:
+    return restore_arguments(*load_payload(payload), load_options(payload))
+
+
 def _expected_option(job: NewJob, name: str) -> object:
+    if name == "expires":
+        return load_options(job.payload).get(name)
     if name == "delay":
         return round(job.delay or 0.0, 1)
     return job.due_at if name == "scheduled_at" else getattr(job, name)
 
 
 def _option(job: JobInfo, name: str) -> object:
+    if name == "expires":
+        return load_options(job.payload).get(name)
     if name == "delay":
         due, enqueued = job.ready_at, job.enqueued_at
         return round((due - enqueued).total_seconds(), 1) if due and enqueued else 0.0
@@ -193,7 +214,7 @@ def _listing(queue: Queue, jobs: Sequence[JobInfo], options: Sequence[str]) -> s
     lines = [f"Queue {queue.name!r} has {pluralize(len(jobs), 'waiting job')}:"]
     for job in jobs[:MAX_SHOWN]:
         values = {name: _option(job, name) for name in options}
-        lines.append(_format(job.task_name, *load_payload(job.payload), values))
+        lines.append(_format(job.task_name, *_arguments(job.payload), values))
     if len(jobs) > MAX_SHOWN:
         lines.append(f"and {len(jobs) - MAX_SHOWN:,} more")
     return "\n  ".join(lines)

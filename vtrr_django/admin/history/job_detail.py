@@ -25,11 +25,12 @@ from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job import JobInfo, expiry_time
+from vtrr_django.domain.payload import load_options
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.registry import get_queue
-from vtrr_django.redact import arguments_for_people, result_for_people
+from vtrr_django.redact import arguments_for_people, context_for_people, result_for_people
 
 MAX_TEXT_LENGTH: Final = 200_000
 
@@ -69,6 +70,7 @@ def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[st
             texts = [(gettext("Reason"), job.reason), (gettext("Traceback"), job.traceback)]
         texts.append((gettext("Result"), result_text(job)))
         texts.append((gettext("Arguments"), arguments_for_people(job.task_name, job.payload)))
+        texts.append((gettext("Context"), context_for_people(job.task_name, job.payload)))
     failed, configured = isinstance(job, FailedJob), job.queue in get_settings().queues
     title = gettext("Failed job {id}") if failed else gettext("Completed job {id}")
     lineage = Lineage(job.queue, str(job._state.db), links, links.finished_job)
@@ -91,7 +93,10 @@ def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[st
 
 def option_fields(job: JobInfo | FinishedJob) -> list[tuple[str, str]]:
     """Return the labels and values that a job has in any state."""
+    enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
+    expires_at = enqueued_at and expiry_time(load_options(job.payload), enqueued_at)
     return [
+        *([(gettext("Expires at"), markup.absolute_time(expires_at, None))] if expires_at else ()),
         ("msg_id", markup.name(job.msg_id)),
         (gettext("Weight"), number(job.weight)),
         (gettext("Priority"), number(job.priority)),

@@ -31,7 +31,7 @@ from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.overview import OUTAGE_ERRORS
-from vtrr_django.redact import arguments_for_people
+from vtrr_django.redact import arguments_for_people, context_for_people
 
 MAX_TEXT_LENGTH: Final = 100_000
 
@@ -76,6 +76,8 @@ class JobDetailView(QueueView):
         if context["see_payloads"]:
             arguments = arguments_for_people(job.task_name, job.payload)
             context["arguments"] = markup.truncate(arguments, MAX_TEXT_LENGTH)
+            carried = context_for_people(job.task_name, job.payload)
+            context["job_context"] = markup.truncate(carried, MAX_TEXT_LENGTH)
             context["result"] = markup.truncate(result_text(job), MAX_TEXT_LENGTH)
             context["reason"] = markup.truncate(getattr(job, "reason", ""), MAX_TEXT_LENGTH)
         if isinstance(job, JobInfo):

@@ -14,9 +14,9 @@ from vtrr_django.conf import get_config
 from vtrr_django.conf.errors import did_you_mean
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import enumerate_limited
-from vtrr_django.domain.job import MAX_MSG_ID_LENGTH
 from vtrr_django.domain.job_options import ITEM_KEYS
 from vtrr_django.domain.messages import decode, encode, refuse_unknown
+from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue

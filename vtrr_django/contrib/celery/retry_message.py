@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Mapping
 from dataclasses import fields
 from datetime import datetime
@@ -10,7 +11,7 @@ from typing import Any
 
 from vtrr_django.contrib.celery.broker import RETRIED
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.payload import load_payload
+from vtrr_django.domain.payload import dump_payload, load_options, load_payload
 from vtrr_django.exceptions import ValidationError
 
 
@@ -22,9 +23,14 @@ def dump_job(job: LeasedJob) -> dict[str, Any]:
     """
     values = {field.name: getattr(job, field.name) for field in fields(job)}
     del values["metadata"], values["earlier_attempts"]  # Earlier releases would reject these.
-    body = {"args": values.pop("args"), "kwargs": values.pop("kwargs")}
+    args, kwargs, options = values.pop("args"), values.pop("kwargs"), values.pop("options")
+    body = {"args": args, "kwargs": kwargs, **({"options": options} if options else {})}
+    try:
+        payload = json.dumps(body, separators=(",", ":"))
+    except TypeError:  # The arguments have types such as UUID.
+        payload = dump_payload(args, kwargs, max_bytes=sys.maxsize, options=options)
     return {
-        "payload": json.dumps(body, separators=(",", ":")),
+        "payload": payload,
         **{
             name: value.isoformat() if isinstance(value, datetime) else value
             for name, value in values.items()
@@ -42,6 +48,7 @@ def load_job(values: Mapping[str, Any]) -> LeasedJob:
                 **{name: value for name, value in values.items() if name != "payload"},
                 "args": args,
                 "kwargs": kwargs,
+                "options": load_options(values["payload"]) or None,
                 "enqueued_at": datetime.fromisoformat(values["enqueued_at"]),
                 "lease_expires_at": datetime.fromisoformat(values["lease_expires_at"]),
                 "ready_at": None if ready_at is None else datetime.fromisoformat(ready_at),

@@ -104,7 +104,7 @@ class VTRRQueue:
 
     def task(self, fn: Any = None, **options: Any) -> Any:
         """Register the queue's only task. See :meth:`vtrr_django.Queue.task`."""
-        decorate = self.queue.task(**options)
+        decorate: Any = self.queue.task(**options)
         return decorate if fn is None else decorate(fn)
 
     def ack(self, task_id: str, token: str) -> bool:

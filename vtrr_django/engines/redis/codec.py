@@ -11,9 +11,6 @@ from typing import Any, Final, NamedTuple
 from vtrr_django.domain.attempts import encode_error, read_attempts
 from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.job import (
-    MAX_ID_LENGTH,
-    MAX_PARTITION_KEY_LENGTH,
-    MAX_TASK_NAME_LENGTH,
     LeasedJob,
     MatchedId,
     NewJob,
@@ -23,6 +20,7 @@ from vtrr_django.domain.job import (
     check_same_job,
 )
 from vtrr_django.domain.payload import load_payload
+from vtrr_django.domain.values import MAX_ID_LENGTH, MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH
 from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
 from vtrr_django.engines.sql.history import EndedJob, Failure, timeout_failure
 
@@ -268,6 +266,7 @@ def decode_leased(
                 msg_id=msg_id,
                 ready_at=from_microseconds(ready_at) if ready_at else None,
                 metadata=body.get("metadata"),
+                options=body.get("options"),
                 earlier_attempts=read_attempts(attempts),
             )
         )

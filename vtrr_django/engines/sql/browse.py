@@ -9,8 +9,9 @@ from typing import Any, NamedTuple
 
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
-from vtrr_django.domain.job import MAX_PRIORITY, MIN_PRIORITY, JobInfo, JobPage
+from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.states import State
+from vtrr_django.domain.values import MAX_PRIORITY, MIN_PRIORITY
 from vtrr_django.engines.sql.cursor import MAX_UNION, Row, placeholders
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.lookups import Lookup

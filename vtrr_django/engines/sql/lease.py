@@ -191,6 +191,7 @@ class Leaser:
             parent_id=job.parent_id,
             ready_at=ready_at,
             metadata=payload.get("metadata"),
+            options=payload.get("options"),
             earlier_attempts=read_attempts(job.attempts),
         )
 

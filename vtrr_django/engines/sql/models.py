@@ -7,7 +7,7 @@ from typing import ClassVar
 from django.db import models
 from django.utils.translation import gettext_lazy
 
-from vtrr_django.domain import job as limits
+from vtrr_django.domain import values
 from vtrr_django.domain.signature import NONCE_LENGTH
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.fields import ExactTextField, InstantField, KeyField
@@ -16,7 +16,7 @@ from vtrr_django.engines.sql.fields import ExactTextField, InstantField, KeyFiel
 class QueueState(models.Model):
     """A queue's pause flag and current busy period."""
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH, primary_key=True)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH, primary_key=True)
     paused = models.BooleanField(default=False)
     period = models.BigIntegerField(
         default=1, help_text="The current busy period. A new period resets all virtual times."
@@ -40,8 +40,8 @@ class QueueState(models.Model):
 class Partition(models.Model):
     """One tenant's settings, virtual time and eligibility in one queue."""
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
-    partition_key = KeyField(max_length=limits.MAX_PARTITION_KEY_LENGTH, blank=True)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
     share = models.FloatField(null=True, blank=True, help_text="Set by an operator.")
     declared_share = models.FloatField(default=1.0, help_text="The share from the SHARES setting.")
     in_flight_limit = models.IntegerField(null=True, blank=True)
@@ -51,7 +51,7 @@ class Partition(models.Model):
     leased_tag = models.FloatField(default=0.0, help_text="Largest start tag leased.")
     eligible = models.BooleanField(default=False, help_text="Whether a job can be leased.")
     at_limit = models.BooleanField(default=False)
-    head_id = KeyField(max_length=limits.MAX_ID_LENGTH, default="", blank=True)
+    head_id = KeyField(max_length=values.MAX_ID_LENGTH, default="", blank=True)
     head_precedence = models.SmallIntegerField(default=0)
 
     class Meta:
@@ -72,9 +72,9 @@ class Partition(models.Model):
 class RuntimeAverage(models.Model):
     """Running average of a task's run time for one partition (``COST="runtime"``)."""
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
-    partition_key = KeyField(max_length=limits.MAX_PARTITION_KEY_LENGTH, blank=True)
-    task_name = KeyField(max_length=limits.MAX_TASK_NAME_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
+    task_name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)
     seconds = models.FloatField()
 
     class Meta:
@@ -92,16 +92,16 @@ class JobFields(models.Model):
     """The fields shared by live and finished jobs."""
 
     seq = models.BigAutoField(primary_key=True)
-    id = KeyField(max_length=limits.MAX_ID_LENGTH)
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
-    partition_key = KeyField(max_length=limits.MAX_PARTITION_KEY_LENGTH, blank=True)
-    task_name = KeyField(max_length=limits.MAX_TASK_NAME_LENGTH)
+    id = KeyField(max_length=values.MAX_ID_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
+    task_name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)
     payload = ExactTextField()
     weight = models.IntegerField(default=1)
     delivery_count = models.IntegerField(default=0)
     timeouts = models.IntegerField(default=0)
-    msg_id = KeyField(max_length=limits.MAX_MSG_ID_LENGTH, null=True, blank=True)
-    parent_id = KeyField(max_length=limits.MAX_ID_LENGTH, null=True, blank=True)
+    msg_id = KeyField(max_length=values.MAX_MSG_ID_LENGTH, null=True, blank=True)
+    parent_id = KeyField(max_length=values.MAX_ID_LENGTH, null=True, blank=True)
 
     class Meta:
         abstract = True
@@ -125,7 +125,7 @@ class Job(JobFields):
     precedence = models.SmallIntegerField(default=0)
     scheduled_at = InstantField()
     created_at = InstantField()
-    claimed_by = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH, null=True, blank=True)
+    claimed_by = KeyField(max_length=values.MAX_WORKER_ID_LENGTH, null=True, blank=True)
     claimed_at = InstantField(null=True, blank=True)
     lease_expires_at = InstantField(null=True, blank=True)
     token = KeyField(max_length=64, null=True, blank=True)
@@ -151,7 +151,7 @@ class EndedJobFields(JobFields):
     """The fields shared by completed and failed jobs."""
 
     priority = models.SmallIntegerField(default=0)
-    worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH, blank=True)
+    worker_id = KeyField(max_length=values.MAX_WORKER_ID_LENGTH, blank=True)
     created_at = models.DateTimeField()
     ready_at = models.DateTimeField(help_text="When the job last became ready.")
     claimed_at = models.DateTimeField(null=True, blank=True)
@@ -224,7 +224,7 @@ class QueueTotals(models.Model):
     Processes update the row every few seconds, so a killed process loses its most recent counts.
     """
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH, primary_key=True)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH, primary_key=True)
     leases = models.BigIntegerField(default=0)
     completed = models.BigIntegerField(default=0)
     failed = models.BigIntegerField(default=0, help_text="Jobs that failed permanently.")
@@ -252,7 +252,7 @@ class QueueTotals(models.Model):
 class QueueSample(models.Model):
     """A queue's activity and depth during one minute."""
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
     at = InstantField(help_text="When the minute began.")
     leases = models.IntegerField(default=0)
     completed = models.IntegerField(default=0)
@@ -276,9 +276,9 @@ class QueueSample(models.Model):
 class PartitionSample(models.Model):
     """A tenant's activity during five minutes."""
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
     at = InstantField(help_text="When the five minutes began.")
-    partition_key = KeyField(max_length=limits.MAX_PARTITION_KEY_LENGTH, blank=True)
+    partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
     leases = models.IntegerField(default=0)
     completed = models.IntegerField(default=0)
     failed = models.IntegerField(default=0)
@@ -299,8 +299,8 @@ class PartitionSample(models.Model):
 class WorkerSighting(models.Model):
     """When a worker was last seen and when it last leased a job."""
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
-    worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    worker_id = KeyField(max_length=values.MAX_WORKER_ID_LENGTH)
     started_at = InstantField(help_text="When the worker was first seen.")
     seen_at = InstantField()
     leased_at = InstantField(null=True, help_text="When the worker last leased a job.")
@@ -319,10 +319,10 @@ class WorkerSighting(models.Model):
 class FailedAttempt(models.Model):
     """The error from an attempt that was followed by a retry."""
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
-    job_id = KeyField(max_length=limits.MAX_ID_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    job_id = KeyField(max_length=values.MAX_ID_LENGTH)
     at = InstantField()
-    worker_id = KeyField(max_length=limits.MAX_WORKER_ID_LENGTH, help_text="Empty if unknown.")
+    worker_id = KeyField(max_length=values.MAX_WORKER_ID_LENGTH, help_text="Empty if unknown.")
     error_class = KeyField(max_length=255)
     reason = ExactTextField()
 
@@ -355,8 +355,8 @@ class ImportedJob(models.Model):
     ``mark`` distinguishes jobs with the same id from different files. It is empty if unknown.
     """
 
-    queue = KeyField(max_length=limits.MAX_QUEUE_NAME_LENGTH)
-    job_id = KeyField(max_length=limits.MAX_ID_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    job_id = KeyField(max_length=values.MAX_ID_LENGTH)
     mark = models.CharField(max_length=32, default="")
     imported_at = InstantField()
 

@@ -1,0 +1,40 @@
+"""Let code that was written for Celery raise and catch its exceptions under every runner.
+
+Celery is never imported here. Code that uses one of its exceptions has already done that.
+"""
+
+from __future__ import annotations
+
+import sys
+from functools import cache
+from typing import Any, TypeVar, cast
+
+_Exception = TypeVar("_Exception", bound=BaseException)
+
+
+def _celery_class(name: str) -> Any:
+    return getattr(sys.modules.get("celery.exceptions"), name, None)
+
+
+def is_celery(exc: object, name: str) -> bool:
+    """Return whether ``exc`` is an instance of the class ``celery.exceptions.<name>``."""
+    return isinstance(exc, _celery_class(name) or ())
+
+
+def catchable(ours: type[_Exception], name: str) -> type[_Exception]:
+    """Return ``ours``, or a subclass that a handler for Celery's class ``name`` also catches."""
+    theirs = _celery_class(name)
+    if theirs is None or issubclass(ours, theirs):
+        return ours
+    return cast("type[_Exception]", _combine(cast("Any", ours), theirs))
+
+
+@cache
+def _combine(ours: type[BaseException], theirs: type[BaseException]) -> type:
+    """Return a class that has the name and text of ours, and is pickled as ours."""
+    body = {
+        "__module__": ours.__module__,
+        "__str__": ours.__str__,
+        "__reduce__": lambda self: (ours, self.args),
+    }
+    return type(ours.__name__, (ours, theirs), body)

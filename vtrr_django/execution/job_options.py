@@ -1,0 +1,70 @@
+"""Apply the options that are stored with a job: its expiry and its context."""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack
+from datetime import timedelta
+
+from vtrr_django.domain.job import expiry_time
+from vtrr_django.domain.typed_values import unpack
+from vtrr_django.exceptions import JobExpired, Retry, Snooze
+from vtrr_django.execution.celery_exceptions import is_celery
+from vtrr_django.execution.error_text import shortened
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import label, logger
+
+
+def check_expiry(lease: Lease) -> None:
+    """Raise JobExpired if the job's deadline has passed, according to the store's clock."""
+    job = lease.job
+    if (deadline := expiry_time(job.options, job.enqueued_at)) is None:
+        return
+    lease_left = lease.tracker.config.lease_seconds - (time.monotonic() - lease.received_at)
+    if job.lease_expires_at - timedelta(seconds=lease_left) >= deadline:
+        raise JobExpired(f"The job expired at {deadline.isoformat(timespec='seconds')}.")
+
+
+class RestoredContext:
+    """The context that surrounds one attempt, including the logging of its outcome.
+
+    Attributes:
+        raised: The exception that ended the attempt, if any.
+    """
+
+    def __init__(self, lease: Lease) -> None:
+        self._lease = lease
+        self._stack = ExitStack()
+        self.raised: BaseException | None = None
+
+    def enter(self) -> None:
+        """Restore each propagator's value."""
+        options = self._lease.job.options or {}
+        values = unpack(options.get("context", {}), "context") or {}
+        for propagator in self._lease.tracker.propagators:
+            self._stack.enter_context(propagator.restore(values.get(propagator.name)))
+
+    def leave(self) -> None:
+        """Pass the job's error to the propagators. The outcome has been decided by now."""
+        error, self.raised = _error_of(self.raised), None
+        try:
+            if error is None:
+                self._stack.close()
+            else:
+                self._stack.__exit__(type(error), error, error.__traceback__)
+        except BaseException as raised:  # noqa: BLE001 - it must not lose the job's outcome
+            if raised is not error:
+                logger.exception(
+                    "Could not leave the context of job %s.",
+                    label(self._lease.job),
+                    extra=self._lease.log_extra,
+                )
+
+
+def _error_of(exc: BaseException | None) -> BaseException | None:
+    """Return the error behind an exception, or None if it only controls the job."""
+    if isinstance(exc, Retry) or is_celery(exc, "Retry"):
+        exc = getattr(exc, "exc", None) or getattr(exc, "__context__", None)
+    if exc is None or isinstance(exc, Snooze) or is_celery(exc, "Ignore"):
+        return None
+    return shortened(exc)
