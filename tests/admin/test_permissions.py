@@ -1,5 +1,7 @@
 """Permissions, CSRF protection and redaction on every page and action."""
 
+from decimal import Decimal
+
 import pytest
 from django.contrib.auth.models import Permission
 from django.test import Client
@@ -42,6 +44,7 @@ from vtrr_django.models import (
     CompletedJob,
     FailedJob,
 )
+from vtrr_django.tasks.validation import new_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -220,6 +223,29 @@ def test_with_permission_arguments_are_shown_redacted(queue, staff, settings):
         is_job_page = "/job/" in url or "/change/" in url
         assert ('"password": "***"' in page.text) == is_job_page, url
         assert ("no such file" in page.text) == (is_job_page or url == FAILED), url
+
+
+def test_typed_arguments_and_context_are_redacted_and_need_the_permission(queue, staff, settings):
+    def redact(task_name, args, kwargs):
+        kwargs = {key: "***" if key == "ip" else value for key, value in kwargs.items()}
+        return ["***" if isinstance(arg, str) else arg for arg in args], kwargs
+
+    context = {"request_id": "req-17", "ip": "CANARY", "structlog": {"ip": "CANARY"}}
+    [job] = new_jobs(
+        [{"task": "t", "args": [Decimal(8675309)], "expires": 7200}], max_bytes=999, context=context
+    )
+    fill(queue, payload=job.payload)
+    job_pages = [url for url in all_urls(queue) if "/job/" in url or "/change/" in url]
+    without, allowed = staff(*VIEW_PERMISSIONS), staff(*VIEW_PERMISSIONS, "see_payloads")
+    assert "decimal" not in get_page(allowed, job_pages[0]).text
+    settings.VTRR = settings.VTRR | {"REDACT": redact}
+
+    for url in job_pages:
+        hidden, shown = get_page(without, url), get_page(allowed, url)
+        assert ("req-17" in hidden.html, "req-17" in shown.html) == (False, True), url
+        assert "Expires at" in hidden.text, url
+        assert "CANARY" not in shown.html, url
+        assert "8675309" not in shown.html, url
 
 
 def test_filters_and_search_cannot_probe_hidden_fields(alias, root):

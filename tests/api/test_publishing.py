@@ -144,3 +144,22 @@ def test_integer_keys_and_ids_are_used_as_their_text(api, queue):
         assert (job.partition_key, job.msg_id, job.parent_id) == ("0", "3", "4")
         queue.fail(job, "broken")
         assert api.post("requeue", {"ids": [given]}).told == (200, {"ids": ["1"]})
+
+
+@pytest.mark.stores("sqlite")
+def test_expiry_and_types_are_validated_and_returned_with_a_claim(api):
+    for fields, path in [
+        ({"expires": 0}, "expires"),
+        ({"expires": "2030-01-01"}, "expires"),
+        ({"args": ["soon"], "options": {"types": {"args": {"0": "date"}}}}, "args[0]"),
+        ({"options": {"types": "date"}}, "types"),
+        ({"options": {"context": {"value": [1]}}}, "context"),
+    ]:
+        answer = api.post("jobs", {"task": "t", **fields})
+        assert (answer.status, answer.body["path"]) == (400, path)
+    api.publish({"expires": 60}, {"expires": "2100-01-01T01:00:00+01:00"}, {})
+    assert [job["options"] for job in api.claim(3)] == [
+        {"expires": 60},
+        {"expires": "2100-01-01T00:00:00+00:00"},
+        None,
+    ]

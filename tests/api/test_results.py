@@ -56,6 +56,15 @@ def test_results_are_redacted(api, settings, value, shown):
     assert (body["has_result"], body["result"]) == (True, shown)
 
 
+def test_a_typed_result_is_shown_as_plain_json(api):
+    body = finish(api, result={"value": ["2026-01-02"], "types": {"0": "date"}})
+    assert body["result"] == ["2026-01-02"]
+
+
+def test_a_result_that_does_not_match_its_types_fails_its_job(api):
+    assert finish(api, result={"value": "soon", "types": "date"})["status"] == "failed"
+
+
 def test_a_result_that_is_too_large_fails_its_job(api, settings):
     settings.VTRR = settings.VTRR | {"MAX_RESULT_BYTES": 100}
     body = finish(api, result={"value": "x" * 100})

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import uuid4
+from zoneinfo import ZoneInfo
 
 import httpx
 import pytest
@@ -100,6 +101,20 @@ def test_a_job_arrives_unchanged(pair):
     assert (job.msg_id, job.parent_id) == ("m 1", "p")
     local.release(job)
     assert remote.lease()[0].args == values
+
+
+def test_types_and_expiry_travel_in_both_directions(pair):
+    remote = pair.remote
+    echo = remote.task(lambda *args: args, bind=False, store_result=True).using(partition_key="a")
+    values = [uuid4(), {"at": datetime.now(ZoneInfo("Europe/Paris")), "types": timedelta(1)}]
+    ids = [
+        echo.using(expires=expires).enqueue(*values)
+        for expires in (None, 600, datetime(2020, 1, 1, tzinfo=UTC))
+    ]
+    remote.worker(wait=0).run_burst()
+    plain, in_time, expired = map(pair.local.find, ids)
+    assert repr(plain.result) == repr(in_time.result) == repr(values)
+    assert expired.error_class == "vtrr_django.exceptions.JobExpired"
 
 
 def test_ids_of_a_repeated_request_are_those_of_the_first(pair):

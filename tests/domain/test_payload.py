@@ -2,13 +2,10 @@ from __future__ import annotations
 
 import collections
 import dataclasses
-import datetime as dt
 import enum
 import json
 import math
 import sys
-import uuid
-from decimal import Decimal
 from types import SimpleNamespace
 
 import pytest
@@ -220,12 +217,6 @@ REFUSED = [
     (frozenset(), "", "frozenset"),
     (b"x", "", "base64"),
     (Plain.ONE, "", ".value"),
-    (dt.datetime(2024, 1, 1, tzinfo=dt.UTC), "", "string"),
-    (dt.date(2024, 1, 1), "", "dataclass"),
-    (dt.time(12), "", "dataclass"),
-    (dt.timedelta(1), "", "total_seconds"),
-    (Decimal(1), "", "dataclass"),
-    (uuid.UUID(int=1), "", "dataclass"),
     (Note("x"), "", "handler"),
     (SimpleNamespace(_meta=1, pk=2), "", "primary key"),
     (SimpleNamespace(_meta=1), "", "SimpleNamespace"),

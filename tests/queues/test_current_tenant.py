@@ -13,7 +13,7 @@ from django.test import RequestFactory
 
 from tests.errors import invalid
 from tests.races.waiting import PATIENCE, until
-from vtrr_django import SoftTimeLimitExceeded, current_tenant, tenant
+from vtrr_django import current_tenant, tenant
 from vtrr_django.client import Liteworks
 from vtrr_django.middleware import tenant_middleware
 from vtrr_django.testing import run_jobs
@@ -46,7 +46,7 @@ def scope(queue, settings):
         try:
             yield
         except BaseException as error:
-            events.append(("exit", type(error)))
+            events.append(("exit", type(error).__name__))
             raise
         events.append(("exit", None))
 
@@ -119,7 +119,7 @@ def test_the_scope_surrounds_each_job_that_has_a_tenant(queue, scope):
     assert scope == [
         *(("enter", "a"), ("run", "a"), ("exit", None)),
         ("run", None),
-        *(("enter", "b"), ("run", "b"), ("exit", SoftTimeLimitExceeded)),
+        *(("enter", "b"), ("run", "b"), ("exit", "SoftTimeLimitExceeded")),
     ]
 
 
