@@ -22,8 +22,10 @@ WORK = "queue.worker(burst=True).run()\n"
 EXPECTED = {
     "tasks": (
         WORK + "print('scheduled', queue.stats()['scheduled'])",
-        "Processing c.pdf for acme\nInvoicing Decimal('0.10') by 2030\n"
-        "Emailing ann@example.com\nscheduled 1",
+        (
+            "Processing c.pdf for acme\nInvoicing Decimal('0.10') by 2030\n"
+            "Emailing ann@example.com\nscheduled 1"
+        ),
     ),
     "tenants": (
         (
