@@ -75,7 +75,7 @@ class Told:
     def __init__(self, queue: Queue) -> None:
         self.calls: list[tuple[str, float]] = []
 
-    def attach(self, runnable: Any) -> None:
+    def attach(self) -> None:
         pass
 
     def dispatch(self, count: int) -> int:
@@ -118,14 +118,19 @@ def test_celery_is_triggered_as_by_any_enqueue(celery_queue):
     assert told.calls == [("dispatch", 2), ("wake", 20)]
 
 
-def test_celery_runs_one_task(celery_queue):
-    @celery_queue.task
+def test_celery_accepts_aliases_and_tasks_that_were_not_imported_yet(celery_queue, monkeypatch):
+    @celery_queue.task(aliases=["send"])
     def ship(self: Any) -> None: ...
 
-    jobs = [{"task": ship.name}, {"task": "another"}]
+    def pack(self): ...
+
+    monkeypatch.setattr(
+        "vtrr_django.api.queue_actions.autodiscover_modules",
+        lambda name: celery_queue.task(name="pack")(pack),
+    )
+    jobs = [{"task": name} for name in (ship.name, "send", "pack", "another")]
     found = Api(celery_queue.name).post("jobs", {"jobs": jobs})
-    assert (found.status, found.body["path"]) == (400, "jobs[1].task")
-    assert ship.name in found.body["error"]
+    assert (found.status, found.body["path"]) == (400, "jobs[3].task")
     assert celery_queue.depth().ready == 0
 
 

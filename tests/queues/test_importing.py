@@ -88,11 +88,10 @@ def test_what_is_wrong_in_settings_is_for_the_checks_to_say(project):
     assert "SHARES" in ended.err
 
 
-def test_a_second_task_of_a_queue_that_celery_runs_is_refused_at_the_setup(project):
-    ended = project.run(TWO_TASKS, "{'CELERY_QUEUE': 'c'}", "print('set up')")
-    assert ended.out.split() == []
-    assert "ValueError" in ended.err
-    assert "shop.tasks.two" in ended.err
+def test_celery_knows_all_tasks_that_were_imported_during_the_setup(project):
+    code = "import celery; print(*celery.Celery(broker='memory://').tasks)"
+    ended = project.run(TWO_TASKS, "{'CELERY_QUEUE': 'c'}", code)
+    assert {"shop.tasks.one", "shop.tasks.two"} <= set(ended.out.split()), ended.err
 
 
 def test_tasks_of_a_vtrr_queue_are_known_to_celery(project):

@@ -204,18 +204,6 @@ def test_wrong_task_options_are_refused_at_decoration(queue):
         def work() -> None: ...
 
 
-def test_a_queue_that_celery_runs_has_one_task(make_queue):
-    queue = make_queue(CELERY_QUEUE="x")
-
-    @queue.task
-    def one(self: Any) -> None: ...
-
-    with pytest.raises(ValueError, match=queue.name):
-
-        @queue.task
-        def two(self: Any) -> None: ...
-
-
 BAD_JOBS: list[tuple[dict[str, Any], str]] = [
     ({"args": [float("nan")]}, r"tasks\[1\].args\[0\]"),
     ({"args": [{"a": [float("inf")]}]}, r"tasks\[1\].args\[0\].a\[0\]"),

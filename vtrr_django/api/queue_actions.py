@@ -41,21 +41,15 @@ def _with_options(job: dict[str, Any], path: str) -> dict[str, Any]:
 
 
 def _check_celery_task(queue: Queue, task: object, path: str) -> None:
-    """Reject a job that Celery would never run. Triggers name the queue's only task."""
-    if not queue.runnables:
-        autodiscover_modules("tasks")
-    registered = next(iter(queue.runnables), None)
-    if registered is None:
+    """Reject a job that Celery would never run."""
+    if not isinstance(task, str) or queue.resolve(task) is not None:
+        return  # put_all() rejects other types.
+    autodiscover_modules("tasks")  # The server may have imported only some of them.
+    if queue.resolve(task) is None:
         raise ValidationError(
             path,
-            f"Celery runs queue {queue.name!r}, but its task is not registered on this server. "
-            "Define the task in the tasks module of an installed app.",
-        )
-    if task != registered:
-        raise ValidationError(
-            path,
-            f"Must be {registered!r}, not {describe(task)}. Celery runs queue {queue.name!r}, so "
-            "it has only one task.",
+            f"Celery runs queue {queue.name!r}, but the task {describe(task)} is not registered on "
+            "this server. Check its name, or define it in the tasks module of an installed app.",
         )
 
 

@@ -18,3 +18,8 @@ def reclaim_task(queue: str) -> str:
 def django_tasks_trigger(queue: str) -> str:
     """Return the name of the Celery task that runs a queue which has only Django's tasks."""
     return f"vtrr_queue.tasks.{queue}"
+
+
+def shared_trigger(queue: str) -> str:
+    """Return the name of the Celery task that receives triggers if a queue has several tasks."""
+    return f"vtrr_queue.trigger.{queue}"

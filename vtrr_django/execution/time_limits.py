@@ -46,6 +46,7 @@ class Guard:
         "_interruption",
         "_lock",
         "_open",
+        "_send_signal",
         "_thread",
         "hard_at",
         "lease",
@@ -58,9 +59,11 @@ class Guard:
         soft: float | None,
         hard: float | None,
         exception: type[SoftTimeLimitExceeded] = SoftTimeLimitExceeded,
+        send_signal: Callable[[], None] | None = None,
     ) -> None:
         now = time.monotonic()
         self.lease = lease
+        self._send_signal = send_signal
         self._exception = exception
         self.soft_at = math.inf if soft is None else now + soft
         self.hard_at = math.inf if hard is None else now + hard
@@ -113,6 +116,9 @@ class Guard:
             self.soft_at = now - now % RECHECK_SECONDS + RECHECK_SECONDS  # One wakeup for all jobs.
             if self._closed or not self._open:
                 return
+            if self._send_signal is not None:
+                self._send_signal()
+                return
             if self._interruption is None:
                 # The job itself may have imported Celery's class.
                 self._exception = catchable(self._exception, "SoftTimeLimitExceeded")
@@ -154,13 +160,23 @@ class Watchdog(threading.Thread):
         self._stopping = False
         self.busy_since = math.inf  # This thread cannot block on a store.
 
-    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def call(
+        self,
+        lease: Lease,
+        runnable: Runnable,
+        context: TaskContext,
+        send_signal: Callable[[], None] | None = None,
+    ) -> object:
         """Run a job in the calling thread, under its time limits.
+
+        After the soft limit, ``send_signal`` is called repeatedly instead of raising the exception.
 
         The lock is only taken while the guard cannot raise, because an interrupted
         ``Condition.__exit__`` would leave it locked.
         """
-        guard = Guard(lease, runnable.soft_time_limit, runnable.time_limit, self._exception)
+        guard = Guard(
+            lease, runnable.soft_time_limit, runnable.time_limit, self._exception, send_signal
+        )
         with self._changed:
             self._guards.add(guard)
             if guard.due < self._wakes_at:

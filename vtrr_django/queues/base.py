@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import cast
 from weakref import WeakSet
@@ -134,18 +134,16 @@ class BaseQueue(TaskRegistry):
         return self._dispatcher
 
     def attach(self) -> None:
-        """Register the queue's task with Celery, if Celery runs the queue.
+        """Register the queue's tasks with Celery, if Celery runs the queue.
 
         This happens automatically once the apps are ready. It is safe to call again.
 
         Raises:
-            ValueError: Celery runs the queue and it has more than one task.
+            ValueError: Another Celery task has one of their names or aliases.
         """
         dispatcher = None if self._celery_queue() is None else self.dispatcher
-        if dispatcher is not None:
-            self._check_single_task(self._runnables)
-            for runnable in list(self._runnables.values()):
-                dispatcher.attach(runnable)
+        if dispatcher is not None and self._runnables:
+            dispatcher.attach()
 
     def resolve_job(self, job: LeasedJob) -> Runnable | None:
         """Return what runs a job, or None. Django's tasks are imported instead of registered."""
@@ -154,25 +152,11 @@ class BaseQueue(TaskRegistry):
         return cast("Runnable", import_string("vtrr_django.backend.running.TaskRun")(self, job))
 
     def _register(self, runnable: Runnable) -> None:
-        if not apps.ready:
-            # Parsing the settings now could import the module that is defining this task.
-            super()._register(runnable)
-            _unattached[self] = None
-            return
-        self._check_single_task([*self._runnables, runnable.name])
         super()._register(runnable)
-        self.attach()
-
-    def _check_single_task(self, names: Iterable[str]) -> None:
-        first, *others = dict.fromkeys(names) or [""]
-        celery_queue = self._celery_queue() if others else None
-        if celery_queue is not None:
-            raise ValueError(
-                f"Cannot register {others[0]!r} because queue {self.name!r} already has the task "
-                f"{first!r}. A queue that Celery runs (CELERY_QUEUE={celery_queue!r}) can have "
-                "only one task. Use a separate queue, or set CELERY_QUEUE to None and run "
-                "vtrr_worker."
-            )
+        if apps.ready:
+            self.attach()
+        else:  # Parsing the settings now could import the module that is defining this task.
+            _unattached[self] = None
 
     def _celery_queue(self) -> str | None:
         try:

@@ -13,7 +13,6 @@ from django.utils.module_loading import import_string
 from vtrr_django.domain.job import NewJob
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.tasks.registry import TaskRegistry
-from vtrr_django.tasks.task import Runnable
 
 CELERY: Final = "vtrr_django.contrib.celery.CeleryDispatcher"
 
@@ -27,8 +26,8 @@ LOOK_BACK = 4
 class Dispatcher(Protocol):
     """Notifies workers of a queue's jobs. Its methods don't raise if the broker is unavailable."""
 
-    def attach(self, runnable: Runnable) -> None:
-        """Register the queue's task. Raise ValueError if it already has a different one."""
+    def attach(self) -> None:
+        """Register the queue's tasks. Raise ValueError if one of their names is taken."""
 
     def dispatch(self, count: int) -> int:
         """Send triggers for up to ``count`` ready jobs, and return the number sent."""

@@ -21,7 +21,6 @@ from vtrr_django.queues.base import BaseQueue
 from vtrr_django.queues.dispatch import Dispatcher
 from vtrr_django.queues.queue import Queue
 from vtrr_django.routers import queue_databases
-from vtrr_django.tasks.task import Runnable
 
 if TYPE_CHECKING:
     from vtrr_django.engines.sql.engine import SQLEngine
@@ -39,8 +38,8 @@ class SilentDispatcher:
     def __init__(self, real: Dispatcher) -> None:
         self.real = real
 
-    def attach(self, runnable: Runnable) -> None:
-        self.real.attach(runnable)
+    def attach(self) -> None:
+        self.real.attach()
 
     def dispatch(self, count: int) -> int:
         return 0

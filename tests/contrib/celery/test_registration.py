@@ -7,6 +7,7 @@ import logging
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from datetime import timedelta
 from typing import Any, ClassVar
 
@@ -28,6 +29,7 @@ from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.registration import RetryKwargs, make_task_class
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.models import Partition
+from vtrr_django.testing import isolate_queues, run_jobs
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -85,6 +87,38 @@ def test_reclaim_is_on_the_schedule(app, queue, assigned):
     assert entry["options"]["queue"] == "elsewhere"
     assert entry["options"]["expires"] == 10.0
     assert set(assigned or ()) <= set(app.conf.beat_schedule)
+
+
+def test_an_alias_cannot_replace_a_celery_task(app, queue):
+    app.task(name=f"{queue.name}.taken", shared=False, lazy=False)(do_nothing)
+    with pytest.raises(ValueError, match="alias"):
+        queue.task(aliases=[f"{queue.name}.taken"])(do_nothing)
+
+
+def test_own_limits_take_precedence_over_annotations_for_all_tasks(app, queue):
+    names = [f"{queue.name}.{name}" for name in ("own", "default", "annotated")]
+    app.conf.task_annotations = {"*": {"time_limit": 5}, names[2]: {"time_limit": 7}}
+    for name, limit in zip(names, (60, None, 60), strict=True):
+        queue.task(name=name, time_limit=limit)(do_nothing)
+    assert [app.tasks[name].time_limit for name in names] == [60, 5, 7]
+
+
+@pytest.mark.parametrize("eager", [True, False])
+def test_several_tasks_without_a_worker(app, queue, eager):
+    app.conf.task_always_eager = eager
+    runs = []
+
+    def job(self):
+        runs.append((self.name, self.request.retries))
+        self.retry(countdown=0)
+
+    tasks = [queue.task(name=f"{queue.name}.{n}", max_retries=n)(job) for n in (0, 1)]
+    with nullcontext() if eager else isolate_queues():
+        for task in tasks:
+            task.enqueue(partition_key="a")
+        if not eager:
+            run_jobs(queue)
+    assert runs == [(tasks[0].name, 0), (tasks[1].name, 0), (tasks[1].name, 1)]
 
 
 def test_base_must_be_a_celery_task():
@@ -434,6 +468,14 @@ def test_vtrr_queue(app, client):
     assert entry_name in app.conf.beat_schedule
     with pytest.raises(ValidationError):
         job.queue(partition_key="", tasks=[{}])
+
+
+def test_vtrr_queue_has_one_task(app, client):
+    vtrr = VTRRQueue(client, app, name=f"v{uuid.uuid4().hex[:8]}")
+    vtrr.task(do_nothing)
+    with pytest.raises(ValueError, match="only one task"):
+        vtrr.task(lambda self: None)
+    assert len(vtrr.queue.runnables) == 1
 
 
 def test_vtrr_queue_counts_leases_that_ran_out(app, client):

@@ -23,6 +23,7 @@ from vtrr_django.contrib.celery.broker import (
 from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.job import LeasedJob
 from vtrr_django.queues.dispatch import MAX_WAKE_DELAY
 from vtrr_django.queues.queue import Queue
 
@@ -68,7 +69,11 @@ class TriggerSender(ABC):
 
     @abstractmethod
     def task(self) -> Any:
-        """Return the queue's Celery task."""
+        """Return the Celery task that the queue's triggers name."""
+
+    @abstractmethod
+    def task_of(self, job: LeasedJob, app: Any) -> Any:
+        """Return a job's own Celery task, or None if this process doesn't have it."""
 
     def dispatch(self, count: int) -> int:
         """Send up to ``count`` triggers and return the number sent."""

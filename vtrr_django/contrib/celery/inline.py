@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from contextvars import copy_context
 from typing import cast
 
@@ -10,6 +11,7 @@ from celery.utils import uuid
 
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.runner import TASK, Attempt, CeleryRunner
+from vtrr_django.contrib.celery.shared import switch_task
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.context import seconds_until
 from vtrr_django.execution.leases import Lease
@@ -25,8 +27,6 @@ class InlineRunner(CeleryRunner):
 
     def run(self, lease: Lease) -> None:
         task, job = self._dispatcher.task(), lease.job
-        context = copy_context()
-        context.run(TASK.set, task)
         task.push_request(
             id=uuid(),  # As under a worker, this is the trigger's id.
             task=task.name,
@@ -34,10 +34,12 @@ class InlineRunner(CeleryRunner):
             hostname=lease.tracker.worker_id,
             called_directly=False,
         )
-        try:
-            context.run(super().run, lease)
-        finally:
-            task.pop_request()
+        with ExitStack() as stack:
+            stack.callback(task.pop_request)
+            stack.callback(TASK.reset, TASK.set(task))
+            if task.is_shared_trigger and (own := self._dispatcher.task_of(job, task.app)):
+                stack.enter_context(switch_task(task, own, job))
+            copy_context().run(super().run, lease)
 
     def _send_retry(self, attempt: Attempt) -> BaseException | None:
         retry = attempt.requested_retry

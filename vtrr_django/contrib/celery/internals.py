@@ -1,12 +1,12 @@
-"""Every use of Celery's and kombu's private interfaces.
+"""Every use of Celery's, billiard's and kombu's private interfaces.
 
 These have no public equivalent. They were checked against Celery 5.4 and 5.7.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from typing import Any
 
@@ -35,6 +35,29 @@ def is_fallback_app(app: Any) -> bool:
 def reset_call_guard(request: Any) -> None:
     """Let ``Task.__call__`` reuse the current request, which Celery allows once per message."""
     request._protected = 0
+
+
+@contextmanager
+def as_current_task(task: Any, request: Any) -> Iterator[None]:
+    """Set ``celery.current_task`` and its ``request``, as Celery does while it runs a task."""
+    _state.push_current_task(task)
+    task.request_stack.push(request)
+    try:
+        yield
+    finally:
+        task.request_stack.pop()
+        _state.pop_current_task()
+
+
+def accepts_messages(task: Any) -> bool:
+    """Return whether a task was registered before the worker started. Others are discarded."""
+    return task.__trace__ is not None
+
+
+def skip_timers(result: Any) -> None:
+    """Keep a prefork pool from starting a message's timers, which it stores until they are due."""
+    if hasattr(result, "_on_timeout_set"):
+        result._on_timeout_set = None
 
 
 def is_redis_channel(channel: Any) -> bool:

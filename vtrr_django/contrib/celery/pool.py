@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import faulthandler
 import mmap
 import signal
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
 from types import FrameType
 from typing import Any, Final
 
@@ -17,6 +21,9 @@ from vtrr_django import exceptions
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.interruptions import Interruption, can_raise
 from vtrr_django.execution.time_limits import RECHECK_SECONDS
+
+BACKSTOP_SECONDS: Final = 2.0
+"""How long the watchdog has to enforce a hard time limit, before the process exits without it."""
 
 
 class SoftTimeLimitExceeded(
@@ -126,6 +133,11 @@ class SoftLimit:
         if repeater is not None:
             repeater.stop()
 
+    def send(self) -> None:
+        """Signal the running job, as Celery would, unless that has been done."""
+        if self._open and self._repeater is None:
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
+
     def _handle(self, number: int, frame: FrameType | None) -> None:
         if self._in_trigger and not (self._open and self._claim(frame)):
             return
@@ -147,6 +159,27 @@ class SoftLimit:
 
 
 soft_limit: Final = SoftLimit()
+
+
+@contextmanager
+def backstop(hard: float | None) -> Iterator[None]:
+    """Exit if a job holds the GIL past its hard time limit, which blocks the watchdog."""
+    if hard is None:
+        yield
+        return
+    faulthandler.dump_traceback_later(hard + BACKSTOP_SECONDS, exit=True, file=2)
+    try:
+        yield
+    finally:
+        faulthandler.cancel_dump_traceback_later()
+
+
+@contextmanager
+def green_limits(hard: float | None, soft: float | None) -> Iterator[None]:
+    """Interrupt a greenlet when it waits. As in Celery's gevent pool, ``hard`` raises Timeout."""
+    timeout = import_module(detect_environment()).Timeout  # type: ignore[no-untyped-call]
+    with timeout(hard), timeout(soft, SoftTimeLimitExceeded()):
+        yield
 
 
 def get_time_limits(task: Any) -> tuple[float | None, float | None]:

@@ -1,4 +1,4 @@
-"""Register a queue's task with Celery."""
+"""Register a queue's tasks with Celery."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 
 from celery import Task as CeleryTask
 from celery.exceptions import CeleryError, Reject
+from celery.utils.functional import firstmethod
 from django.apps import apps
 from django.utils.module_loading import autodiscover_modules, import_string
 
@@ -16,8 +17,9 @@ from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import on_every_app
 from vtrr_django.contrib.celery.request import TriggerRequest
-from vtrr_django.contrib.celery.task import TriggerTask, make_run_method
-from vtrr_django.domain.beat_tasks import django_tasks_trigger
+from vtrr_django.contrib.celery.task import SharedTrigger, TriggerTask, make_run_method
+from vtrr_django.domain.beat_tasks import django_tasks_trigger, shared_trigger
+from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import Discard, Retry, Snooze, UnknownQueueError, ValidationError
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS
@@ -27,6 +29,7 @@ from vtrr_django.tasks.options import OWN_OPTIONS, TaskOptions
 from vtrr_django.tasks.task import Runnable, Task
 
 _NEVER_AUTORETRIED = (Snooze, Discard, Retry, Reject, ValidationError, *FATAL_EXCEPTIONS)
+_LIMITS = ("time_limit", "soft_time_limit")
 
 
 class CeleryDispatcher(TriggerSender):
@@ -39,57 +42,59 @@ class CeleryDispatcher(TriggerSender):
     def __init__(self, queue: Queue, app: Any = None, *, periodic: bool | None = None) -> None:
         super().__init__(queue, app)
         self._periodic = periodic
-        self._wanted: Runnable | None = None
-        self._runnable: Runnable | None = None  # Set only after registration has finished.
+        self._trigger: str | None = None  # Set only after registration has finished.
         self._discovered = False
 
-    def attach(self, runnable: Runnable) -> None:
-        """Register the queue's only task on its app, or on all current and future apps."""
-        with self._lock:
-            first = self._wanted
-            if first is not None and first.name != runnable.name:
-                raise ValueError(
-                    f"Cannot register {runnable.name!r} because queue {self._queue.name!r} "
-                    f"already has the task {first.name!r}. A queue that Celery runs can have only "
-                    "one task. Use a separate queue."
-                )
-            self._wanted = runnable
+    def attach(self) -> None:
+        """Register the queue's tasks on its app, or on all current and future apps."""
+        first, *others = self._queue.runnables
         if self._app is not None:
             self._register_on(self._app)
         else:
             on_every_app(self._register_on)
-        self._runnable = runnable
+        self._trigger = shared_trigger(self._queue.name) if others else first
 
     def _register_on(self, app: Any) -> None:
-        runnable = self._wanted
         try:
-            celery_queue = self._queue.config.celery_queue
+            if self._queue.config.celery_queue is None:
+                return
         except UnknownQueueError:
             return  # A test has changed the settings.
-        if runnable is None or celery_queue is None:
-            return
-        register(app, self._queue, runnable)
+        register_shared_trigger(app, self._queue)
+        runnables = list(self._queue.runnables.values())
+        for runnable in runnables:
+            register(app, self._queue, runnable)
+            register_aliases(app, runnable)
+            if len(runnables) > 1:
+                restore_limits(app.tasks[runnable.name], runnable)
         periodic = self._periodic
         if periodic is None:
             periodic = not apps.is_installed("django_celery_beat")
         reclaim.register(app, self._queue, periodic=periodic)
 
     def task(self) -> Any:
-        if self._runnable is None:
+        if self._trigger is None:
             self._queue.attach()
-        if self._runnable is None and not self._discovered:
+        if self._trigger is None and not self._discovered:
             # A command may not have imported the task, but a trigger needs its name.
             autodiscover_modules("tasks")
             self._discovered = get_settings().django_tasks
-        if self._runnable is None and get_settings().django_tasks:
+        if self._trigger is None and get_settings().django_tasks:
             return register_django_tasks(self.app, self._queue)
-        if self._runnable is None:
+        if self._trigger is None:
             raise CeleryError(
                 f"No task is registered on queue {self._queue.name!r}. Define one with "
                 "@queue.task in the tasks module of an installed app, or import the module that "
                 "defines it."
             )
-        return self.app.tasks[self._runnable.name]
+        return self.app.tasks[self._trigger]
+
+    def task_of(self, job: LeasedJob, app: Any) -> Any:
+        if job.metadata is not None:
+            return register_django_tasks(app, self._queue)
+        runnable = self._queue.resolve(job.task_name)
+        task = None if runnable is None else app.tasks.get(runnable.name)
+        return task if getattr(task, "vtrr_queue", None) is self._queue else None
 
 
 def register_polled_tasks(sender: Any, **kwargs: Any) -> None:
@@ -102,6 +107,16 @@ def register_polled_tasks(sender: Any, **kwargs: Any) -> None:
             for task in queue.runnables.values():
                 if isinstance(task, Task) and task.name not in sender.app.tasks:
                     register(sender.app, queue, task)
+                    for alias in task.aliases:
+                        sender.app.tasks.setdefault(alias, sender.app.tasks[task.name])
+
+
+def register_shared_trigger(app: Any, queue: Queue) -> None:
+    """Register the trigger for several tasks. Other processes may have more tasks than this one."""
+    name = shared_trigger(queue.name)
+    if name not in app.tasks:
+        run = make_run_method(queue, Runnable(queue, name, TaskOptions()))
+        app.task(run, name=name, base=SharedTrigger, bind=True, shared=False, vtrr_queue=queue)
 
 
 def register_django_tasks(app: Any, queue: Queue) -> Any:
@@ -109,6 +124,7 @@ def register_django_tasks(app: Any, queue: Queue) -> Any:
     name = django_tasks_trigger(queue.name)
     if name not in app.tasks:
         register(app, queue, Runnable(queue, name, TaskOptions()))
+        register_shared_trigger(app, queue)
         reclaim.register(app, queue, periodic=not apps.is_installed("django_celery_beat"))
     return app.tasks[name]
 
@@ -127,7 +143,7 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
     # Options that were not specified come from the base class, except these two.
     names = runnable.options.given - {"base", *OWN_OPTIONS} | {"acks_late", "reject_on_worker_lost"}
     options = {name: getattr(runnable.options, name) for name in names}
-    for name in ("time_limit", "soft_time_limit"):
+    for name in _LIMITS:
         if limit := getattr(runnable, name):  # It may come from the queue's settings.
             options[name] = limit
     base = make_task_class(runnable.options.base or app.Task)
@@ -148,6 +164,28 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
         ),
         **options,
     )
+
+
+def register_aliases(app: Any, runnable: Runnable) -> None:
+    """Let a registered task receive the messages that name its aliases."""
+    task = app.tasks[runnable.name]
+    for alias in runnable.aliases:
+        if alias not in app.tasks:
+            app.tasks[alias] = task
+            app.tasks[task.name] = app.tasks.pop(task.name)  # Celery logs a task's last name.
+        elif app.tasks[alias] is not task:
+            raise ValueError(
+                f"Task {runnable.name!r} has the alias {alias!r}, but a Celery task with that name "
+                f"is already registered: {app.tasks[alias]!r}. Remove one of them."
+            )
+
+
+def restore_limits(task: Any, runnable: Runnable) -> None:
+    """Prefer a task's own time limits to those in ``task_annotations["*"]``."""
+    annotated = firstmethod("annotate")(task.app.annotations, task) or {}
+    for name in _LIMITS:
+        if limit := getattr(runnable.options, name):
+            setattr(task, name, annotated.get(name, limit))
 
 
 def make_task_class(base: Any) -> Any:

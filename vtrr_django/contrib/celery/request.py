@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import Terminated, WorkerLostError
@@ -11,6 +11,11 @@ from celery.worker.request import Request
 
 from vtrr_django.contrib.celery.broker import KIND, RETRIED, TRIGGER
 from vtrr_django.contrib.celery.calls import is_call
+from vtrr_django.contrib.celery.internals import skip_timers
+from vtrr_django.domain.beat_tasks import shared_trigger
+
+NO_LIMIT: Final = 10**9
+"""A time limit that is never reached. None would select the worker's default."""
 
 _KEPT_FIELDS = {*vars(Context), "lang", "task", "argsrepr", "kwargsrepr", "compression"}
 _KEPT_FIELDS -= {"headers", "stamped_headers", "stamps"}
@@ -19,10 +24,22 @@ _KEPT_FIELDS -= {"headers", "stamped_headers", "stamps"}
 class TriggerRequest(Request):  # type: ignore[misc]
     """Removes the sender's context from a trigger, and replaces it if its process is killed."""
 
+    def __new__(cls, *args: Any, **kwargs: Any) -> Any:
+        """Redirect a trigger that names one of several tasks. Its sender may know no others."""
+        task = kwargs.get("task")
+        if cls is not SharedRequest and task is not None:
+            if task.is_shared_trigger:
+                return SharedRequest(*args, **kwargs)
+            if task.shares_queue and _is_trigger(request := Request(*args, **kwargs)):
+                task = task.app.tasks[shared_trigger(task.vtrr_queue.name)]
+                headers = {**request.request_dict, "task": task.name, "shadow": None}
+                return SharedRequest(*args, **{**kwargs, "task": task, "headers": headers})
+        return super().__new__(cls)
+
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         request = self.request_dict
-        if is_call(self.task, request) or RETRIED in self.kwargs:
+        if not _is_trigger(self):
             return  # This message belongs to one job, and so does its context.
         # Logging and tracing libraries restore the sender's context from custom headers before
         # the task starts. A trigger can run any tenant's job, so that context would be wrong.
@@ -52,3 +69,17 @@ class TriggerRequest(Request):  # type: ignore[misc]
         if dispatcher is not None:
             dispatcher.dispatch(1)
             dispatcher.send_after_crash()
+
+
+class SharedRequest(TriggerRequest):
+    """A trigger that can run any task's job, so Celery must not apply any time limit to it."""
+
+    def execute_using_pool(self, pool: Any, **kwargs: Any) -> Any:
+        self.time_limits = (NO_LIMIT, NO_LIMIT)
+        result = super().execute_using_pool(pool, **kwargs)
+        skip_timers(result)
+        return result
+
+
+def _is_trigger(request: Any) -> bool:
+    return not (is_call(request.task, request.request_dict) or RETRIED in request.kwargs)

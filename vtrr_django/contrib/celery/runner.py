@@ -12,8 +12,13 @@ from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.contrib.celery.internals import is_terminating
-from vtrr_django.contrib.celery.pool import get_time_limits, is_green, is_prefork, soft_limit
-from vtrr_django.domain.beat_tasks import django_tasks_trigger
+from vtrr_django.contrib.celery.pool import (
+    get_time_limits,
+    green_limits,
+    is_green,
+    is_prefork,
+    soft_limit,
+)
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.context import Runnable, TaskContext
@@ -24,7 +29,7 @@ from vtrr_django.execution.run import Runner, fail, is_fatal, make_outcome, post
 from vtrr_django.execution.time_limits import Watchdog
 
 TASK: ContextVar[Any] = ContextVar("vtrr_task")
-"""The Celery task of the current trigger."""
+"""The Celery task of the current trigger, or of its job if the queue has several tasks."""
 
 RUNNING: ContextVar[Attempt | None] = ContextVar("vtrr_running", default=None)
 
@@ -41,6 +46,7 @@ class Attempt(TaskContext):
         retry_sent: The lease now belongs to the retry message.
         retry_in_queue: The retry gives up the lease to free one of its tenant's slots.
         reclaimed: The lease was lost before it could be extended for the retry.
+        start_error: The exception that ``before_start`` raised on a queue with several tasks.
     """
 
     raised: BaseException | None = None
@@ -51,6 +57,7 @@ class Attempt(TaskContext):
     retry_sent = False
     retry_in_queue = False
     reclaimed = False
+    start_error: BaseException | None = None
 
     def __init__(self, runnable: Runnable, lease: Lease, task: Any) -> None:
         super().__init__(runnable, lease.job, lease.tracker.worker_id)
@@ -110,7 +117,7 @@ class CeleryRunner(Runner):
         task = TASK.get()
         if lease.job.metadata is not None:
             return CeleryRunnable(runnable, task)
-        if task.name == django_tasks_trigger(lease.tracker.name):
+        if task.name != runnable.name:
             return None  # The job is postponed, and this process sends a trigger for its task.
         adapter = self._runnables.get(task)
         if adapter is None or adapter.runnable is not runnable:
@@ -169,12 +176,18 @@ class CeleryRunner(Runner):
                 return runnable.run(context, lease.job)
             finally:
                 soft_limit.close()
-        if is_green():
+        if not is_green():
+            return self._started(self._watchdog).call(lease, runnable, context)
+        if not TASK.get().shares_queue:
             return runnable.run(context, lease.job)
+        with green_limits(runnable.time_limit, runnable.soft_time_limit):
+            return runnable.run(context, lease.job)
+
+    def _started(self, watchdog: Watchdog) -> Watchdog:
         with self._lock:
-            if self._watchdog.ident is None:
-                self._watchdog.start()
-        return self._watchdog.call(lease, runnable, context)
+            if watchdog.ident is None:
+                watchdog.start()
+        return watchdog
 
     def handle_exception(
         self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext

@@ -30,6 +30,7 @@ class TriggerTask(RetryMixin):
 
     abstract = True
     vtrr_queue: Queue
+    is_shared_trigger = False
     typing = False
     ignore_result = True
     Request = TriggerRequest
@@ -37,6 +38,12 @@ class TriggerTask(RetryMixin):
     request_stack: Any
     name: str
     run: Any
+
+    @property
+    def shares_queue(self) -> bool:
+        """Whether Celery runs this task's queue, and the queue has several tasks."""
+        queue = self.vtrr_queue
+        return len(queue.runnables) > 1 and queue.config.celery_queue is not None
 
     @property
     def request(self) -> Any:
@@ -83,6 +90,22 @@ class TriggerTask(RetryMixin):
         if celery_queue := self.vtrr_queue.config.celery_queue:
             options["queue"] = celery_queue
         return super().apply_async(args, kwargs, **options)  # type: ignore[misc]
+
+
+class SharedTrigger(TriggerTask, CeleryTask):  # type: ignore[misc]
+    """Receives the triggers of a queue with several tasks. It has none of the project's options."""
+
+    is_shared_trigger = True
+    acks_late = False
+
+    @classmethod
+    def annotate(cls) -> None:
+        """Ignore ``task_annotations``, which apply to each job's own task."""
+
+    @property
+    def throws(self) -> tuple[type[BaseException], ...]:
+        """The exceptions that the last job's task expects. Celery doesn't log them as errors."""
+        return tuple(self.request.get("vtrr_throws", ()))
 
 
 def _custom_call(kind: type) -> Any:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
 from celery.exceptions import Ignore
@@ -19,6 +19,7 @@ from vtrr_django.contrib.celery.failures import safe_exception, short_exception,
 from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Slot, gate
 from vtrr_django.contrib.celery.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.runner import RUNNING, TASK, Attempt
+from vtrr_django.contrib.celery.shared import call_hooks, switch_task
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
@@ -56,6 +57,8 @@ class _Trigger:
         self._tracker = consumer.tracker
         self._sender: TriggerSender = task.vtrr_queue.dispatcher
         self._task = task
+        self._shared: bool = task.is_shared_trigger
+        self._runner = consumer.shared_runner if self._shared else consumer.runner
         self._eager = eager
         self._slot = slot  # None unless jobs share this process.
         drain = self._tracker.config.options.get("DRAIN_SECONDS") or 0.0
@@ -69,13 +72,16 @@ class _Trigger:
         queue_is_empty = False
         try:
             while lease is not None:
-                if self._slot is None or gate.admit(self._slot, lease, self._max_wait):
-                    self._consumer.runner.run(lease)
-                attempt, outcome = RUNNING.get(), lease.outcome
-                wants_more = self._can_continue(outcome)
-                finished, lease = lease, None
-                lease = self._finish(finished, attempt, 1 if wants_more else 0)
-                outcome = finished.outcome  # It failed if the store rejected its result.
+                with self._job_task(lease):
+                    if self._slot is None or gate.admit(self._slot, lease, self._max_wait):
+                        self._runner.run(lease)
+                    attempt, outcome = RUNNING.get(), lease.outcome
+                    wants_more = self._can_continue(outcome)
+                    finished, lease = lease, None
+                    lease = self._finish(finished, attempt, 1 if wants_more else 0)
+                    outcome = finished.outcome  # It failed if the store rejected its result.
+                    if self._shared and attempt is not None:
+                        call_hooks(attempt, outcome, _report_to_celery)
                 if lease is None and wants_more and self._eager:
                     lease = self._lease()  # An immediate retry has only just become ready.
             queue_is_empty = wants_more
@@ -90,6 +96,10 @@ class _Trigger:
             if not (queue_is_empty or self._eager):
                 self._send_next()
         _report_to_celery(attempt, outcome)
+
+    def _job_task(self, lease: Lease) -> AbstractContextManager[None]:
+        task = self._sender.task_of(lease.job, self._task.app) if self._shared else None
+        return nullcontext() if task is None else switch_task(self._task, task, lease.job)
 
     def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
         if self._slot is not None and not gate.enter(self._slot):

@@ -14,6 +14,7 @@ from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.task import Runnable
 
 DEFAULT_LEASE_SECONDS = 60.0
 
@@ -24,6 +25,16 @@ class _ConfiguredQueue(Queue):
     def __init__(self, name: str, config: QueueConfig, app: Any, *, periodic: bool) -> None:
         super().__init__(name, config)
         self._dispatcher = CeleryDispatcher(self, app, periodic=periodic)
+
+    def _register(self, runnable: Runnable) -> None:
+        first = next(iter(self.runnables), runnable.name)
+        if first != runnable.name:
+            raise ValueError(
+                f"Cannot register {runnable.name!r} because queue {self.name!r} already has the "
+                f"task {first!r}. A VTRRQueue can have only one task. Use a separate queue, or "
+                "configure this one in settings.VTRR and use get_queue()."
+            )
+        super()._register(runnable)
 
 
 @dataclass(frozen=True, slots=True)

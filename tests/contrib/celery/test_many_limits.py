@@ -1,0 +1,36 @@
+"""Time limits on a queue with several tasks, in cases that need a worker of their own."""
+
+from importlib.util import find_spec
+
+import pytest
+
+from tests.contrib.celery.test_many_tasks import MANY, RETRY, put
+from tests.contrib.celery.test_workers import OK, RETRIED, SOFT
+
+pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True, databases="__all__")]
+
+
+def test_a_task_that_is_registered_after_the_worker_started(open_site):
+    with open_site("sqlite", "redis", {"hard-single": {}}) as site:
+        site.worker("-c", "1", *MANY)
+        site.end_of("hard-single", site.enqueue("hard-single", "a", ["declare", "hard-single"]))
+        job = put(site, "hard-single", "late", RETRY, ["sleep", 2.5])
+        assert site.end_of("hard-single", job) == OK
+        assert site.starts(job) == RETRIED
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent", "eventlet"])
+def test_the_workers_limits_apply_only_to_tasks_without_their_own(open_site, pool):
+    if pool in ("gevent", "eventlet") and find_spec(pool) is None:
+        pytest.skip(f"{pool} is not installed.")
+    with open_site("redis", "redis", {"plain": {}}) as site:
+        limits = ("--soft-time-limit", "0.5", "--time-limit", "1.5")
+        site.worker("-P", pool, "-c", "4", "--prefetch-multiplier", "100", *limits, *MANY)
+        slow = ["sleep", 2]
+        jobs = [
+            put(site, "plain", "bare", slow),
+            put(site, "plain", "short", RETRY, slow),
+            put(site, "plain", "long", slow),
+            put(site, "plain", "long", RETRY, slow),
+        ]
+        assert [site.end_of("plain", job) for job in jobs] == [SOFT, SOFT, OK, OK]

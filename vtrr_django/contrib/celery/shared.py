@@ -1,0 +1,109 @@
+"""Run a job of a queue that has several tasks.
+
+Celery chooses a message's hooks and time limits before its job is known. The triggers of such a
+queue therefore go to a task that has neither, and this module applies those of the job's own task.
+Retry messages and ordinary calls name the right task, so they don't come here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from copy import copy
+from typing import Any, cast
+
+from billiard.einfo import ExceptionInfo
+from celery import states
+from celery.exceptions import Ignore, Reject
+from celery.exceptions import Retry as CeleryRetry
+
+from vtrr_django.contrib.celery.internals import as_current_task
+from vtrr_django.contrib.celery.pool import backstop, is_prefork, soft_limit
+from vtrr_django.contrib.celery.runner import TASK, Attempt, CeleryRunnable, CeleryRunner
+from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.execution.context import Runnable, TaskContext
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.time_limits import Watchdog
+
+
+@contextmanager
+def switch_task(trigger: Any, task: Any, job: LeasedJob) -> Iterator[None]:
+    """Make a job's Celery task the current one, with a copy of the trigger's request."""
+    # Celery reads these when it logs the trigger's result and sends its signals.
+    trigger.request.update(shadow=job.task_name, vtrr_throws=task.throws)
+    trigger.request.update(args=job.args, kwargs=job.kwargs, vtrr_job=job)
+    request = copy(trigger.request)
+    limits = [task.time_limit, task.soft_time_limit]  # A retry message inherits these.
+    request.update(task=task.name, shadow=None, timelimit=limits)
+    token = TASK.set(task)
+    try:
+        with as_current_task(task, request):
+            yield
+    finally:
+        TASK.reset(token)
+
+
+class _SignalledRunnable(CeleryRunnable):
+    """Accepts the soft limit's signal only while the watchdog's own code is not running."""
+
+    def run(self, context: TaskContext, job: LeasedJob) -> object:
+        soft_limit.open()
+        try:
+            return super().run(context, job)
+        finally:
+            soft_limit.close()
+
+
+class SharedRunner(CeleryRunner):
+    """Calls ``before_start``, and enforces the time limits that Celery would."""
+
+    def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
+        attempt = cast("Attempt", super().make_context(runnable, lease))
+        try:  # This is outside the job's context, so that after_return can reset its variables.
+            attempt.task.before_start(attempt.celery_request.id, (), {})
+        except BaseException as error:  # noqa: BLE001 - raised again as the job's exception
+            attempt.start_error = error
+        return attempt
+
+    def _call_in_pool(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+        attempt = cast("Attempt", context)
+        if attempt.start_error is not None:
+            raise attempt.start_error
+        has_limits = runnable.soft_time_limit or runnable.time_limit
+        if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
+            return super()._call_in_pool(lease, runnable, context)
+        watchdog = self._started(cast("Watchdog", self._watchdog))
+        signalled = _SignalledRunnable(cast("CeleryRunnable", runnable).runnable, attempt.task)
+        try:
+            with backstop(runnable.time_limit):
+                return watchdog.call(lease, signalled, attempt, soft_limit.send)
+        finally:
+            soft_limit.close()  # The exception may have interrupted the job's own call.
+
+
+def call_hooks(
+    attempt: Attempt, outcome: Outcome | None, report: Callable[[Attempt, Outcome | None], None]
+) -> None:
+    """Call the hooks that Celery would call if ``report`` were the job's task."""
+    task, request = attempt.task, attempt.celery_request
+
+    def call(name: str, *args: Any) -> None:
+        try:
+            getattr(task, name)(*args)
+        except Exception:  # noqa: BLE001 - the outcome is already saved
+            message = "The %s hook of job %s raised an exception."
+            logger.exception(message, name, label(attempt.job), extra=attempt.lease.log_extra)
+
+    try:
+        report(attempt, outcome)
+    except (Ignore, Reject):
+        return  # Celery has no hooks for these.
+    except CeleryRetry as retry:
+        call("on_retry", retry.exc, request.id, request.args, request.kwargs, ExceptionInfo())
+    except Exception as error:  # noqa: BLE001 - the trigger reports it to Celery as well
+        call("on_failure", error, request.id, request.args, request.kwargs, ExceptionInfo())
+        call("after_return", states.FAILURE, error, request.id, (), {}, None)
+    else:
+        call("on_success", None, request.id, (), {})
+        call("after_return", states.SUCCESS, None, request.id, (), {}, None)
