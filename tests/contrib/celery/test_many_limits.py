@@ -29,8 +29,8 @@ def test_the_workers_limits_apply_only_to_tasks_without_their_own(open_site, poo
         slow = ["sleep", 2]
         jobs = [
             put(site, "plain", "bare", slow),
-            put(site, "plain", "short", RETRY, slow),
+            put(site, "plain", "short", slow),
             put(site, "plain", "long", slow),
-            put(site, "plain", "long", RETRY, slow),
+            put(site, "plain", "long", ["retry with a header"], slow),
         ]
         assert [site.end_of("plain", job) for job in jobs] == [SOFT, SOFT, OK, OK]

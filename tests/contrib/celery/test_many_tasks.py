@@ -94,7 +94,7 @@ def test_only_the_hooks_of_the_jobs_task_are_called(site, queue):
     bare = put(site, queue, "bare", FAIL)
     jobs = [put(site, queue, task, *steps) for task, steps, _ in cases]
     for job, (task, _, expected) in zip(jobs, cases, strict=True):
-        # A retry message can overtake the hook of the attempt that sent it.
+        # A retry can overtake the hook of the attempt that requested it.
         assert sorted(hooks(site, job, len(expected))) == sorted(f"{task} {x}" for x in expected)
     assert [site.end_of(queue, job) for job in (bare, *jobs[-2:])] == ["Wanted"] * 3
     assert bare not in site.journal.first_words("hooked")
@@ -106,6 +106,15 @@ def test_only_the_hooks_of_the_jobs_task_are_called(site, queue):
 @pytest.mark.slow
 def test_the_limits_of_the_task_that_a_trigger_names_do_not_apply(site):
     assert site.end_of("hard", put(site, "hard", "bare", ["sleep", 2.5])) == OK
+
+
+def test_a_retry_is_a_message_only_if_it_needs_one(site):
+    """A worker that doesn't have the task yet would discard the message."""
+    queued = put(site, "woven", "first", RETRY, END)
+    sent = put(site, "woven", "second", ["retry with a header"])
+    assert site.end_of("woven", queued) == site.end_of("woven", sent) == OK
+    assert [len(set(site.message_ids(job))) for job in (queued, sent)] == [2, 1]
+    assert hooks(site, sent, 5).count("second SUCCESS") == 1
 
 
 def test_handlers_and_django_tasks_share_the_queue(site, settings):

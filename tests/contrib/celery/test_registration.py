@@ -90,7 +90,8 @@ def test_reclaim_is_on_the_schedule(app, queue, assigned):
 
 
 def test_an_alias_cannot_replace_a_celery_task(app, queue):
-    app.task(name=f"{queue.name}.taken", shared=False, lazy=False)(do_nothing)
+    app.finalize()
+    app.task(name=f"{queue.name}.taken", shared=False)(do_nothing)
     with pytest.raises(ValueError, match="alias"):
         queue.task(aliases=[f"{queue.name}.taken"])(do_nothing)
 

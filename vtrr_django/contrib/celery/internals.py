@@ -49,11 +49,6 @@ def as_current_task(task: Any, request: Any) -> Iterator[None]:
         _state.pop_current_task()
 
 
-def accepts_messages(task: Any) -> bool:
-    """Return whether a task was registered before the worker started. Others are discarded."""
-    return task.__trace__ is not None
-
-
 def skip_timers(result: Any) -> None:
     """Keep a prefork pool from starting a message's timers, which it stores until they are due."""
     if hasattr(result, "_on_timeout_set"):

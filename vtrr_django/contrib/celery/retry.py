@@ -1,8 +1,9 @@
 """``self.retry()`` and ``autoretry_for`` under Celery.
 
 The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
-queue instead if the tenant has a concurrency limit, the delay approaches the broker's visibility
-timeout, the broker is unavailable, or the job is a suspect that shares its process.
+queue instead if the tenant has a concurrency limit, the queue has several tasks, the delay
+approaches the broker's visibility timeout, the broker is unavailable, or the job is a suspect that
+shares its process.
 """
 
 from __future__ import annotations
@@ -22,7 +23,6 @@ from celery.exceptions import Retry as CeleryRetry
 from vtrr_django.contrib.celery.broker import RETRIED, visibility_timeout
 from vtrr_django.contrib.celery.consumer import get_consumer
 from vtrr_django.contrib.celery.failures import short_exception
-from vtrr_django.contrib.celery.internals import accepts_messages
 from vtrr_django.contrib.celery.pool import get_time_limits, is_prefork
 from vtrr_django.contrib.celery.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.runner import RUNNING, Attempt
@@ -158,7 +158,8 @@ def _send(
     attempt.retry_in_queue = not any(map(options.get, _MESSAGE_OPTIONS)) and (
         # The worker holds a delayed message in memory, so another job's crash would lose it.
         (is_suspect(attempt.job, attempt.lease.tracker.config) and not is_prefork())
-        or not accepts_messages(attempt.task)
+        # During a deployment, a worker without this task would discard the message.
+        or attempt.task.shares_queue
         or _has_limit(attempt)
     )
     if not attempt.retry_in_queue:
