@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import islice
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.values import Duration, as_seconds
@@ -102,7 +102,7 @@ class TaskContext:
         self._request: TaskRequest | None = None
         self.given_up: BaseException | None = None
         """An exception that fails the job without a retry, as when no retry is left."""
-        self.pending_retry: Retry | None = None
+        self.pending_retry: BaseException | None = None
         """The first retry that was requested. As in Celery, catching it doesn't cancel it."""
 
     @property
@@ -193,9 +193,10 @@ class TaskContext:
                 )
                 raise self.given_up
             self.pending_retry = retry_after(delay, exc)
+        retry = cast("Retry", self.pending_retry)
         if throw:
-            raise self.pending_retry
-        return self.pending_retry
+            raise retry
+        return retry
 
 
 def retry_after(delay: float, exc: BaseException | None = None) -> Retry:

@@ -6,6 +6,8 @@ import pytest
 
 from tests.contrib.celery.test_many_tasks import MANY, RETRY, put
 from tests.contrib.celery.test_workers import OK, RETRIED, SOFT
+from tests.races.waiting import until
+from vtrr_django.domain.job import LEASE_TIMEOUT
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True, databases="__all__")]
 
@@ -34,3 +36,18 @@ def test_the_workers_limits_apply_only_to_tasks_without_their_own(open_site, poo
             put(site, "plain", "long", ["retry with a header"], slow),
         ]
         assert [site.end_of("plain", job) for job in jobs] == [SOFT, SOFT, OK, OK]
+
+
+def test_forty_tasks_have_their_own_hard_limits(open_site):
+    queue = "plain-killers"
+    with open_site("redis", "redis", {queue: {"LEASE_SECONDS": 3, "MAX_TIMEOUTS": 1}}) as site:
+        site.worker("-c", "4", *MANY)
+        jobs = [put(site, queue, n, ["sleep", 1], tenant=n) for n in range(40)]
+
+        def ended():
+            site.queue(queue).reclaim_and_dispatch()
+            found = [site.queue(queue).find(job) for job in jobs]
+            return all(job.finished_at for job in found) and found
+
+        errors = [job.error_class for job in until(ended, "all jobs to end")]
+        assert errors == [LEASE_TIMEOUT, ""] * 20

@@ -6,7 +6,7 @@ that apply to its pool and store. A job takes one step for each attempt; see ``p
 
 import json
 import uuid
-from datetime import timedelta
+from datetime import date, timedelta
 
 import pytest
 from django.conf import settings
@@ -224,6 +224,14 @@ class AnyPool:
         given = rows, {"nested": [3]}
         [label] = check(site, ("plain", [["retry and spoil", *given]], RETRIED_TWICE, OK))
         assert site.heard("given", label) == [(label, *given)] * 3
+
+    def test_a_retry_message_keeps_argument_types_and_the_expiry(self, site):
+        typed = site.enqueue("plain", "typed", *[["retry with a date", date(2026, 1, 2)]] * 2)
+        task = next(iter(site.queue("plain").runnables.values()))
+        expiring = task.using(partition_key="b", expires=1).enqueue("expiring", ["retry", 1], END)
+        assert site.end_of("plain", typed) == OK
+        assert site.end_of("plain", expiring) == "JobExpired"
+        assert len(site.starts("expiring")) <= 1
 
     def test_countdown_beyond_the_visibility_timeout(self, site):
         queue = site.queue("always")

@@ -42,7 +42,6 @@ class InlineRunner(CeleryRunner):
             copy_context().run(super().run, lease)
 
     def _send_retry(self, attempt: Attempt) -> BaseException | None:
-        retry = attempt.requested_retry
-        if isinstance(retry, CeleryRetry):
-            return Retry(seconds_until(retry.when), retry.exc)
-        return retry
+        if isinstance(retry := attempt.pending_retry, CeleryRetry):
+            attempt.pending_retry = Retry(seconds_until(retry.when), retry.exc)
+        return attempt.pending_retry

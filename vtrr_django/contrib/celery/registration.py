@@ -20,7 +20,14 @@ from vtrr_django.contrib.celery.request import TriggerRequest
 from vtrr_django.contrib.celery.task import SharedTrigger, TriggerTask, make_run_method
 from vtrr_django.domain.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.exceptions import Discard, Retry, Snooze, UnknownQueueError, ValidationError
+from vtrr_django.exceptions import (
+    Discard,
+    JobExpired,
+    Retry,
+    Snooze,
+    UnknownQueueError,
+    ValidationError,
+)
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS
 from vtrr_django.queues.queue import Queue
@@ -154,7 +161,8 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
         make_run_method(queue, runnable),
         name=runnable.name,
         base=base,
-        throws=(*getattr(base, "throws", ()), Discard),  # Celery doesn't log these as errors.
+        # Celery doesn't log these as errors.
+        throws=(*getattr(base, "throws", ()), Discard, JobExpired),
         dont_autoretry_for=(*getattr(base, "dont_autoretry_for", ()), *_NEVER_AUTORETRIED),
         bind=True,
         shared=False,

@@ -13,7 +13,7 @@ import secrets
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Final, cast
 
@@ -31,7 +31,7 @@ from vtrr_django.domain.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, StoreUnavailable
 from vtrr_django.execution import error_text
-from vtrr_django.execution.context import check_same_arguments, seconds_until
+from vtrr_django.execution.context import check_same_arguments, retry_after, seconds_until
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.execution.run import log_retry
@@ -94,7 +94,7 @@ class RetryMixin:
         if attempt is None:
             return celery_retry(args, kwargs, exc, throw, eta, countdown, max_retries, **options)
         check_same_arguments(attempt.job, args, kwargs)
-        if attempt.requested_retry is None:
+        if attempt.pending_retry is None:
             _check_retries_left(attempt, exc, max_retries)
             if countdown is None:
                 countdown = float(attempt.task.default_retry_delay or 0)
@@ -105,10 +105,10 @@ class RetryMixin:
                 "queue": attempt.task.vtrr_queue.config.celery_queue,
                 **_hide_arguments(attempt.job),
             }
-            attempt.requested_retry = _prepare(attempt, exc, celery_retry, options)
+            attempt.pending_retry = _prepare(attempt, exc, celery_retry, options)
         if throw:
-            raise attempt.requested_retry
-        return attempt.requested_retry
+            raise attempt.pending_retry
+        return attempt.pending_retry
 
 
 def _check_retries_left(
@@ -137,10 +137,10 @@ def _prepare(
     when = options["eta"] or options["countdown"]
     delay = seconds_until(when)
     if attempt.task.request.is_eager:  # Celery also retries eager tasks immediately.
-        return Retry(0.0, exc)
+        return retry_after(0.0, exc)
     timeout = visibility_timeout(attempt.task.app) or math.inf
     if delay > max(timeout - VISIBILITY_MARGIN, timeout / 2):
-        return Retry(delay, exc)
+        return retry_after(delay, exc)
     retry = CeleryRetry(exc=None if exc is None else short_exception(exc), when=when)
     attempt.retry_cause = exc or sys.exception()
     attempt.send_retry = partial(_send, attempt, retry, delay, celery_retry, options)
@@ -267,7 +267,8 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
             extra=job_extra(job, tracker.worker_id),
         )
         return None
-    job = replace(job, token=token, delivery_count=retries)
+    expires_at = datetime.now(UTC) + timedelta(seconds=tracker.config.lease_seconds)
+    job = replace(job, token=token, delivery_count=retries, lease_expires_at=expires_at)
     queue.recorder.adopt_lease(job, tracker.worker_id, tracker.config.lease_seconds)
     return tracker.adopt(job)
 

@@ -8,7 +8,6 @@ from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, cast
 
-from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.contrib.celery.internals import is_terminating
@@ -22,10 +21,10 @@ from vtrr_django.contrib.celery.pool import (
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.context import Runnable, TaskContext
-from vtrr_django.execution.error_text import describe_exception, given_reason
+from vtrr_django.execution.error_text import describe_exception
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease
-from vtrr_django.execution.run import Runner, fail, is_fatal, make_outcome, postpone
+from vtrr_django.execution.run import Runner, is_fatal
 from vtrr_django.execution.time_limits import Watchdog
 
 TASK: ContextVar[Any] = ContextVar("vtrr_task")
@@ -39,8 +38,7 @@ class Attempt(TaskContext):
 
     Attributes:
         raised: The exception that the job raised.
-        requested_retry: The result of the first ``self.retry()`` call.
-        retry_limit: The ``max_retries`` argument of that call.
+        retry_limit: The ``max_retries`` argument of the first ``self.retry()`` call.
         retry_cause: The exception that was passed to that call, or was being handled then.
         send_retry: Sends the retry after the task's function has returned.
         retry_sent: The lease now belongs to the retry message.
@@ -50,7 +48,6 @@ class Attempt(TaskContext):
     """
 
     raised: BaseException | None = None
-    requested_retry: BaseException | None = None
     retry_limit: int | None = None
     retry_cause: BaseException | None = None
     send_retry: Callable[[], BaseException] | None = None
@@ -150,24 +147,14 @@ class CeleryRunner(Runner):
     def _send_retry(self, attempt: Attempt) -> BaseException | None:
         if attempt.send_retry is not None and not attempt.lease.overdue:
             send, attempt.send_retry = attempt.send_retry, None
+            attempt.pending_retry = None  # If sending raises an exception, that is the job's.
             # The lease must not be extended in a transaction that the task left open.
             tracker = attempt.lease.tracker
             call_hook(tracker.hooks.after_job, tracker.worker_id, attempt.job)
-            attempt.requested_retry = send()
-        return attempt.requested_retry
+            attempt.pending_retry = send()
+        return attempt.pending_retry
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        try:
-            value = self._call_in_pool(lease, runnable, context)
-        except Ignore:
-            if not runnable.atomic:
-                raise
-            value = None  # Ignore completes the job, so its writes must be committed.
-        if (retry := cast("Attempt", context).requested_retry) is not None:
-            raise retry
-        return value
-
-    def _call_in_pool(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
             return runnable.run(context, lease.job)
         if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
@@ -198,13 +185,6 @@ class CeleryRunner(Runner):
             return None  # This process no longer holds the lease.
         if isinstance(exc, SystemExit) and is_terminating():
             attempt.given_up = None  # The pool raised this, not the task.
-        match exc:
-            case Ignore():
-                return make_outcome(OutcomeKind.ACK, lease)
-            case Reject() if exc.requeue:
-                return postpone(lease, given_reason(exc.reason, "Rejected: "))
-            case Reject():
-                return fail(lease, exc, given_reason(exc.reason, "Rejected: "))
         outcome = super().handle_exception(exc, lease, runnable, context)
         if outcome and outcome.kind is OutcomeKind.RETRY and attempt.retry_cause is not None:
             # An exception that the task caught is recorded with the attempt, but not logged.

@@ -59,20 +59,20 @@ class SharedRunner(CeleryRunner):
     """Calls ``before_start``, and enforces the time limits that Celery would."""
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
-        attempt = cast("Attempt", super().make_context(runnable, lease))
+        attempt, job = cast("Attempt", super().make_context(runnable, lease)), lease.job
         try:  # This is outside the job's context, so that after_return can reset its variables.
-            attempt.task.before_start(attempt.celery_request.id, (), {})
+            attempt.task.before_start(attempt.celery_request.id, job.args, job.kwargs)
         except BaseException as error:  # noqa: BLE001 - raised again as the job's exception
             attempt.start_error = error
         return attempt
 
-    def _call_in_pool(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         attempt = cast("Attempt", context)
         if attempt.start_error is not None:
             raise attempt.start_error
         has_limits = runnable.soft_time_limit or runnable.time_limit
         if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
-            return super()._call_in_pool(lease, runnable, context)
+            return super().call_with_limits(lease, runnable, context)
         watchdog = self._started(cast("Watchdog", self._watchdog))
         signalled = _SignalledRunnable(cast("CeleryRunnable", runnable).runnable, attempt.task)
         try:
@@ -92,18 +92,19 @@ def call_hooks(
         try:
             getattr(task, name)(*args)
         except Exception:  # noqa: BLE001 - the outcome is already saved
-            message = "The %s hook of job %s raised an exception."
-            logger.exception(message, name, label(attempt.job), extra=attempt.lease.log_extra)
+            text = "The %s hook of job %s raised an exception."
+            logger.exception(text, name, label(attempt.job), extra=attempt.lease.log_extra)
 
+    message = request.id, request.args, request.kwargs
     try:
         report(attempt, outcome)
     except (Ignore, Reject):
         return  # Celery has no hooks for these.
     except CeleryRetry as retry:
-        call("on_retry", retry.exc, request.id, request.args, request.kwargs, ExceptionInfo())
+        call("on_retry", retry.exc, *message, ExceptionInfo())
     except Exception as error:  # noqa: BLE001 - the trigger reports it to Celery as well
-        call("on_failure", error, request.id, request.args, request.kwargs, ExceptionInfo())
-        call("after_return", states.FAILURE, error, request.id, (), {}, None)
+        call("on_failure", error, *message, ExceptionInfo())
+        call("after_return", states.FAILURE, error, *message, None)
     else:
-        call("on_success", None, request.id, (), {})
-        call("after_return", states.SUCCESS, None, request.id, (), {}, None)
+        call("on_success", None, *message)
+        call("after_return", states.SUCCESS, None, *message, None)

@@ -23,6 +23,8 @@ class Hooked(Task):
         say("hooked", self.request.vtrr_job.args[0], self.name.rpartition(".")[2], hook)
 
     def before_start(self, task_id, args, kwargs):
+        if not self.request.retries:  # A retry message has no arguments yet.
+            assert args == self.request.vtrr_job.args
         self.request.token = started.set(self.name)
         if "refusing" in self.name:
             raise Wanted
@@ -88,6 +90,9 @@ for queue in plan.queues:
             limits = {"soft_time_limit": 0.2 + n / 1000, "time_limit": 60 + n}
             declare(queue, n, max_retries=n % 3, **limits)
         declare(queue, "killed", time_limit=0.3)
+    elif queue.endswith("killers"):
+        for n in range(40):
+            declare(queue, n, time_limit=60 + n if n % 2 else 0.2 + n / 1000)
     elif not queue.endswith("single"):
         for name in ("first", "second", "refusing"):
             declare(queue, name, base=Hooked, aliases=[f"{queue}.old-{name}"])

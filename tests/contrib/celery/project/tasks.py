@@ -140,6 +140,11 @@ def _retry_with_a_header(self, label):
         self.retry(countdown=0, headers={"cursor": 5})
 
 
+def _retry_with_a_date(self, label, day):
+    if day.year == 2026 and not self.request.retries:
+        self.retry(args=self.request.args, countdown=0)
+
+
 def _retry_twice(self: Any, label: str) -> None:
     self.retry(countdown=0.1, throw=False)
     self.retry(countdown=0.1)
@@ -388,6 +393,7 @@ _STEPS = {
     "retry and exit": _retry_and_exit,
     "wait and retry": _wait_and_retry,
     "catch and retry": _catch_and_retry,
+    "retry with a date": _retry_with_a_date,
     "retry with a header": _retry_with_a_header,
     "retry or raise": _retry_or_raise,
     "send retry slowly": _send_retry_slowly,
