@@ -43,7 +43,7 @@ class VTRRConfig(AppConfig):
 
         checks.register()
         if fair_backends():
-            with suppress(ImportError):  # Without the backport, no task can be declared.
+            with suppress(ImportError):  # Declaring a task reports a missing or old backport.
                 import_module("vtrr_django.backend")  # Django checks TASKS only if it is loaded.
         job_log.connect()
         attach_all()

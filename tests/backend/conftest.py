@@ -1,7 +1,6 @@
 import pytest
 
 from tests.backend import tasks
-from vtrr_django.backend.compat import signals
 
 
 @pytest.fixture(autouse=True)
@@ -20,9 +19,9 @@ def connect():
     """A function that connects a receiver to one of Django's task signals, for this test."""
     connected = []
 
-    def connect(name, receiver):
-        connected.append((getattr(signals, name), receiver))
-        getattr(signals, name).connect(receiver)
+    def connect(name, receiver, framework=tasks.framework):
+        connected.append((getattr(framework.signals, name), receiver))
+        getattr(framework.signals, name).connect(receiver)
 
     yield connect
     for signal, receiver in connected:

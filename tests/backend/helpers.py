@@ -1,4 +1,4 @@
-from vtrr_django.backend.compat import task_backends
+from tests.backend.tasks import framework
 
 
 def on(queue, task, **options):
@@ -15,4 +15,4 @@ def work(queue, *results, worker_id="me"):
 
 
 def get_result(result_id):
-    return task_backends["default"].get_result(result_id)
+    return framework.task_backends["default"].get_result(result_id)

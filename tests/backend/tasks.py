@@ -12,13 +12,14 @@ from django.test import override_settings
 
 from tests.oversized import cycle
 from vtrr_django import Discard, Snooze, current_tenant
-from vtrr_django.backend.compat import _base
+from vtrr_django.backend.compat import DEFAULT
 from vtrr_django.models import QueueTotals
 
+framework = DEFAULT
 FAIR = {"BACKEND": "vtrr_django.backend.FairBackend"}
-IMMEDIATE = {"BACKEND": f"{_base.__package__}.backends.immediate.ImmediateBackend"}
+IMMEDIATE = {"BACKEND": f"{framework.package}.backends.immediate.ImmediateBackend"}
 
-task = _base.task
+task = framework.base.task
 calls = []
 
 

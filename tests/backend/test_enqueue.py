@@ -12,11 +12,11 @@ from django.utils import timezone
 
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
+from tests.backend.tasks import framework
 from tests.contract.stores import STORES
 from tests.errors import invalid
 from vtrr_django import DuplicateJobError, get_queue, tenant
 from vtrr_django.backend import FairBackend, FairTask
-from vtrr_django.backend.compat import InvalidTask, Task, TaskResultDoesNotExist, task_backends
 from vtrr_django.models import JobResult
 from vtrr_django.testing import assert_enqueued, isolate_queues, run_jobs
 
@@ -116,10 +116,10 @@ def test_a_rollback_leaves_no_result(store, queue):
         if store.joins:
             kept.refresh()
         else:
-            with pytest.raises(TaskResultDoesNotExist):
+            with pytest.raises(framework.exceptions.TaskResultDoesNotExist):
                 kept.refresh()
     assert get_result(kept.id) == kept
-    with pytest.raises(TaskResultDoesNotExist):
+    with pytest.raises(framework.exceptions.TaskResultDoesNotExist):
         dropped.refresh()
 
 
@@ -153,7 +153,7 @@ def test_invalid_arguments_store_nothing(queue):
     ],
 )
 def test_invalid_options(queue, options, named):
-    with pytest.raises(InvalidTask, match=named):
+    with pytest.raises(framework.InvalidTask, match=named):
         on(queue, tasks.echo).using(**options)
 
 
@@ -185,7 +185,8 @@ def test_tasks_move_between_backends(queue):
     with tenant("acme"):
         result = plain.enqueue()
     work(queue, result)
-    assert (type(plain), result.return_value, get_result(result.id).task) == (Task, "acme", plain)
+    assert type(plain) is framework.base.Task
+    assert (result.return_value, get_result(result.id).task) == ("acme", plain)
 
 
 @sqlite
@@ -193,7 +194,7 @@ def test_a_worker_must_be_able_to_import_the_task(queue):
     result = on(queue, tasks.wrapped).enqueue()
     work(queue, result)
     assert result.return_value == "called"
-    with pytest.raises(InvalidTask, match="undecorated"):
+    with pytest.raises(framework.InvalidTask, match="undecorated"):
         replace(on(queue, tasks.echo), func=tasks.undecorated).enqueue()
 
 
@@ -213,7 +214,7 @@ def test_results_can_be_pickled(queue):
 
 
 def test_the_backend_supports_everything():
-    backend = task_backends["default"]
+    backend = framework.task_backends["default"]
     features = ("defer", "async_task", "get_result", "priority")
     assert [getattr(backend, f"supports_{name}") for name in features] == [True] * 4
 

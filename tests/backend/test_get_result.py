@@ -6,8 +6,8 @@ import pytest
 
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
+from tests.backend.tasks import framework
 from vtrr_django import get_queue
-from vtrr_django.backend.compat import InvalidTask, TaskResultDoesNotExist, _exceptions
 from vtrr_django.models import JobResult
 
 sqlite = pytest.mark.stores("sqlite")
@@ -16,7 +16,7 @@ sqlite = pytest.mark.stores("sqlite")
 def test_unknown_and_malformed_ids(queue):
     [other] = queue.put_all([{"task": "not a Django task"}])
     for result_id in (other, str(uuid.uuid4()), "123", 123, "", "x" * 500, "a\0b", "ü %s", None):
-        with pytest.raises(TaskResultDoesNotExist):
+        with pytest.raises(framework.exceptions.TaskResultDoesNotExist):
             get_result(result_id)
 
 
@@ -24,7 +24,7 @@ def test_unknown_and_malformed_ids(queue):
 def test_an_id_can_be_a_uuid_but_must_match_the_task(queue):
     result = on(queue, tasks.echo).enqueue()
     assert get_result(uuid.UUID(result.id)) == result
-    with pytest.raises(_exceptions.TaskResultMismatch):
+    with pytest.raises(framework.exceptions.TaskResultMismatch):
         tasks.describe.get_result(result.id)
 
 
@@ -37,7 +37,7 @@ def test_cancelled_discarded_and_expired_jobs_have_no_result(queue):
     queue.discard(discarded.id)
     JobResult.objects.update(completed_at="2020-01-01T00:00Z")
     for result in (cancelled, discarded, expired):
-        with pytest.raises(TaskResultDoesNotExist):
+        with pytest.raises(framework.exceptions.TaskResultDoesNotExist):
             result.refresh()
 
 
@@ -48,7 +48,7 @@ def test_results_of_a_removed_queue_stay_readable(store, queue, settings):
     work(queue, result)
     settings.TASKS = {"default": tasks.FAIR | {"QUEUES": ["default"]}}
     assert get_result(result.id) == result
-    with pytest.raises(InvalidTask):
+    with pytest.raises(framework.InvalidTask):
         task.enqueue()
     settings.VTRR = {"QUEUES": {"default": {"DATABASE": store.history_alias}}}
     assert get_result(result.id) == result

@@ -9,11 +9,11 @@ from django.utils import timezone
 
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
+from tests.backend.tasks import framework
 from tests.contract.stores import STORES
 from tests.races.waiting import until
 from vtrr_django import Discard, SoftTimeLimitExceeded, ValidationError
 from vtrr_django.backend import FairBackend
-from vtrr_django.backend.compat import PACKAGE
 from vtrr_django.models import Job
 
 pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
@@ -194,10 +194,10 @@ def test_a_failing_receiver_changes_nothing(queue, connect, name):
 
 @sqlite
 def test_django_logs_each_step(queue, caplog):
-    caplog.set_level(logging.DEBUG, PACKAGE)
+    caplog.set_level(logging.DEBUG, framework.package)
     on(queue, tasks.misbehave).enqueue("raise")
     work(queue)
-    records = [record for record in caplog.records if record.name == PACKAGE]
+    records = [record for record in caplog.records if record.name == framework.package]
     assert [record.levelname for record in records] == ["DEBUG", "INFO", "ERROR"]
     assert records[-1].exc_info[0] is ValueError
 

@@ -5,8 +5,8 @@ from django.core import checks
 
 from tests import launcher
 from tests.backend import tasks
+from tests.backend.tasks import framework
 from vtrr_django.backend import FairBackend
-from vtrr_django.backend.compat import task_backends
 from vtrr_django.conf import get_settings
 
 EARLY_IMPORT = """
@@ -16,9 +16,9 @@ settings.configure(
     TASKS={"default": {"BACKEND": "vtrr_django.backend.FairBackend"}},
     VTRR={"TENANT_SCOPE": "vtrr_django.models.Job", "TYPO": 1},
 )
-from vtrr_django.backend.compat import _base
+from vtrr_django.backend.compat import DEFAULT
 
-@_base.task
+@DEFAULT.base.task
 def early(): ...
 
 assert "vtrr_django.models" not in sys.modules
@@ -54,7 +54,7 @@ class OwnBackend(FairBackend):
 
 
 def check_ids():
-    return [message.id for message in task_backends["default"].check()]
+    return [message.id for message in framework.task_backends["default"].check()]
 
 
 @pytest.mark.parametrize("script", SCRIPTS)

@@ -2,5 +2,6 @@
 
 from vtrr_django.backend.backend import FairBackend
 from vtrr_django.backend.task import FairTask
+from vtrr_django.backend.typed import using
 
-__all__ = ["FairBackend", "FairTask"]
+__all__ = ["FairBackend", "FairTask", "using"]

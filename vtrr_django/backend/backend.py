@@ -16,16 +16,12 @@ from django.utils.inspect import func_accepts_kwargs, func_supports_parameter
 
 from vtrr_django import conf
 from vtrr_django.backend.checks import INSTALL_HINT, check_backend
-from vtrr_django.backend.compat import (
-    BaseTaskBackend,
-    InvalidTask,
-    TaskResultDoesNotExist,
-    signals,
-)
+from vtrr_django.backend.compat import DEFAULT, calling_package, framework_of, get_framework
 from vtrr_django.backend.lookup import find_job, new_result_id
+from vtrr_django.backend.metadata import dump_metadata, import_task, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
-from vtrr_django.backend.task import FairTask, dump_metadata, import_task, load_task, with_options
-from vtrr_django.conf.task_backends import declared_queues
+from vtrr_django.backend.task import FairTask, fair_class, with_options
+from vtrr_django.conf.task_backends import declared_queues, outdated_backport
 from vtrr_django.domain.current_tenant import current_tenant
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.payload import add_metadata, check_arguments
@@ -36,22 +32,35 @@ from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.validation import new_jobs
 
 
-class FairBackend(BaseTaskBackend):  # type: ignore[misc]
+class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
     """Stores each task in the queue of its ``queue_name``, which is fair between tenants.
 
-    Django creates one instance for each thread, possibly before the apps are ready.
+    Django creates one instance for each thread, possibly before the apps are ready. On Django 6,
+    the django-tasks backport creates its own, which declares tasks of the backport's class.
     """
 
-    task_class = FairTask
+    task_class: Any = FairTask
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
     supports_priority = True
+    supports_tenants = True
 
     def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
         self.alias = alias
         self.options = params.get("OPTIONS", {})
         self._params = params
+        self._framework, self._package = DEFAULT, calling_package()
+        if self._package == DEFAULT.package:
+            return
+        if outdated_backport():
+            task_class = _declare_outdated_task
+        else:
+            self._framework = get_framework(self._package)
+            self._framework.BaseTaskBackend.register(FairBackend)
+            task_class = fair_class(self._framework.base.Task)
+        if self.task_class is FairTask:  # A subclass may have its own.
+            self.task_class = task_class
 
     @property
     def queues(self) -> Collection[str]:
@@ -62,6 +71,10 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
             return set(conf.queue_names(getattr(settings, "VTRR", {})))
         except ConfigurationError:
             return set()  # The system checks report this. Importing a task must not fail.
+
+    def validate_task(self, task: Any) -> None:
+        """Apply the rules of the task's own package, and raise its ``InvalidTask``."""
+        framework_of(task).BaseTaskBackend.validate_task(self, task)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Store a job for the task and return its ``TaskResult``.
@@ -107,7 +120,7 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
                     f"{queue.name!r}. Include the task and the tenant in the msg_id."
                 )
             return self._result(first) or result
-        signals.task_enqueued.send_robust(type(self), task_result=result)
+        framework_of(task).signals.task_enqueued.send_robust(type(self), task_result=result)
         return result
 
     def get_result(self, result_id: str) -> Any:
@@ -123,7 +136,7 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
         except ValidationError:
             job = None
         if (result := self._result(job)) is None:
-            raise TaskResultDoesNotExist(result_id)
+            raise self._framework.exceptions.TaskResultDoesNotExist(result_id)
         return result
 
     def _result(self, job: JobStatus | None) -> Any:
@@ -136,8 +149,15 @@ class FairBackend(BaseTaskBackend):  # type: ignore[misc]
         return stored_result(task, job, datetime.fromisoformat(metadata["enqueued_at"]))
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """Run the system checks of this backend."""
-        return check_backend(self.alias, self._params)
+        """Run the system checks of this backend, once even if both packages call this."""
+        return check_backend(self.alias, self._params) if self._package == DEFAULT.package else []
+
+
+def _declare_outdated_task(**fields: Any) -> FairTask:
+    """Let an old backport declare Django's tasks, which is possible from django-tasks 0.10."""
+    if "enqueue_on_commit" in fields:
+        raise ImportError(outdated_backport())
+    return FairTask(**fields)
 
 
 def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:
@@ -153,7 +173,7 @@ def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:
     try:
         import_task(task.module_path)
     except (ImportError, SuspiciousOperation) as error:
-        raise InvalidTask(
+        raise framework_of(task).InvalidTask(
             f"A worker could not import the task {task.module_path}. Define it with @task at the "
             "top level of a module."
         ) from error

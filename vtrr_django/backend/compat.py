@@ -1,32 +1,74 @@
-"""Import the Tasks framework from Django 6, or from the django-tasks backport on Django 5.2."""
+"""The two packages that provide the Tasks framework: Django 6, and the django-tasks backport.
+
+On Django 6, a project can use both. Each has its own classes, exceptions and signals.
+"""
 
 from __future__ import annotations
 
+import inspect
+from functools import cache
 from importlib import import_module
 from typing import Any
 
 import django
 
-PACKAGE = "django.tasks" if django.VERSION >= (6, 0) else "django_tasks"
+from vtrr_django.conf.task_backends import BACKPORT, outdated_backport
 
-try:
-    task_backends: Any = import_module(PACKAGE).task_backends
-except ImportError as error:
-    raise ImportError(
-        'On Django 5.2, FairBackend requires django-tasks. Install it with "pip install '
-        'django-tasks" (the vtrr-django[tasks] extra).'
-    ) from error
+DJANGO = "django.tasks"
 
-import_module(f"{PACKAGE}.checks")  # This registers the check that calls each backend's.
-_base, _exceptions = import_module(f"{PACKAGE}.base"), import_module(f"{PACKAGE}.exceptions")
 
-signals: Any = import_module(f"{PACKAGE}.signals")
-BaseTaskBackend: Any = import_module(f"{PACKAGE}.backends.base").BaseTaskBackend
-Task: Any = _base.Task
-TaskContext: Any = _base.TaskContext
-TaskError: Any = _base.TaskError
-TaskResult: Any = _base.TaskResult
-TaskResultStatus: Any = _base.TaskResultStatus
-normalize_json: Any = _base.normalize_json
-InvalidTask: Any = getattr(_exceptions, "InvalidTask", None) or _exceptions.InvalidTaskError
-TaskResultDoesNotExist: Any = _exceptions.TaskResultDoesNotExist
+class Framework:
+    """The parts of one package. Raises ImportError if that is missing or too old."""
+
+    def __init__(self, package: str) -> None:
+        try:
+            root = import_module(package)
+        except ImportError as error:
+            raise ImportError(
+                'On Django 5.2, FairBackend requires django-tasks. Install it with "pip install '
+                'django-tasks" (the vtrr-django[tasks] extra).'
+            ) from error
+        if package == BACKPORT and (problem := outdated_backport()):
+            raise ImportError(problem)
+        self.package = package
+        self.task_backends: Any = root.task_backends
+        self.base: Any = import_module(f"{package}.base")
+        self.signals: Any = import_module(f"{package}.signals")
+        self.exceptions: Any = import_module(f"{package}.exceptions")
+        self.BaseTaskBackend: Any = import_module(f"{package}.backends.base").BaseTaskBackend
+        invalid = "InvalidTaskError" if package == BACKPORT else "InvalidTask"
+        self.InvalidTask: Any = getattr(self.exceptions, invalid)
+
+
+get_framework = cache(Framework)
+
+DEFAULT = get_framework(DJANGO if django.VERSION >= (6, 0) else BACKPORT)
+import_module(f"{DEFAULT.package}.checks")  # This registers the check that calls each backend's.
+
+
+def task_package(value: object) -> str | None:
+    """Return the package that a task belongs to, or None if the value is not a task."""
+    for base in type(value).__mro__:  # isinstance() would evaluate a lazy object.
+        if base.__name__ == "Task":
+            package = str(base.__module__).rpartition(".")[0]
+            if package in (DJANGO, BACKPORT):
+                return package
+    return None
+
+
+def framework_of(task: object) -> Framework:
+    """Return the framework that a task belongs to."""
+    return get_framework(task_package(task) or DEFAULT.package)
+
+
+def calling_package() -> str:
+    """Return the package whose ``task_backends`` is creating a backend.
+
+    Both read ``settings.TASKS`` and pass the same arguments, so only the stack shows this.
+    """
+    frame = inspect.currentframe()
+    while frame is not None:
+        if (name := frame.f_globals.get("__name__")) in (DJANGO, BACKPORT):
+            return str(name)
+        frame = frame.f_back
+    return DEFAULT.package

@@ -11,15 +11,15 @@ from typing import Any, Final
 from django.conf import settings
 from django.utils import timezone
 
-from vtrr_django.backend.compat import TaskError, TaskResult, TaskResultStatus
+from vtrr_django.backend.compat import framework_of
 from vtrr_django.domain.job import LEASE_TIMEOUT, LeasedJob
 from vtrr_django.domain.job_status import JobStatus
 
 _STATUSES: Final = {
-    "waiting": TaskResultStatus.READY,
-    "running": TaskResultStatus.RUNNING,
-    "completed": TaskResultStatus.SUCCESSFUL,
-    "failed": TaskResultStatus.FAILED,
+    "waiting": "READY",
+    "running": "RUNNING",
+    "completed": "SUCCESSFUL",
+    "failed": "FAILED",
 }
 
 
@@ -34,10 +34,11 @@ def new_result(
     task: Any, job_id: str, args: Sequence[Any], kwargs: Mapping[str, Any], enqueued_at: datetime
 ) -> Any:
     """Return the result of a task that has not run yet. This normalizes the arguments."""
-    return TaskResult(
+    base = framework_of(task).base
+    return base.TaskResult(
         task=task,
         id=job_id,
-        status=TaskResultStatus.READY,
+        status=base.TaskResultStatus.READY,
         enqueued_at=enqueued_at,
         started_at=None,
         last_attempted_at=None,
@@ -60,7 +61,7 @@ def stored_result(task: Any, job: JobStatus, enqueued_at: datetime) -> Any:
         add_attempt(result, job.worker_id or "", job.started_at)
     if job.status == "failed":
         add_error(result, job.error_class, job.traceback or job.reason)
-    update(result, status=_STATUSES[job.status], _return_value=job.result)
+    set_status(result, _STATUSES[job.status], _return_value=job.result)
     if job.finished_at is not None:
         set_finished_at(result, job.finished_at)
     return result
@@ -86,13 +87,19 @@ def add_attempt(result: Any, worker_id: str, started_at: datetime) -> None:
 def add_error(result: Any, error_class: str, traceback: str) -> None:
     """Record the error of an attempt. Django expects a class that can be imported."""
     path = {LEASE_TIMEOUT: "builtins.TimeoutError", "": "builtins.Exception"}.get(error_class)
-    result.errors.append(TaskError(exception_class_path=path or error_class, traceback=traceback))
+    error = framework_of(result.task).base.TaskError
+    result.errors.append(error(exception_class_path=path or error_class, traceback=traceback))
 
 
 def set_finished_at(result: Any, finished_at: datetime) -> None:
     """Record the end of the last attempt."""
     finished_at = _project_time(finished_at)
     update(result, finished_at=max(finished_at, result.last_attempted_at or finished_at))
+
+
+def set_status(result: Any, status: str, **values: Any) -> None:
+    """Set a result's status by its name, and any other attributes."""
+    update(result, status=framework_of(result.task).base.TaskResultStatus[status], **values)
 
 
 def update(result: Any, **values: Any) -> None:

@@ -11,14 +11,8 @@ from django.utils import timezone
 
 from vtrr_django.backend import results
 from vtrr_django.backend.backend import FairBackend
-from vtrr_django.backend.compat import (
-    TaskContext,
-    TaskResultStatus,
-    normalize_json,
-    signals,
-    task_backends,
-)
-from vtrr_django.backend.task import load_task
+from vtrr_django.backend.compat import framework_of
+from vtrr_django.backend.metadata import load_task
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.payload import check_result
 from vtrr_django.execution import context as execution
@@ -44,6 +38,8 @@ class TaskRun(Runnable):
         except SuspiciousOperation as error:
             self._refusal = error
             return
+        self._framework = framework_of(task)
+        task_backends = self._framework.task_backends
         # The backend may have been renamed or replaced while the job was waiting.
         self._sender = type(task_backends[alias]) if alias in task_backends else FairBackend
         enqueued_at = datetime.fromisoformat(metadata["enqueued_at"])
@@ -58,12 +54,12 @@ class TaskRun(Runnable):
         results.add_earlier_attempts(result, job, job.delivery_count + job.timeouts)
         leased_at = job.lease_expires_at - timedelta(seconds=tracker.config.lease_seconds)
         results.add_attempt(result, tracker.worker_id, leased_at)
-        results.update(result, status=TaskResultStatus.RUNNING)
-        signals.task_started.send_robust(self._sender, task_result=result)
+        results.set_status(result, "RUNNING")
+        self._framework.signals.task_started.send_robust(self._sender, task_result=result)
 
     def run(self, context: execution.TaskContext, job: LeasedJob) -> object:
-        task = self._result.task
-        first = [TaskContext(task_result=self._result)] if task.takes_context else []
+        task, base = self._result.task, self._framework.base
+        first = [base.TaskContext(task_result=self._result)] if task.takes_context else []
         try:
             value = synchronous(task.func, self.name)(*first, *job.args, **job.kwargs)
         except SystemExit as error:
@@ -75,7 +71,7 @@ class TaskRun(Runnable):
                 self.owner.config.max_result_bytes,
             )
             check_result(value, results.normalized_contents, max_bytes=max_bytes)
-            self._value = normalize_json(value)
+            self._value = base.normalize_json(value)
         except (TypeError, ValueError, RecursionError) as error:
             context.given_up = error  # A retry would repeat the task's side effects in vain.
             raise
@@ -98,7 +94,7 @@ class TaskRun(Runnable):
             self._finish(lease, outcome)
 
     def _finish(self, lease: Lease, outcome: Outcome) -> None:
-        result = self._result
+        result, signals = self._result, self._framework.signals
         # The project's receivers may read the stored result. Django's own receiver only logs, so
         # without others, the outcome can be saved with the rest of its batch.
         if len(signals.task_finished.receivers) > 1:
@@ -107,9 +103,9 @@ class TaskRun(Runnable):
         if lease.lost:
             return
         if outcome.kind is OutcomeKind.ACK:
-            results.update(result, status=TaskResultStatus.SUCCESSFUL, _return_value=self._value)
+            results.set_status(result, "SUCCESSFUL", _return_value=self._value)
         else:
-            results.update(result, status=TaskResultStatus.FAILED)
+            results.set_status(result, "FAILED")
             results.add_error(result, outcome.error_class, outcome.traceback)
         results.set_finished_at(result, timezone.now())
         signals.task_finished.send_robust(self._sender, task_result=result)

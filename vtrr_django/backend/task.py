@@ -1,27 +1,25 @@
-"""The class of ``@task`` functions, and how a task is stored with a job and loaded again."""
+"""The options that ``FairBackend`` adds to Django's tasks, and the classes that hold them."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, fields, make_dataclass, replace
 from datetime import datetime, timedelta
-from importlib import import_module
-from typing import Any, Self
+from functools import cache
+from typing import Any, Self, cast
 
-from django.core.exceptions import SuspiciousOperation
 from django.utils import timezone
-from django.utils.module_loading import import_string
 
-from vtrr_django.backend.compat import InvalidTask, Task
+from vtrr_django.backend.compat import DEFAULT, framework_of
 from vtrr_django.domain import values
-from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.current_tenant import tenant
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FairTask(Task):  # type: ignore[misc]
-    """A task with the options of a fair queue.
+@dataclass(frozen=True, kw_only=True)
+class Options:
+    """The options of a fair queue. Both kinds of ``using()`` accept every field of this class.
 
     Attributes:
         partition_key: The tenant. Defaults to the current tenant, if there is one.
@@ -35,7 +33,15 @@ class FairTask(Task):  # type: ignore[misc]
     msg_id: Key | None = None
     atomic: bool = False
 
+
+_NAMES = tuple(option.name for option in fields(Options))
+
+
+class FairMixin(Options):
+    """Adds the options to the task class of either package."""
+
     def __post_init__(self) -> None:
+        invalid = framework_of(self).InvalidTask
         try:
             values.check_weight(self.weight, "weight")
             object.__setattr__(self, "msg_id", values.check_msg_id(self.msg_id, "msg_id"))
@@ -43,82 +49,62 @@ class FairTask(Task):  # type: ignore[misc]
                 key = values.check_partition_key(key, "partition_key", required=False)
                 object.__setattr__(self, "partition_key", key)
         except ValidationError as error:
-            raise InvalidTask(str(error)) from None
+            raise invalid(str(error)) from None
         if not isinstance(self.atomic, bool):
-            raise InvalidTask(f"atomic: Must be True or False, not {values.describe(self.atomic)}.")
-        if not (self.run_after is None or isinstance(self.run_after, datetime)):
-            given = values.describe(self.run_after)
-            raise InvalidTask(f"run_after: Must be a datetime or a timedelta, not {given}.")
-        Task.__post_init__(self)  # super() doesn't work in a dataclass with slots.
+            raise invalid(f"atomic: Must be True or False, not {values.describe(self.atomic)}.")
+        if not isinstance(run_after := cast("Any", self).run_after, datetime | None):
+            given = values.describe(run_after)
+            raise invalid(f"run_after: Must be a datetime or a timedelta, not {given}.")
+        cast("Any", super()).__post_init__()
 
-    def using(
-        self,
-        *,
-        partition_key: Key | None = None,
-        weight: int | None = None,
-        msg_id: Key | None = None,
-        atomic: bool | None = None,
-        run_after: datetime | timedelta | None = None,
-        **options: Any,
-    ) -> Self:
+    def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
         """Return a copy with these options, and Django's. A timedelta counts from now."""
         if isinstance(run_after, timedelta):
             run_after = timezone.now() + run_after
-        task: Self = Task.using(self, run_after=run_after, **options)
-        ours = {"partition_key": partition_key, "weight": weight, "msg_id": msg_id}
-        changes: dict[str, Any] = {
-            name: value for name, value in (ours | {"atomic": atomic}).items() if value is not None
-        }
-        return replace(task, **changes) if changes else task
+        ours = {name: value for name in _NAMES if (value := options.pop(name, None)) is not None}
+        task: Self = cast("Any", super()).using(run_after=run_after, **options)
+        return replace(task, **ours) if ours else task
+
+    def enqueue(self, /, *args: Any, **kwargs: Any) -> Any:
+        with self._tenant_for_other_backends():
+            return cast("Any", super()).enqueue(*args, **kwargs)
+
+    async def aenqueue(self, /, *args: Any, **kwargs: Any) -> Any:
+        with self._tenant_for_other_backends():
+            return await cast("Any", super()).aenqueue(*args, **kwargs)
+
+    def _tenant_for_other_backends(self) -> AbstractContextManager[None]:
+        """Let a task that ``ImmediateBackend`` runs see its tenant, as it would in a worker."""
+        key = self.partition_key
+        if key is None or hasattr(cast("Any", self).get_backend(), "supports_tenants"):
+            return nullcontext()
+        return tenant(key)
 
 
-def import_task(path: str) -> Any:
-    """Return the task whose function has this path.
-
-    Raises:
-        ImportError: The path doesn't exist.
-        SuspiciousOperation: It leads to something other than a task or a task's function.
-    """
-    found = import_string(path)
-    if isinstance(found, Task):
-        return found
-    # After "send_task = task(send)", the path leads to the function.
-    for value in list(vars(import_module(path.rpartition(".")[0])).values()):
-        if issubclass(type(value), Task) and value.func is found:  # Don't evaluate lazy objects.
-            return value
-    raise SuspiciousOperation(f"{path} is not a task, so it will not be called.")
+@dataclass(frozen=True, kw_only=True)
+class FairTask(FairMixin, DEFAULT.base.Task):  # type: ignore[misc,name-defined]
+    """A task with the options of a fair queue."""
 
 
-def dump_metadata(task: Any, backend: str, enqueued_at: datetime) -> dict[str, Any]:
-    """Return what a job doesn't already know about its task."""
-    metadata = {"backend": backend, "enqueued_at": enqueued_at.isoformat()}
-    if task.run_after is not None:
-        metadata["run_after"] = task.run_after.isoformat()
-    return metadata | ({"atomic": True} if getattr(task, "atomic", False) else {})
+@cache
+def fair_class(base: type) -> Any:
+    """Return the subclass of a task class that has the options."""
+    if issubclass(base, FairMixin):
+        return base
+    if base is DEFAULT.base.Task:
+        return FairTask
+    bases, namespace = (FairMixin, base), {"__module__": __name__}
+    return make_dataclass("FairTask", [], bases=bases, namespace=namespace, frozen=True)
 
 
-def load_task(job: LeasedJob | JobStatus, metadata: dict[str, Any], backend: str) -> Any:
-    """Return a job's task with the options that it was enqueued with."""
-    run_after = metadata.get("run_after")
-    return with_options(
-        import_task(job.task_name),
-        backend=backend,
-        queue_name=job.queue,
-        priority=job.priority,
-        run_after=run_after and datetime.fromisoformat(run_after),
-        partition_key=job.partition_key or None,
-        weight=job.weight,
-        msg_id=job.msg_id,
-        atomic=metadata.get("atomic", False),
-    )
-
-
-def with_options(task: Any, **options: Any) -> Any:
+def with_options(task: Any, *, fair: bool = False, **options: Any) -> Any:
     """Copy a task without validating it, because its queue may have left the settings.
 
-    Options that the task's class doesn't have are ignored.
+    Options that the task's class doesn't have are ignored, unless ``fair`` is true.
     """
-    copy = object.__new__(type(task))
-    for name in task.__dataclass_fields__:
-        object.__setattr__(copy, name, options[name] if name in options else getattr(task, name))
+    kind: type = type(task)
+    copy: Any = object.__new__(fair_class(kind) if fair else kind)
+    for name, field in copy.__dataclass_fields__.items():
+        value = options[name] if name in options else getattr(task, name, field.default)
+        object.__setattr__(copy, name, value)
     return copy

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import sys
 from collections.abc import Mapping
 from typing import Any
 
@@ -9,6 +11,7 @@ from django.conf import settings
 from django.core.exceptions import AppRegistryNotReady, ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+BACKPORT = "django_tasks"
 _PACKAGE = "vtrr_django.backend."
 
 
@@ -25,6 +28,17 @@ def declared_queues(params: Mapping[str, Any]) -> list[str] | None:
     if isinstance(names, (list, tuple, set)) and all(isinstance(name, str) for name in names):
         return list(names)
     return None
+
+
+def outdated_backport() -> str | None:
+    """Return a message if django-tasks has been imported and is too old."""
+    version = getattr(sys.modules.get(BACKPORT), "__version__", None)
+    if version is None or [int(part) for part in re.findall(r"\d+", version)] >= [0, 12]:
+        return None
+    return (
+        f"FairBackend requires django-tasks 0.12 or later, but {version} is installed. Run "
+        '"pip install --upgrade django-tasks".'
+    )
 
 
 def _is_fair(path: object) -> bool:

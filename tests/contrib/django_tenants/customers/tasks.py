@@ -8,27 +8,27 @@ from django.http import HttpResponse
 from django.urls import path
 from django.utils import timezone
 
-from vtrr_django.backend.compat import _base
+from vtrr_django.backend.compat import DEFAULT
 
 
-@_base.task
+@DEFAULT.base.task
 def write(text, follow_up=False):
     Session.objects.create(session_key=text, expire_date=timezone.now())
     if follow_up:
         write.enqueue("follow-up")
 
 
-@_base.task
+@DEFAULT.base.task
 async def read():
     return [row.session_key async for row in Session.objects.order_by("pk")]
 
 
-@_base.task
+@DEFAULT.base.task
 def schema():
     return connection.schema_name
 
 
-@_base.task
+@DEFAULT.base.task
 def hang():
     while True:
         time.sleep(0.001)

@@ -1,0 +1,59 @@
+"""How a task is stored with a job and loaded again."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from importlib import import_module
+from typing import Any
+
+from django.core.exceptions import SuspiciousOperation
+from django.utils.module_loading import import_string
+
+from vtrr_django.backend.compat import task_package
+from vtrr_django.backend.task import FairMixin, with_options
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job_status import JobStatus
+
+
+def import_task(path: str) -> Any:
+    """Return the task whose function has this path.
+
+    Raises:
+        ImportError: The path doesn't exist.
+        SuspiciousOperation: It leads to something other than a task or a task's function.
+    """
+    found = import_string(path)
+    if task_package(found):
+        return found
+    # After "send_task = task(send)", the path leads to the function.
+    for value in list(vars(import_module(path.rpartition(".")[0])).values()):
+        if task_package(value) and value.func is found:
+            return value
+    raise SuspiciousOperation(f"{path} is not a task, so it will not be called.")
+
+
+def dump_metadata(task: Any, backend: str, enqueued_at: datetime) -> dict[str, Any]:
+    """Return what a job doesn't already know about its task."""
+    metadata: dict[str, Any] = {"backend": backend, "enqueued_at": enqueued_at.isoformat()}
+    if task.run_after is not None:
+        metadata["run_after"] = task.run_after.isoformat()
+    if not isinstance(import_task(task.module_path), FairMixin) and isinstance(task, FairMixin):
+        metadata["fair"] = True  # using() added the options to another backend's task.
+    return metadata | ({"atomic": True} if getattr(task, "atomic", False) else {})
+
+
+def load_task(job: LeasedJob | JobStatus, metadata: dict[str, Any], backend: str) -> Any:
+    """Return a job's task with the options that it was enqueued with."""
+    run_after = metadata.get("run_after")
+    return with_options(
+        import_task(job.task_name),
+        fair=metadata.get("fair", False),
+        backend=backend,
+        queue_name=job.queue,
+        priority=job.priority,
+        run_after=run_after and datetime.fromisoformat(run_after),
+        partition_key=job.partition_key or None,
+        weight=job.weight,
+        msg_id=job.msg_id,
+        atomic=metadata.get("atomic", False),
+    )
