@@ -358,16 +358,6 @@ def test_e009_knows_the_limits_of_celery_s_settings(conf, own, runner, ok, monke
         assert ("vtrr.E009" not in ids()) == ok
 
 
-def test_e009_looks_for_tasks_where_a_worker_does(monkeypatch):
-    looked: list[str] = []
-    monkeypatch.setattr(vtrr_django.checks.leases, "autodiscover_modules", looked.append)
-    assert found() == []
-    assert looked == [], "not for nothing"
-    with override_settings(VTRR={"QUEUES": {"unheard-of": {"HEARTBEAT": False}}}):
-        assert found() == []
-    assert looked == ["tasks"]
-
-
 @pytest.mark.parametrize(("seconds", "expected"), [(4.9, ["vtrr.W002"]), (5, [])])
 def test_w002_short_lease(seconds, expected):
     assert ids(LEASE_SECONDS=seconds, RECLAIM_INTERVAL=1) == expected

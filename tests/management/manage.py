@@ -39,14 +39,14 @@ def run_burst(folder, *arguments, **options) -> Ended:
         return process.end()
 
 
-def call_worker(*arguments, settings=WORKER_SETTINGS, **options) -> launcher.Process:
+def call_worker(*arguments, settings=WORKER_SETTINGS, cwd=ROOT, **options) -> launcher.Process:
     """Call ``vtrr_worker`` from a script. That starts no new interpreters, so it is much faster."""
     script = (
         "import sys, django.core.management; django.setup(); "
         "django.core.management.call_command('vtrr_worker', *sys.argv[1:])"
     )
     env = environment(settings=settings, **options)
-    return launcher.start("-W", "error", "-c", script, *arguments, env=env)
+    return launcher.start("-W", "error", "-c", script, *arguments, env=env, cwd=cwd)
 
 
 def call(name, *arguments, **options):

@@ -74,6 +74,24 @@ def test_a_burst_runs_the_waiting_jobs_and_reports_them(tmp_path, files):
     assert ended.err.count("vtrr.W005") == 1, "System checks run once."
 
 
+def test_a_skipped_base_class_is_logged_once(tmp_path, files):
+    (tmp_path / "shop").mkdir()
+    source = """
+        from vtrr_django import get_queue
+
+        class TenantTask: ...
+
+        @get_queue().task(base=TenantTask)
+        def report(self): ...
+    """
+    (tmp_path / "shop/tasks.py").write_text(textwrap.dedent(source))
+    env = {"VTRR_TEST_EXTRA_APP": "shop"}
+    with call_worker("--burst", "--processes=2", env=env, cwd=tmp_path) as worker:
+        ended = worker.end()
+    assert ended.status == 0, ended.err
+    assert logged(ended.err, "WARNING").count("base=shop.tasks.TenantTask") == 1
+
+
 # -- signals --------------------------------------------------------------------------------
 
 

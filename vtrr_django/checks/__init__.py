@@ -16,9 +16,10 @@ from vtrr_django.checks.celery import check_celery_app, check_celery_queues
 from vtrr_django.checks.databases import check_database_versions, check_databases, check_router
 from vtrr_django.checks.engines import check_engines, check_redis, check_redis_servers
 from vtrr_django.checks.http import check_loopback, check_secrets
-from vtrr_django.checks.leases import check_leases, check_limits, check_time_limits
+from vtrr_django.checks.leases import check_leases, check_limits
 from vtrr_django.checks.orphans import check_orphans_in_databases, check_orphans_in_stores
 from vtrr_django.checks.settings import check_middleware, check_settings, check_unused
+from vtrr_django.checks.tasks import check_tasks
 
 TAG = "vtrr"
 
@@ -39,7 +40,7 @@ def register() -> None:
         check_celery_queues,
         check_celery_app,
         check_beat_scheduler,
-        check_time_limits,
+        check_tasks,
     )
     for check in offline:
         checks.register(check, TAG)

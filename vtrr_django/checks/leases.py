@@ -7,7 +7,7 @@ from typing import Any
 
 from django.core import checks
 from django.core.checks import CheckMessage, Error
-from django.utils.module_loading import autodiscover_modules, import_string
+from django.utils.module_loading import import_string
 
 from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.conf import get_settings
@@ -72,12 +72,9 @@ def check_limits(**kwargs: Any) -> list[CheckMessage]:
     return messages
 
 
-def check_time_limits(**kwargs: Any) -> list[CheckMessage]:
+def check_time_limits() -> list[CheckMessage]:
     """E009: Without a heartbeat, a task can outlive its lease and run twice."""
     unrenewed = [(name, config) for name, config in configured_queues() if not config.heartbeat]
-    if unrenewed:
-        # Import tasks only if needed, because they may be slow or meant for another process.
-        autodiscover_modules("tasks")
     return [
         _time_limit_error(name, config, task, soft, hard)
         for name, config in unrenewed

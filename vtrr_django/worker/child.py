@@ -30,6 +30,7 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger
 from vtrr_django.worker.process import (
@@ -89,6 +90,8 @@ class ParentLink:
         """Run the worker, or the assigned job. Return only if no job is still running."""
         self._worker, self._recovery, self._max_memory = worker, recovery, max_memory
         worker.parent, worker.replace, assignment = self, None, self.assignment
+        if assignment.first:
+            log_skipped_bases(worker.sources)
         if assignment.job is not None:
             job, worker.worker_id = pickle.loads(assignment.job)  # noqa: S301 - from a sibling
             worker.sources = (recovery.adopt(job, self.prefix),)

@@ -1,0 +1,103 @@
+"""Import the tasks as a worker does, and check them.
+
+Django runs the checks before ``migrate`` and ``runserver``, which an error would stop. These are
+warnings because a module may only be importable on a worker, or once its tables exist.
+"""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from importlib import import_module
+from typing import Any
+
+from django.apps import AppConfig, apps
+from django.conf import settings
+from django.core import checks
+from django.core.checks import CheckMessage
+from django.db import Error as DatabaseError
+from django.utils.module_loading import module_has_submodule
+
+from vtrr_django.checks.leases import check_time_limits
+from vtrr_django.checks.utils import configured_queues
+from vtrr_django.conf import get_config
+from vtrr_django.conf.task_backends import fair_backends, outdated_backport
+from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
+from vtrr_django.queues.registry import get_queue, known_queues
+from vtrr_django.worker import celery_bases
+
+
+def check_tasks(
+    app_configs: Sequence[AppConfig] | None = None, **kwargs: Any
+) -> list[CheckMessage]:
+    """Run the checks that need the tasks. This is one check because Django's have no order."""
+    messages: list[CheckMessage] = []
+    wanted = "vtrr.W022" not in settings.SILENCED_SYSTEM_CHECKS
+    if wanted or not all(config.heartbeat for _, config in configured_queues()):
+        for app in app_configs or apps.get_app_configs():
+            messages += _import_tasks(app)
+    if wanted:
+        messages += _check_queues()
+    return [*messages, *_check_bases(), *_check_backport(), *check_time_limits()]
+
+
+def _import_tasks(app: AppConfig) -> Iterator[CheckMessage]:
+    """W022: An app's tasks can't be imported."""
+    if not module_has_submodule(app.module, "tasks"):
+        return
+    name = f"{app.name}.tasks"
+    try:
+        import_module(name)
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - a module can raise anything
+        hint = "vtrr_worker imports the tasks.py of each installed app, so it will not start."
+        if isinstance(error, DatabaseError):
+            hint = "The module queries the database when it is imported. Move that into a function."
+        yield checks.Warning(
+            f"Importing this module raised {type(error).__name__}{_location(error, app)}: {error}",
+            hint=hint,
+            obj=name,
+            id="vtrr.W022",
+        )
+
+
+def _location(error: BaseException, app: AppConfig) -> str:
+    """Describe the last line of the app's own code that ran, or the line with a syntax error."""
+    if isinstance(error, SyntaxError) and error.filename:
+        return f" at {error.filename}:{error.lineno}"
+    location = ""
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        if f"{frame.f_globals.get('__name__')}.".startswith(f"{app.name}."):
+            location = f" at {frame.f_code.co_filename}:{line}"
+    return location
+
+
+def _check_queues() -> Iterator[CheckMessage]:
+    """W023: Tasks are registered on a queue that is not configured."""
+    for queue in known_queues():
+        if not queue.runnables:
+            continue
+        with suppress(ConfigurationError):  # vtrr.E001 reports this.
+            try:
+                get_config(queue.name)
+            except UnknownQueueError as error:
+                message = f"These tasks cannot be enqueued: {', '.join(queue.runnables)}."
+                path = "settings.VTRR['QUEUES']"
+                yield checks.Warning(message, hint=str(error), obj=path, id="vtrr.W023")
+
+
+def _check_bases() -> Iterator[CheckMessage]:
+    """W024: A task has a Celery base class, but Celery doesn't run its queue."""
+    for name, config in configured_queues():
+        if config.celery_queue is None:
+            hint = f"{celery_bases.HINT} Then remove base."
+            path = f"settings.VTRR['QUEUES'][{name!r}]"
+            for message in celery_bases.skipped_bases(get_queue(name)):
+                yield checks.Warning(message, hint=hint, obj=path, id="vtrr.W024")
+
+
+def _check_backport() -> Iterator[CheckMessage]:
+    """W025: The project imports a version of django-tasks that is too old."""
+    if (problem := outdated_backport()) and fair_backends():
+        hint = "Until then, tasks from django_tasks may be refused, and its signals are not sent."
+        yield checks.Warning(problem, hint=hint, obj="settings.TASKS", id="vtrr.W025")
