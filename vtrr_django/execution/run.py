@@ -196,8 +196,8 @@ class Runner:
         if runnable is None and self._should_log(queue, task_name):
             logger.error(
                 "Task %r is not registered on queue %s in this worker. Its jobs are postponed by "
-                "%d s at a time without using a retry. Restart the worker with code that defines "
-                "the task, or cancel the jobs.",
+                "%d s at a time without using a retry. Define the task in the tasks.py of an "
+                "installed app, or import it there, and restart the worker. Or cancel the jobs.",
                 task_name,
                 queue,
                 UNKNOWN_TASK_DELAY,

@@ -104,7 +104,8 @@ def queue_notes(overview: Overview) -> list[str]:
         notes.append(
             gettext(
                 "Workers are postponing jobs whose task is not registered. The worker log names "
-                "the task. Check that workers import its module and run the latest code."
+                "the task. Check that workers import its module and run the latest code. They "
+                "import the tasks.py of each installed app."
             )
         )
     if not activity.workers:

@@ -83,7 +83,8 @@ def _unknown_task(probe: Probe, totals: Totals) -> tuple[Status, str]:
     runs = any(minute.completed or minute.failed for minute in minutes or ())
     return "warning" if runs else "critical", (
         f"Workers are receiving jobs for an unregistered task.{_last_lease(totals)} The worker "
-        "log names the task. Check that the workers import its module and run the latest code."
+        "log names the task. Check that the workers import its module and run the latest code. "
+        "They import the tasks.py of each installed app."
     )
 
 

@@ -73,7 +73,8 @@ def _find_task(queue: Queue, name: str) -> Runnable:
             f"{checks.describe(name)} is not registered on queue {queue.name!r}. Registered tasks "
             f"and handlers: {', '.join(known) or 'none'}."
         )
-        raise ValidationError("task", problem + did_you_mean(name, known))
+        hint = " Tasks are loaded from the tasks.py of each installed app."
+        raise ValidationError("task", problem + did_you_mean(name, known) + hint)
     return found
 
 

@@ -98,7 +98,7 @@ def import_warnings(queue: Queue, report: Report, parser: RowParser) -> Iterator
         if not get_settings().standalone and queue.resolve(name) is None:
             yield (
                 f"Task {name!r} is not registered on queue {queue.name} in this process. Its jobs "
-                "will wait for a worker that has it."
+                "will wait for a worker that has it. Define it in the tasks.py of an installed app."
             )
     yield from _retention_warnings(queue, report)
 

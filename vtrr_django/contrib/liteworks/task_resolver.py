@@ -68,7 +68,8 @@ class TaskResolver:
                 "payload",
                 f"The type {describe(type_name)} is not registered on queue {self._queue!r} "
                 f"(registered: {registered}).{_suggestion(type_name, self._by_alias)} Register a "
-                f"handler, or use --map {_printable(type_name)}=NAME.",
+                "handler in the tasks.py of an installed app, or use "
+                f"--map {_printable(type_name)}=NAME.",
             )
         return known
 
@@ -108,7 +109,8 @@ class TaskResolver:
             raise ValidationError(
                 option,
                 f"{describe(value)} is not registered on queue {self._queue!r} (registered: "
-                f"{', '.join(self._runnables)}).{_suggestion(value, self._by_alias)}",
+                f"{', '.join(self._runnables)}).{_suggestion(value, self._by_alias)} Tasks are "
+                "loaded from the tasks.py of each installed app.",
             )
         return Target(check_task_name(value, option))
 

@@ -53,7 +53,7 @@ class Command(QueueCommand):
     """Run workers in child processes. ``call_command()`` runs a single one in this process."""
 
     help = (
-        "Runs jobs. Tasks are loaded from the tasks module of each installed app. On SIGTERM or "
+        "Runs jobs. Tasks are loaded from the tasks.py of each installed app. On SIGTERM or "
         "Ctrl-C, the worker finishes its running jobs and exits. A second signal returns them to "
         "the queue and exits immediately."
     )
@@ -320,7 +320,7 @@ def _log_registered_tasks(queues: Sequence[Queue]) -> None:
         elif not get_settings().django_tasks:
             logger.warning(
                 "Queue %s has no registered tasks or handlers, so this worker cannot run its "
-                "jobs. Define them in the tasks module of an installed app.",
+                "jobs. Define them in the tasks.py of an installed app.",
                 queue.name,
             )
     for queue in known_queues():
