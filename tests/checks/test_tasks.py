@@ -5,7 +5,7 @@ import uuid
 
 import celery
 import pytest
-from django.core.checks import WARNING, run_checks
+from django.core.checks import ERROR, WARNING, run_checks
 
 from tests.management.manage import run
 from vtrr_django import get_queue
@@ -45,12 +45,15 @@ def test_each_failing_module_is_reported_with_its_line(install, tmp_path):
     expected = {
         install("\nimport missing_package"): "ModuleNotFoundError",
         install("import sys\nsys.exit('usage')"): "SystemExit",
+        install("import os\nint(os.environ.get('ONLY_ON_WORKERS'))"): "TypeError",
         install("\ndef broken(:"): "SyntaxError",
         install("import vtrr_django\nvtrr_django.get_queue().task(retries=1)"): "TypeError",
     }
     healthy = install("")
-    for message, (app, error) in zip(found("vtrr.W022"), expected.items(), strict=True):
-        assert (message.obj, message.level) == (f"{app}.tasks", WARNING)
+    messages = [*found("vtrr.W022"), *found("vtrr.E020")]
+    assert [message.level for message in messages] == [WARNING] * 3 + [ERROR] * 2
+    for message, (app, error) in zip(messages, expected.items(), strict=True):
+        assert message.obj == f"{app}.tasks"
         assert f"{error} at {tmp_path / app / 'tasks.py'}:2: " in message.msg
     assert f"{healthy}.tasks" in sys.modules
 

@@ -5,7 +5,10 @@ from decimal import Decimal
 from typing import Any, assert_type
 from uuid import UUID
 
+from django_tasks import task
+
 from vtrr_django import get_queue
+from vtrr_django.backend import using
 from vtrr_django.tasks import Task
 
 queue = get_queue()
@@ -24,6 +27,10 @@ def remind(self: Any, order_id: int, language: str = "en") -> None: ...
 async def expire(self: Any, *, expires: str) -> None: ...
 
 
+@task
+def invoice(number: int) -> None: ...
+
+
 async def view(pk: UUID, today: date, price: Decimal) -> list[Task]:
     soon = process.using(partition_key=pk, expires=timedelta(minutes=5))
     assert_type(soon.enqueue(pk, today, price), str)
@@ -39,4 +46,8 @@ async def view(pk: UUID, today: date, price: Decimal) -> list[Task]:
     expire.using(partition_key=1).enqueue(expires=60)  # error: arg-type
     remind.using(priorty=1)  # error: call-arg
     remind.using(expires="soon")  # error: arg-type
+
+    using(invoice, partition_key=pk, expires=60, run_after=timedelta(seconds=1)).enqueue(7)
+    using(invoice, partition_key="acme").enqueue("7")  # error: arg-type
+    using(invoice, partiton_key="acme")  # error: call-arg
     return [process, remind, expire]

@@ -49,7 +49,7 @@ def _check_celery_task(queue: Queue, task: object, path: str) -> None:
         raise ValidationError(
             path,
             f"Celery runs queue {queue.name!r}, but the task {describe(task)} is not registered on "
-            "this server. Check its name, or define it in the tasks module of an installed app.",
+            "this server. Check its name, or define it in the tasks.py of an installed app.",
         )
 
 

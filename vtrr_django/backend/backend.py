@@ -107,6 +107,8 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
             "weight": getattr(task, "weight", 1),
             "msg_id": getattr(task, "msg_id", None),
         }
+        if (expires := getattr(task, "expires", None)) is not None:
+            item["expires"] = expires
         with queue.capture_context([item]) as context:
             [job] = new_jobs([item], max_bytes=max_bytes, context=context)
             payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))

@@ -13,7 +13,7 @@ from django.utils import timezone
 from vtrr_django.backend.compat import DEFAULT, framework_of
 from vtrr_django.domain import values
 from vtrr_django.domain.current_tenant import tenant
-from vtrr_django.domain.values import Key
+from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 
 
@@ -26,12 +26,14 @@ class Options:
         weight: The job's cost in fair scheduling, 1 to 1,000,000.
         msg_id: An idempotency key. Repeating it returns the first job's result.
         atomic: Whether the task's writes and the job's completion are one transaction.
+        expires: A duration or an aware datetime after which the task fails instead of starting.
     """
 
     partition_key: Key | None = None
     weight: int = 1
     msg_id: Key | None = None
     atomic: bool = False
+    expires: Duration | datetime | None = None
 
 
 _NAMES = tuple(option.name for option in fields(Options))

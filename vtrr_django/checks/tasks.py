@@ -1,7 +1,7 @@
 """Import the tasks as a worker does, and check them.
 
-Django runs the checks before ``migrate`` and ``runserver``, which an error would stop. These are
-warnings because a module may only be importable on a worker, or once its tables exist.
+Django runs the checks before ``migrate`` and ``runserver``, which an error would stop. Most of
+these are warnings, because a module may only be importable on a worker, or once its tables exist.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def check_tasks(
 
 
 def _import_tasks(app: AppConfig) -> Iterator[CheckMessage]:
-    """W022: An app's tasks can't be imported."""
+    """E020: An app's tasks have a mistake. W022: They can't be imported here."""
     if not module_has_submodule(app.module, "tasks"):
         return
     name = f"{app.name}.tasks"
@@ -53,12 +53,20 @@ def _import_tasks(app: AppConfig) -> Iterator[CheckMessage]:
         hint = "vtrr_worker imports the tasks.py of each installed app, so it will not start."
         if isinstance(error, DatabaseError):
             hint = "The module queries the database when it is imported. Move that into a function."
-        yield checks.Warning(
-            f"Importing this module raised {type(error).__name__}{_location(error, app)}: {error}",
-            hint=hint,
-            obj=name,
-            id="vtrr.W022",
-        )
+        problem = f"{type(error).__name__}{_location(error, app)}: {error}"
+        message = f"Importing this module raised {problem}"
+        if _fails_everywhere(error):
+            yield checks.Error(message, hint=hint, obj=name, id="vtrr.E020")
+        else:
+            yield checks.Warning(message, hint=hint, obj=name, id="vtrr.W022")
+
+
+def _fails_everywhere(error: BaseException) -> bool:
+    """Return whether an error is a mistake in the code, such as an invalid task definition."""
+    *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+    is_ours = str(frame.f_globals.get("__name__")).startswith("vtrr_django.")
+    mistakes = (SyntaxError, NameError, *((TypeError, ValueError) if is_ours else ()))
+    return isinstance(error, mistakes)
 
 
 def _location(error: BaseException, app: AppConfig) -> str:

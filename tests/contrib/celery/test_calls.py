@@ -99,9 +99,16 @@ def test_queue_that_celery_does_not_run(site, send):
 
 
 @pytest.mark.parametrize("queue", ["plain", "optional-polled"])
-def test_arguments_that_are_not_json_run_outside_the_queue(site, send, queue):
-    send(queue, queue, ["retry", 0], ["type", uuid.uuid4()])
-    assert site.heard("type", queue) == [(queue, "UUID")]
+def test_arguments_that_cannot_be_stored_run_outside_the_queue(site, send, queue):
+    send(queue, queue, ["retry", 0], ["type", b"bytes"])
+    assert site.heard("type", queue) == [(queue, "bytes")]
+
+
+@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
+def test_a_message_with_a_uuid_becomes_a_job(site, send):
+    send("optional-polled", "typed", ["type", uuid.uuid4()])
+    assert run_jobs(site.queue("optional-polled")).succeeded == 1
+    assert site.heard("type", "typed") == [("typed", "UUID")]
 
 
 def test_chain_continues_with_the_result(site, send):

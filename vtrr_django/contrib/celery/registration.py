@@ -91,7 +91,7 @@ class CeleryDispatcher(TriggerSender):
         if self._trigger is None:
             raise CeleryError(
                 f"No task is registered on queue {self._queue.name!r}. Define one with "
-                "@queue.task in the tasks module of an installed app, or import the module that "
+                "@queue.task in the tasks.py of an installed app, or import the module that "
                 "defines it."
             )
         return self.app.tasks[self._trigger]

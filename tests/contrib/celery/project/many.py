@@ -23,8 +23,8 @@ class Hooked(Task):
         say("hooked", self.request.vtrr_job.args[0], self.name.rpartition(".")[2], hook)
 
     def before_start(self, task_id, args, kwargs):
-        if not self.request.retries:  # A retry message has no arguments yet.
-            assert args == self.request.vtrr_job.args
+        if job := self.request.get("vtrr_job"):  # A retry message or a call has none yet.
+            assert args == job.args
         self.request.token = started.set(self.name)
         if "refusing" in self.name:
             raise Wanted
