@@ -56,6 +56,15 @@ EXPECTED = {
         "invoice-7.pdf",
     ),
     "tenant-context": (WORK, "Processing a.pdf for acme\nProcessing b.pdf for acme"),
+    "context": (
+        "import logging, uploads.context as context\n"
+        "from django.utils.translation import activate, get_language\n"
+        "@queue.task\n"
+        "def log(self): logging.info('%s %s', context.request_id.get(), get_language())\n"
+        "context.request_id.set('r1'), activate('de')\n"
+        "log.enqueue(partition_key='acme', id='job1')\n" + WORK,
+        "INFO job1 acme r1 de",
+    ),
     "settings": ("print(get_queue('reports').config.completed_retention)", "50000"),
     "commands": ("print('limit', queue.partitions()[0].limit)", "limit 4"),
 }

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 from contextlib import AbstractContextManager
 from typing import Any
 
+from django.utils.functional import LazyObject
 from structlog.contextvars import bound_contextvars, clear_contextvars, get_contextvars
 
 from vtrr_django.domain.payload import dump_result
 from vtrr_django.domain.propagation import Propagator
 from vtrr_django.exceptions import ValidationError
 
-MAX_VALUE_BYTES = 1024
+MAX_BYTES = 4096
 
 
 class StructlogPropagator(Propagator):
     """Binds in a job the variables that were bound when it was enqueued.
 
-    A value that is large or cannot be stored is left out, so that logging never fails an enqueue.
+    So that logging doesn't fail an enqueue, it leaves out values that cannot be stored, and the
+    largest ones if they total more than ``MAX_BYTES``.
 
     Args:
         keys: The variables to carry. Defaults to all.
@@ -31,11 +34,13 @@ class StructlogPropagator(Propagator):
 
     def capture(self) -> dict[str, Any] | None:
         """Return the bound variables."""
-        values = {
-            key: value
-            for key, value in get_contextvars().items()
-            if (self._keys is None or key in self._keys) and _can_store(key, value)
-        }
+        bound = get_contextvars()
+        keys = bound if self._keys is None else self._keys
+        sizes = {key: _size(key, bound[key]) for key in keys if key in bound}
+        values, left = {}, float(MAX_BYTES)
+        for key in sorted(sizes, key=sizes.__getitem__):
+            if (left := left - sizes[key]) >= 0:
+                values[key] = bound[key]
         return values or None
 
     def restore(self, value: Any) -> AbstractContextManager[object]:
@@ -44,9 +49,12 @@ class StructlogPropagator(Propagator):
         return bound_contextvars(**(value or {}))
 
 
-def _can_store(key: str, value: object) -> bool:
+def _size(key: str, value: object) -> float:
+    """Return a variable's size in bytes, or infinity if it cannot be stored."""
+    if issubclass(type(value), LazyObject):  # isinstance() would evaluate it, as for request.user.
+        return math.inf
     try:
-        dump_result({"": {key: value}}, max_bytes=MAX_VALUE_BYTES)  # As deep as in the context.
+        # It is nested as deeply as in the context.
+        return len(dump_result({"": {key: value}}, max_bytes=MAX_BYTES).encode())
     except ValidationError:
-        return False
-    return True
+        return math.inf

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pkgutil
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
 from vtrr_django.domain.values import describe
@@ -52,7 +52,15 @@ class _Variable(Propagator):
     def restore(self, value: Any) -> AbstractContextManager[object]:
         if value is not None:
             self._variable.set(value)  # Each job has its own copy of the context.
+        elif self._variable in copy_context():  # It belongs to the code that runs the job.
+            self._variable.set(self._default())
         return nullcontext()
+
+    def _default(self) -> Any:
+        try:
+            return Context().run(self._variable.get)
+        except LookupError:
+            return None  # A variable cannot be unset.
 
 
 def check_propagators(entries: object, path: str) -> tuple[Propagator, ...]:
@@ -86,6 +94,14 @@ def _propagator(entry: Any, path: str) -> Propagator:
     return found
 
 
+def enter(stack: ExitStack, manager: AbstractContextManager[Any]) -> Any:
+    """Like ``stack.enter_context()``, but the manager cannot suppress an exception."""
+    own = ExitStack()
+    value = own.enter_context(manager)
+    stack.push(lambda *error: own.__exit__(*error) and False)
+    return value
+
+
 @contextmanager
 def capturing(
     propagators: Sequence[Propagator], queue: str, task: str, count: int
@@ -93,7 +109,7 @@ def capturing(
     """Surround an enqueue, and yield the values to store by name."""
     with ExitStack() as stack:
         values = {
-            propagator.name: stack.enter_context(propagator.enqueuing(queue, task, count))
+            propagator.name: enter(stack, propagator.enqueuing(queue, task, count))
             for propagator in propagators
         }
         yield {name: value for name, value in values.items() if value is not None}

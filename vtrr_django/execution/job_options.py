@@ -6,6 +6,7 @@ import time
 from contextlib import ExitStack
 from datetime import timedelta
 
+from vtrr_django.domain import propagation
 from vtrr_django.domain.job import expiry_time
 from vtrr_django.domain.typed_values import unpack
 from vtrr_django.exceptions import JobExpired, Retry, Snooze
@@ -42,7 +43,7 @@ class RestoredContext:
         options = self._lease.job.options or {}
         values = unpack(options.get("context", {}), "context") or {}
         for propagator in self._lease.tracker.propagators:
-            self._stack.enter_context(propagator.restore(values.get(propagator.name)))
+            propagation.enter(self._stack, propagator.restore(values.get(propagator.name)))
 
     def leave(self) -> None:
         """Pass the job's error to the propagators. The outcome has been decided by now."""
@@ -63,7 +64,7 @@ class RestoredContext:
 
 def _error_of(exc: BaseException | None) -> BaseException | None:
     """Return the error behind an exception, or None if it only controls the job."""
-    if isinstance(exc, Retry) or is_celery(exc, "Retry"):
+    while isinstance(exc, Retry) or is_celery(exc, "Retry"):  # Ours can replace Celery's.
         exc = getattr(exc, "exc", None) or getattr(exc, "__context__", None)
     if exc is None or isinstance(exc, Snooze) or is_celery(exc, "Ignore"):
         return None

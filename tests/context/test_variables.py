@@ -1,0 +1,209 @@
+"""Context variables reach a job, however it is enqueued."""
+
+import asyncio
+import uuid
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.contrib.auth.models import User
+from django.db import transaction
+
+from tests.api.server import running_server
+from tests.api.signing import SECRET
+from tests.backend.tasks import FAIR, echo
+from vtrr_django import ValidationError, signals
+from vtrr_django.client import RemoteQueue
+from vtrr_django.testing import isolate_queues, run_jobs
+
+pytestmark = pytest.mark.stores("sqlite")
+
+request_id = ContextVar("request_id", default="none")
+
+
+@dataclass
+class Ping:
+    pass
+
+
+@contextmanager
+def request(value, variable=request_id):
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        variable.reset(token)
+
+
+@pytest.fixture
+def queue(carrying):
+    return carrying(f"{__name__}.request_id")
+
+
+@pytest.fixture
+def seen():
+    return []
+
+
+@pytest.fixture
+def note(queue, seen):
+    return queue.task(name="note")(lambda self: seen.append(request_id.get()))
+
+
+def work(queue):
+    return queue.worker(burst=True, concurrency=1).run()
+
+
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_a_job_has_its_own_value_with_its_type_or_the_default(queue, note, seen):
+    with request(first := uuid.uuid4()):
+        note.enqueue(partition_key="a")
+    note.enqueue(partition_key="a")
+    with request(0):
+        note.enqueue(partition_key="a")
+    work(queue)
+    assert seen == [first, "none", 0]
+
+
+def test_a_job_does_not_inherit_from_the_code_that_runs_it(carrying, seen):
+    """Eager Celery queues also run other requests' jobs in the caller's thread."""
+    no_default = ContextVar("no_default")
+    queue = carrying(request_id, no_default)
+    with isolate_queues():
+        task = queue.task(lambda self: seen.append((request_id.get(), no_default.get(None))))
+        task.enqueue(partition_key="a")
+        with request("caller"), request("caller", no_default):
+            run_jobs(queue)
+            assert request_id.get() == "caller"
+    assert seen == [("none", None)]
+
+
+def test_every_way_to_enqueue(queue, note, seen, settings):
+    settings.TASKS = {"default": FAIR | {"QUEUES": []}}
+
+    def ping(message: Ping):
+        pass
+
+    def started(**_):
+        seen.append(request_id.get())
+
+    queue.handler(ping)
+    quiet = queue.task(name="quiet")(lambda self: None)
+    ways = {
+        "using": lambda: quiet.using(partition_key="a", expires=60).enqueue(),
+        "bulk": lambda: quiet.queue("a", [{}, {"expires": 60}]),
+        "publish": lambda: queue.publish(Ping()),
+        "publish_many": lambda: queue.publish_many([Ping(), Ping()]),
+        "apublish": lambda: async_to_sync(queue.apublish)(Ping()),
+        "beat": lambda: queue.put_each("quiet", [("a", {}), ("b", {})]),
+        "django": lambda: echo.using(queue_name=queue.name).enqueue(),
+    }
+    for name, enqueue in ways.items():
+        with request(name):
+            enqueue()
+    signals.job_started.connect(started, sender=queue)
+    assert work(queue).succeeded == 10
+    assert sorted(seen) == sorted([*ways, "bulk", "publish_many", "beat"])
+
+
+def test_async_jobs_pass_the_context_to_their_jobs(queue, note, seen):
+    @queue.task
+    async def parent(self):
+        await note.aenqueue()
+        request_id.set(f"{request_id.get()} changed")
+        await note.aenqueue()
+
+    async def view(name):
+        request_id.set(name)
+        await asyncio.sleep(0)
+        await parent.aenqueue(partition_key=name)
+
+    async def serve():
+        await asyncio.gather(view("a"), view("b"))
+
+    async_to_sync(serve)()
+    work(queue)
+    assert sorted(seen) == ["a", "a changed", "b", "b changed"]
+
+
+@pytest.mark.stores("redis")
+def test_the_context_is_captured_before_the_commit(queue, note, seen):
+    with request("at the commit"), transaction.atomic(), request(["at the call"]):
+        note.enqueue(partition_key="a")
+        request_id.get().append("later")
+        assert queue.depth().ready == 0
+    work(queue)
+    assert seen == [["at the call"]]
+
+
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_a_repeated_id_keeps_the_first_context(queue, note, seen):
+    def enqueue(value):
+        with request(value):
+            assert note.enqueue(partition_key="a", id="order-1") == "order-1"
+
+    with transaction.atomic():
+        enqueue("first")
+        enqueue("in the same transaction")
+    enqueue("while it waits")
+    work(queue)
+    enqueue("after it has finished")
+    work(queue)
+    assert seen == ["first"]
+
+
+@pytest.mark.stores("sqlite", "redis")
+def test_a_requeued_job_keeps_its_context(queue, seen):
+    task = queue.task(lambda self: seen.append(request_id.get()) or 1 / 0)
+    with request("first"):
+        job_id = task.enqueue(partition_key="a")
+    work(queue)
+    with request("the admin's"):
+        queue.requeue([job_id])
+    work(queue)
+    assert seen == ["first", "first"]
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [
+        (User(pk=1), r"context\.request_id: Cannot store a User .* primary key"),
+        ("x" * 70_000, "context: Must not exceed 65,536 bytes"),
+    ],
+    ids=["model", "huge"],
+)
+def test_a_value_that_cannot_be_stored_fails_the_enqueue(queue, note, value, message):
+    with request(value), pytest.raises(ValidationError, match=message):
+        note.enqueue(partition_key="a")
+    assert queue.depth().ready == 0
+
+
+def test_a_worker_ignores_values_that_its_settings_do_not_list(queue, note, seen, settings):
+    with request("stored"):
+        note.enqueue(partition_key="a")
+    settings.VTRR = settings.VTRR | {"CONTEXT": []}
+    work(queue)
+    assert seen == ["none"]
+
+
+def test_remote_producers_and_workers(store, tmp_path, seen):
+    """The server has no CONTEXT setting."""
+    with (
+        running_server(tmp_path) as server,
+        RemoteQueue(base_url=server.address, secret=SECRET, context=[request_id]) as queue,
+    ):
+        note = queue.task(lambda self: seen.append(request_id.get()))
+
+        async def enqueue():
+            async with queue:
+                await note.aenqueue(partition_key="a")
+
+        with request(first := uuid.uuid4()):
+            note.queue("a", [{}, {}])
+        with request("async"):
+            asyncio.run(enqueue())
+        note.enqueue(partition_key="a")
+        work(queue)
+    assert seen == [first, first, "async", "none"]
