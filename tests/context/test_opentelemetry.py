@@ -41,7 +41,7 @@ def test_a_trace_continues_through_jobs(traced, provider, spans):
     for span in spans(SpanKind.INTERNAL):
         names = []
         while span.parent:
-            names.append((span := by_id[span.parent.span_id]).name)  # noqa: PLW2901
+            names.append((span := by_id[span.parent.span_id]).name)
         assert names == ["process child", "send child", "process parent", "send parent", "request"]
     assert len(spans(SpanKind.INTERNAL)) == 2
     assert spans(SpanKind.PRODUCER)[1].attributes["messaging.batch.message_count"] == 2
