@@ -158,10 +158,10 @@ class Task(Runnable, Generic[P, R]):
         super().__init__(queue, name, options)
         self.function = function
         self._call = synchronous(function, self.name)
-        self.signature = task_signature(function, self.name, bind=options.bind)
+        self.call_signature = task_signature(function, self.name, bind=options.bind)
         self._parameters = Parameters(
             self.name,
-            self.signature,
+            self.call_signature,
             ("partition_key", "on_commit", *ENQUEUE_KEYWORDS),
             bind=options.bind,
         )

@@ -114,7 +114,7 @@ class _DjangoTask:
     def __init__(self, task: Any) -> None:
         self.owner = get_queue(task.queue_name)
         self.name, self.aliases = task.module_path, ()
-        self.signature = inspect.signature(
+        self.call_signature = inspect.signature(
             partial(task.func, None) if task.takes_context else task.func
         )
         unset = dict.fromkeys(("partition_key", "msg_id", "expires"))
@@ -131,7 +131,9 @@ class _DjangoTask:
         """Separate the task's arguments from options. If a name is both, it is an argument."""
         if keywords["partition_key"] is None:
             del keywords["partition_key"]
-        own = {name: keywords.pop(name) for name in self.signature.parameters if name in keywords}
+        own = {
+            name: keywords.pop(name) for name in self.call_signature.parameters if name in keywords
+        }
         return {**kwargs, **own}, self.options | keywords
 
 
@@ -165,7 +167,7 @@ def _by_name(
     """Return arguments by parameter name, so that it doesn't matter how they were passed."""
     if isinstance(task, Handler):
         return dict(kwargs)
-    bound = task.signature.bind_partial(*args, **kwargs)
+    bound = task.call_signature.bind_partial(*args, **kwargs)
     if defaults:
         bound.apply_defaults()
     named: dict[str, Any] = {}
