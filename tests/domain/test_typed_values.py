@@ -19,6 +19,7 @@ from vtrr_django.domain.payload import (
     load_options,
     load_payload,
     load_result,
+    payload_size,
     restore_arguments,
 )
 from vtrr_django.domain.typed_values import unpack, with_types
@@ -36,8 +37,8 @@ values = st.recursive(
 )
 
 
-def as_argument(value, max_bytes=sys.maxsize):
-    payload = dump_payload([value], {"options": value}, max_bytes=max_bytes)
+def as_argument(value):
+    payload = dump_payload([value], {"options": value}, max_bytes=sys.maxsize)
     [first], kwargs = restore_arguments(*load_payload(payload), load_options(payload))
     assert repr(first) == repr(kwargs["options"])
     return first
@@ -82,8 +83,8 @@ def test_a_subclass_arrives_as_its_base_class():
 
 
 def test_texts_and_types_count_towards_the_size():
-    with invalid("payload"):
-        as_argument([[Decimal("1" * 100_000)] * 1000] * 1000, max_bytes=1_000_000)
+    with invalid("payload"):  # This comes before the conversion, which would copy each one.
+        payload_size([Decimal("1" * 100)] * 3, {}, max_bytes=200, path="")
     dump_payload(["1"] * 20, {}, max_bytes=200)
     with invalid("payload"):
         dump_payload([Decimal(1)] * 20, {}, max_bytes=200)

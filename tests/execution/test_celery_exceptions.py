@@ -18,7 +18,7 @@ from vtrr_django.testing import run_jobs
 @pytest.fixture(params=[None, "fair"], ids=["vtrr_worker", "celery"])
 def queue(request, isolated_queues, settings):
     name = uuid.uuid4().hex
-    settings.VTRR = {"QUEUES": {name: {"CELERY_QUEUE": request.param}}}
+    settings.VTRR = {"QUEUES": {name: {"CELERY_QUEUE": request.param, "RETRY": None}}}
     with celery.Celery(broker="memory://"):
         yield get_queue(name)
 

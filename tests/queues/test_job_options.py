@@ -68,7 +68,7 @@ def test_a_message_field_of_any_type_keeps_its_types(queue):
     def handle(message: Event):
         seen.append(message)
 
-    queue.publish(message := Event(ID, {"due": [DUE]}))
+    queue.publish(message := Event(ID, {"due": DUE, "more": [DUE]}))
     work(queue)
     assert seen == [message]
 
