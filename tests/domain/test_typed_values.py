@@ -77,6 +77,10 @@ def test_a_subclass_arrives_as_its_base_class():
         def isoformat(self):
             return "later"
 
+    class Duration(timedelta):
+        __floordiv__ = None  # pendulum's works only with its own class.
+
+    assert repr(as_argument(Duration(hours=3))) == repr(timedelta(hours=3))
     assert repr(as_argument(Frozen(2026, 1, 2, tzinfo=UTC))) == repr(
         datetime(2026, 1, 2, tzinfo=UTC)
     )

@@ -34,7 +34,7 @@ def run(queue, function, **options):
 def test_the_handler_for_no_retries_left_runs(queue):
     def work(self):
         try:
-            self.retry(countdown=1)
+            self.retry(countdown=1, queue="slow", priority=3, expires=60)
         except MaxRetriesExceededError as error:
             return isinstance(error, self.MaxRetriesExceededError)
 

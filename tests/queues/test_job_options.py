@@ -16,7 +16,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.run import Runner
-from vtrr_django.testing import assert_enqueued
+from vtrr_django.testing import assert_enqueued, run_jobs
 
 ID, DUE = UUID(int=7), date(2026, 1, 2)
 EXPIRED = "vtrr_django.exceptions.JobExpired"
@@ -139,6 +139,20 @@ def test_a_job_expires_while_it_waits_in_a_worker(queue):
     lease.received_at -= 600
     Runner().run(lease)
     assert lease.outcome.error_class == EXPIRED
+
+
+@pytest.mark.stores("postgres")
+def test_nothing_expires_early_in_a_test_that_has_changed_the_clocks(queue, monkeypatch):
+    class Frozen(datetime):
+        @classmethod
+        def now(cls, tz=None):
+            return datetime(2020, 1, 1, tzinfo=tz)
+
+    monkeypatch.setattr(time, "monotonic", Frozen.now(UTC).timestamp)  # as freezegun does
+    monkeypatch.setattr("vtrr_django.execution.job_options.datetime", Frozen)
+    task = queue.task(lambda self: None)
+    task.queue("a", [{"expires": 300}, {"expires": Frozen.now(UTC) + timedelta(minutes=5)}])
+    assert run_jobs(queue).succeeded == 2
 
 
 @pytest.mark.stores("sqlite")

@@ -143,11 +143,13 @@ def test_mistakes_with_using_are_explained(queue):
     task = queue.task(lambda self: None)
     with pytest.raises(TypeError, match="delay= instead of Celery's countdown="):
         task.using(countdown=5)
-    with pytest.raises(TypeError, match="no tenant"):
+    with pytest.raises(TypeError, match=r"no tenant.*using\(\)"):
         task.using(priority=1).enqueue()
     with invalid("args") as caught:
         task.enqueue(partition_key="a", expires=5)
     assert "using(expires=" in caught.value.problem
+    with pytest.raises(AttributeError, match=r"self\.retry"):
+        task.retry()
 
 
 def test_current_job_reaches_coroutines_and_their_threads(queue):

@@ -10,6 +10,7 @@ from django_tasks import task
 from vtrr_django import get_queue
 from vtrr_django.backend import using
 from vtrr_django.tasks import Task
+from vtrr_django.worker import TaskContext
 
 queue = get_queue()
 
@@ -20,11 +21,15 @@ def process(doc_id: UUID, due: date, price: Decimal) -> int:
 
 
 @queue.task
-def remind(self: Any, order_id: int, language: str = "en") -> None: ...
+def remind(self: TaskContext, order_id: int, language: str = "en") -> None: ...
 
 
 @queue.task(max_retries=5)
 async def expire(self: Any, *, expires: str) -> None: ...
+
+
+@queue.handler(aliases=["Memo"])
+def handle(message: object) -> None: ...
 
 
 @task

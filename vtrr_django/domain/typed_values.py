@@ -25,7 +25,7 @@ _DURATION: Final = re.compile(r"(-?)PT([0-9]{1,15})(?:\.([0-9]{1,6}))?S")
 
 def _duration_text(value: timedelta) -> str:
     """Format a duration as in ISO 8601. A float of seconds could lose microseconds."""
-    microseconds = value // timedelta.resolution
+    microseconds = timedelta.__floordiv__(value, timedelta.resolution)  # Subclasses override //.
     seconds, fraction = divmod(abs(microseconds), 1_000_000)
     digits = f"{seconds}.{fraction:06}" if fraction else str(seconds)
     return f"{'-' if microseconds < 0 else ''}PT{digits}S"

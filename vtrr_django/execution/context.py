@@ -72,6 +72,7 @@ class TaskRequest:
     group: str | None = None
     eta: str | None = None
     expires: str | None = None
+    headers: Mapping[str, Any] | None = None
     delivery_info: Mapping[str, Any] = field(default_factory=dict)
 
     def get(self, key: str, default: Any = None) -> Any:
@@ -157,6 +158,11 @@ class TaskContext:
         eta: datetime | None = None,
         countdown: Duration | None = None,
         max_retries: int | None = None,
+        *,
+        queue: object = None,
+        routing_key: object = None,
+        priority: object = None,
+        expires: object = None,
     ) -> Retry:
         """Run the job again later with the same arguments.
 
@@ -171,6 +177,10 @@ class TaskContext:
             eta: When to retry. A naive datetime is treated as UTC.
             countdown: Seconds to wait, or a timedelta. Defaults to ``default_retry_delay``.
             max_retries: Overrides the task's ``max_retries``.
+            queue: Ignored, as under Celery. The job keeps its queue.
+            routing_key: Ignored.
+            priority: Ignored. The job keeps its priority.
+            expires: Ignored. The job keeps its expiry.
 
         Raises:
             Retry: The job will run again.

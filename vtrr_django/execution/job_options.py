@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import ExitStack
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 from vtrr_django.domain import propagation
 from vtrr_django.domain.job import expiry_time
@@ -17,12 +17,17 @@ from vtrr_django.execution.logs import label, logger
 
 
 def check_expiry(lease: Lease) -> None:
-    """Raise JobExpired if the job's deadline has passed, according to the store's clock."""
+    """Raise JobExpired if the job's deadline has passed.
+
+    A duration starts at one of the store's timestamps, so it needs the store's clock. A datetime
+    comes from the project's clock, which its tests may have changed.
+    """
     job = lease.job
-    if (deadline := expiry_time(job.options, job.enqueued_at)) is None:
+    if job.options is None or (deadline := expiry_time(job.options, job.enqueued_at)) is None:
         return
     lease_left = lease.tracker.config.lease_seconds - (time.monotonic() - lease.received_at)
-    if job.lease_expires_at - timedelta(seconds=lease_left) >= deadline:
+    store_time = job.lease_expires_at - timedelta(seconds=lease_left)
+    if deadline <= (datetime.now(UTC) if isinstance(job.options["expires"], str) else store_time):
         raise JobExpired(f"The job expired at {deadline.isoformat(timespec='seconds')}.")
 
 

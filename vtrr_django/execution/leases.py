@@ -63,7 +63,10 @@ class Lease:
     saved: bool = False
     dropped_as: str = ""
     save_attempts: int = 0
-    received_at: float = field(default_factory=time.monotonic)
+    received_at: float = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.received_at = self.renewed_at
 
     @property
     def log_extra(self) -> dict[str, str]:

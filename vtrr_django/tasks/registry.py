@@ -167,6 +167,12 @@ class TaskRegistry(ABC):
 
         return decorate if function is None else decorate(function)
 
+    @overload
+    def handler(self, function: Callable[[Any], Any], /, **options: Any) -> Handler: ...
+    @overload
+    def handler(self, /, *, fn: Callable[[Any], Any], **options: Any) -> Handler: ...
+    @overload
+    def handler(self, /, **options: Any) -> Callable[[Callable[[Any], Any]], Handler]: ...
     def handler(
         self,
         function: Callable[[Any], Any] | None = None,

@@ -173,6 +173,11 @@ class Task(Runnable, Generic[P, R]):
     if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
 
         def __getattr__(self, name):
+            if name in ("retry", "request"):
+                raise AttributeError(
+                    f"Tasks have no attribute {name!r}. Give the function a self parameter, "
+                    f"without bind=False, and use self.{name}."
+                )
             if name.removesuffix("_on_commit") not in ("delay", "apply_async"):
                 return object.__getattribute__(self, name)
             raise AttributeError(

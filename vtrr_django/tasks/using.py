@@ -21,6 +21,7 @@ else:
     P, R = ParamSpec("P"), TypeVar("R")
 
 _NAMES = tuple(UsingOptions.__annotations__)
+_HINT = " Pass it to using(), because the enqueue() after that takes only the task's arguments."
 
 
 class TaskWithOptions(Generic[P]):
@@ -66,7 +67,7 @@ class TaskWithOptions(Generic[P]):
         return await self._aput(items, "tasks")
 
     def _put(self, items: Iterable[Mapping[str, Any]], path: str) -> list[str]:
-        task, key = self.task, task_tenant(self._key)
+        task, key = self.task, task_tenant(self._key, _HINT)
         jobs = [{**self._job_options, **item} for item in items]
         return list(task.owner.put(task, jobs, key, path=path, on_commit=self._on_commit))
 

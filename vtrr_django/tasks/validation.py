@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from typing import Any
 
 from django.conf import settings
@@ -129,6 +129,9 @@ def _check_expires(item: Mapping[str, Any], prefix: str) -> float | str:
     """Return a duration in seconds or a timestamp. Reject a job that could never start in time."""
     value, path, now = item["expires"], prefix + "expires", datetime.now(UTC)
     stored: float | str
+    if isinstance(value, str | date) and not isinstance(value, datetime):
+        problem = f"Must be seconds, a timedelta or a datetime, not {checks.describe(value)}."
+        raise ValidationError(path, problem)
     if isinstance(value, datetime):
         deadline = _check_due_at(value, path)
         stored = deadline.isoformat()

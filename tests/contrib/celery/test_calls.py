@@ -1,11 +1,13 @@
 """Messages that were sent to a Celery task before it was converted to ``@queue.task``."""
 
 import uuid
+from datetime import UTC, datetime
 
 import pytest
 from celery import Celery
 from celery.beat import ScheduleEntry, Scheduler
 
+from vtrr_django.domain.payload import load_options
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
@@ -105,9 +107,12 @@ def test_arguments_that_cannot_be_stored_run_outside_the_queue(site, send, queue
 
 
 @pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
-def test_a_message_with_a_uuid_becomes_a_job(site, send):
-    send("optional-polled", "typed", ["type", uuid.uuid4()])
-    assert run_jobs(site.queue("optional-polled")).succeeded == 1
+def test_a_converted_message_keeps_its_types_and_its_expiry(site, send):
+    queue, expires = site.queue("optional-polled"), datetime(2100, 1, 1, tzinfo=UTC)
+    send("optional-polled", "typed", ["type", uuid.uuid4()], expires=expires)
+    [job] = queue.jobs("ready").jobs
+    assert datetime.fromisoformat(load_options(job.payload)["expires"]) == expires
+    assert run_jobs(queue).succeeded == 1
     assert site.heard("type", "typed") == [("typed", "UUID")]
 
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from celery.exceptions import Ignore
+from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
@@ -104,6 +105,8 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
 def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     queue, request = task.vtrr_queue, task.request
     item = {"task": name, "args": args, "kwargs": kwargs, "msg_id": f"celery/{request.id}"}
+    if request.expires:
+        item["expires"] = maybe_make_aware(maybe_iso8601(request.expires))
     [job] = new_jobs([item], max_bytes=queue.config.max_payload_bytes)
     job = job._replace(delivery_count=request.retries or 0)
     if not request.is_eager:

@@ -45,6 +45,7 @@ class Attempt(TaskContext):
         retry_in_queue: The retry gives up the lease to free one of its tenant's slots.
         reclaimed: The lease was lost before it could be extended for the retry.
         start_error: The exception that ``before_start`` raised on a queue with several tasks.
+        value: The task's return value on such a queue.
     """
 
     raised: BaseException | None = None
@@ -55,6 +56,7 @@ class Attempt(TaskContext):
     retry_in_queue = False
     reclaimed = False
     start_error: BaseException | None = None
+    value: object = None
 
     def __init__(self, runnable: Runnable, lease: Lease, task: Any) -> None:
         super().__init__(runnable, lease.job, lease.tracker.worker_id)

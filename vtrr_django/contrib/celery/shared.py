@@ -70,9 +70,13 @@ class SharedRunner(CeleryRunner):
         attempt = cast("Attempt", context)
         if attempt.start_error is not None:
             raise attempt.start_error
+        attempt.value = self._call_with_signals(lease, runnable, attempt)
+        return attempt.value
+
+    def _call_with_signals(self, lease: Lease, runnable: Runnable, attempt: Attempt) -> object:
         has_limits = runnable.soft_time_limit or runnable.time_limit
         if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
-            return super().call_with_limits(lease, runnable, context)
+            return super().call_with_limits(lease, runnable, attempt)
         watchdog = self._started(cast("Watchdog", self._watchdog))
         signalled = _SignalledRunnable(cast("CeleryRunnable", runnable).runnable, attempt.task)
         try:
@@ -106,5 +110,5 @@ def call_hooks(
         call("on_failure", error, *message, ExceptionInfo())
         call("after_return", states.FAILURE, error, *message, None)
     else:
-        call("on_success", None, *message)
-        call("after_return", states.SUCCESS, None, *message, None)
+        call("on_success", attempt.value, *message)
+        call("after_return", states.SUCCESS, attempt.value, *message, None)

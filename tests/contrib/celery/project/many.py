@@ -34,7 +34,8 @@ class Hooked(Task):
         self.report("call")
         return super().__call__(*args, **kwargs)
 
-    def on_success(self, *args):
+    def on_success(self, retval, task_id, args, kwargs):
+        assert self.request.retries or retval == args[0]
         self.report("success")
 
     def on_retry(self, *args):
@@ -60,6 +61,7 @@ def greet(message: Greeting):
 
 def run(self, label, *steps):
     act(self, label, *steps)
+    return label
 
 
 def declare(queue, name, **options):
