@@ -15,6 +15,8 @@ from vtrr_django.api.schema import JOB_ID
 
 STRESS = os.environ.get("VTRR_STRESS", "") not in {"", "0"}
 EXAMPLES = 40 if STRESS else 10
+BETWEEN_FIELDS = re.compile(rb"match the type stored|Could not be read as|expire before it is due")
+"""The errors of rules that compare two fields, which JSON Schema cannot express."""
 REFUSALS = (400, 401, 403, 404, 405, 409, 411, 413, 414, 415, 431)
 
 
@@ -76,12 +78,12 @@ def _problems(url: str, config: Any) -> Iterator[str]:
                 response = event.recorder.find_response(case_id=case_id)
                 for check in checks:
                     info = check.failure_info
-                    if info is not None and not _is_false_alarm(check.name, case):
+                    if info is not None and not _is_false_alarm(check.name, case, response):
                         told = response and (response.status_code, response.content[:500])
                         yield f"{check.name}: {info.failure}\n{info.code_sample}\n{told}"
 
 
-def _is_false_alarm(check: str, case: Any) -> bool:
+def _is_false_alarm(check: str, case: Any, response: Any) -> bool:
     """Return whether what was refused was not good at all.
 
     In a series of requests, schemathesis 4.32 now and then takes an id for good that its pattern
@@ -89,6 +91,6 @@ def _is_false_alarm(check: str, case: Any) -> bool:
     """
     told = str(case.path_parameters.get("id", "x"))
     ids = {told, unquote(told)}  # as it is in the address, or before
-    return check == "positive_data_acceptance" and not all(
-        re.fullmatch(JOB_ID["pattern"], one) for one in ids
-    )
+    invalid_id = not all(re.fullmatch(JOB_ID["pattern"], one) for one in ids)
+    mismatch = response and response.status_code == 400 and BETWEEN_FIELDS.search(response.content)
+    return check == "positive_data_acceptance" and bool(invalid_id or mismatch)

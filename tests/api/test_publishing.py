@@ -158,7 +158,8 @@ def test_expiry_and_types_are_validated_and_returned_with_a_claim(api):
         ({"expires": "2030-01-01"}, "expires"),
         ({"args": ["soon"], "options": {"types": {"args": {"0": "date"}}}}, "args[0]"),
         ({"options": {"types": "date"}}, "types"),
-        ({"options": {"context": {"value": [1]}}}, "context"),
+        ({"options": {"context": {"value": []}}}, "options.context.value"),
+        ({"options": {"types": []}}, "options.types"),
     ]:
         answer = api.post("jobs", {"task": "t", **fields})
         assert (answer.status, answer.body["path"]) == (400, path)

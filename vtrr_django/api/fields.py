@@ -13,6 +13,7 @@ from typing import Any
 
 from vtrr_django.api.schema import Schema, doc, nullable
 from vtrr_django.domain import values
+from vtrr_django.domain.codecs import kind_of
 from vtrr_django.domain.http_protocol import time_from_text
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
@@ -78,6 +79,20 @@ def one_of(*options: Field, select: Callable[[Any], Field]) -> Field:
     """Return a field with several forms. ``select`` picks the form of a value."""
     schema = {"oneOf": [option.schema for option in options]}
     return Field(schema, lambda value, path: select(value).clean(value, path))
+
+
+def of_type(schema: Schema, description: str) -> Field:
+    """Return a field that checks only a value's JSON type. Its contents are validated later."""
+    kinds = [schema["type"]] if isinstance(schema["type"], str) else schema["type"]
+
+    def clean(value: Any, path: str) -> Any:
+        if kind_of(value) not in kinds:
+            raise ValidationError(
+                path, f"Must be a JSON {' or '.join(kinds)}, not {describe(value)}."
+            )
+        return value
+
+    return Field(schema, clean, description)
 
 
 def array(item: Field, minimum: int, maximum: int, description: str) -> Field:

@@ -63,13 +63,21 @@ _EXPIRES = Field(
     lambda value, path: (_EXPIRES_AT if isinstance(value, str) else _EXPIRES_IN).clean(value, path),
     "When the job fails instead of starting. It must be due before then. Default: never.",
 )
-_TYPES = Field(
+_TYPES = fields.of_type(
     {"type": ["object", "string"]},
-    description='The strings that stand for Python types, as in {"kwargs": {"due": "date"}}.',
+    'The strings that stand for Python types, as in {"kwargs": {"due": "date"}}. Each must be '
+    "valid for its type.",
 )
-_VALUE = Object(value=Field({}, description="Default: null."), types=_TYPES)
-_CONTEXT = Field(_VALUE.schema, _VALUE.clean, "The job's context: an object with a value per name.")
-_OPTIONS = Object(types=_TYPES, expires=_EXPIRES, context=_CONTEXT)
+_VALUE = Object(value=Field({}, description="The return value. Default: null."), types=_TYPES)
+_CONTEXT = Object(
+    value=fields.of_type(REQUEST_SCHEMAS["Arguments"], "One value for each propagator."),
+    types=_TYPES,
+)
+_OPTIONS = Object(
+    types=_TYPES,
+    expires=_EXPIRES,
+    context=Field(_CONTEXT.schema, _CONTEXT.clean, "The job's context."),
+)
 
 _ITEM_FIELDS = {
     "expires": _EXPIRES,

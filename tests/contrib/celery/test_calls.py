@@ -1,7 +1,7 @@
 """Messages that were sent to a Celery task before it was converted to ``@queue.task``."""
 
 import uuid
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from celery import Celery
@@ -108,7 +108,7 @@ def test_arguments_that_cannot_be_stored_run_outside_the_queue(site, send, queue
 
 @pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
 def test_a_converted_message_keeps_its_types_and_its_expiry(site, send):
-    queue, expires = site.queue("optional-polled"), datetime(2100, 1, 1, tzinfo=UTC)
+    queue, expires = site.queue("optional-polled"), datetime.now(UTC) + timedelta(days=1)
     send("optional-polled", "typed", ["type", uuid.uuid4()], expires=expires)
     [job] = queue.jobs("ready").jobs
     assert datetime.fromisoformat(load_options(job.payload)["expires"]) == expires
