@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, Concatenate, Literal, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, Literal, overload
 
 from asgiref.sync import sync_to_async
 
@@ -19,9 +19,7 @@ from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.messages import message_items
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
-
-P = ParamSpec("P")
-R = TypeVar("R")
+from vtrr_django.tasks.using import P, R
 
 _NO_CONTEXT = nullcontext()
 
