@@ -9,7 +9,7 @@ from tests.backend.helpers import on
 from tests.contrib.celery.test_workers import END, FAIL, OK, RETRIED, SOFT, store_without_trigger
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.retry_message import dump_job
-from vtrr_django.models import FailedJob
+from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
@@ -105,7 +105,10 @@ def test_only_the_hooks_of_the_jobs_task_are_called(site, queue):
 
 @pytest.mark.slow
 def test_the_limits_of_the_task_that_a_trigger_names_do_not_apply(site):
-    assert site.end_of("hard", put(site, "hard", "bare", ["sleep", 2.5])) == OK
+    job = put(site, "hard", "bare", ["sleep", 2.5])
+    assert site.end_of("hard", job) == OK
+    row = CompletedJob.objects.get(id=job)
+    assert row.ready_at == row.created_at  # It wasn't postponed until another trigger arrived.
 
 
 def test_a_retry_is_a_message_only_if_it_needs_one(site):
