@@ -93,6 +93,25 @@ def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(stor
     assert end(engine, leased)
 
 
+@every_store
+@pytest.mark.parametrize(("renewed", "count"), [(1, 0), (None, 0), (None, 2)])
+def test_an_outcome_can_replace_the_delivery_count(store, renewed, count):
+    engine = store.engine()
+    kinds = list(OutcomeKind)
+    ids = [put(engine, kind.value)[0] for kind in kinds]
+    leased = {one.id: one for one in take(engine, len(kinds))}
+    for kind, job_id in zip(kinds, ids, strict=True):
+        renewal = Renewal(job_id=job_id, token=leased[job_id].token, delivery_count=renewed)
+        assert engine.renew([renewal], lease_seconds=LEASE_SECONDS) == [True]
+        assert end(engine, leased[job_id], kind, delivery_count=count)
+    history = store.history(engine.name)
+    rows = {row["id"]: row for row in history["completed"] + history["failed"]}
+    rows |= store.live(engine.name)
+    assert [rows[job_id]["delivery_count"] for job_id in ids] == [
+        count + (kind is OutcomeKind.RETRY) for kind in kinds
+    ]
+
+
 @pytest.mark.parametrize(
     "fields", [{}, {"delivery_count": 1, "msg_id": "m", "parent_id": "p", "given_id": True}]
 )

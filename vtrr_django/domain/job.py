@@ -151,6 +151,8 @@ class Outcome:
         runtime: The seconds the job ran. If None, the store measures from the start of the lease.
         result: For ACK, the return value to store as JSON text, if any.
         log_attempt: For RETRY, whether to keep the worker's id and the error with the job.
+        delivery_count: Replaces the job's count before the outcome is applied. This undoes a
+            ``Renewal`` that used the count to record the start of an attempt.
     """
 
     kind: OutcomeKind
@@ -163,6 +165,7 @@ class Outcome:
     runtime: float | None = None
     result: str | None = None
     log_attempt: bool = False
+    delivery_count: int | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

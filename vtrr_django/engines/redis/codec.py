@@ -206,6 +206,7 @@ def encode_outcome(outcome: Outcome) -> tuple[str, ...]:
         outcome.error_class,
         outcome.traceback,
         outcome.result or error,
+        "" if outcome.delivery_count is None else str(outcome.delivery_count),
     )
 
 

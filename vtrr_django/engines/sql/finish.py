@@ -77,6 +77,8 @@ class Finisher:
             if job is None or job.token != outcome.token:
                 continue
             job.runtime = _runtime(job, outcome)
+            if outcome.delivery_count is not None:
+                job.delivery_count = outcome.delivery_count
             if outcome.kind is OutcomeKind.FAIL:
                 job.failure = Failure(outcome.reason, outcome.error_class, outcome.traceback)
             else:
@@ -137,14 +139,15 @@ class Finisher:
             if retry and outcome.log_attempt:
                 error = encode_error(outcome.error_class, outcome.traceback)
                 log = append_attempt(log, job.claimed_at, job.claimed_by, error)
-            updates.append((state, due, log, int(retry), job.seq))
+            if outcome.delivery_count is not None:
+                job.delivery_count = outcome.delivery_count
+            updates.append((state, due, log, job.delivery_count + retry, job.seq))
             job.runtime = _runtime(job, outcome)
             accepted[index] = jobs.pop(job.id)
             if state == READY:
                 returned.add(job.partition_key)
         assignments = (
-            "state = %s, scheduled_at = %s, attempts = %s, "
-            f"delivery_count = delivery_count + %s, {CLEAR_LEASE}"
+            f"state = %s, scheduled_at = %s, attempts = %s, delivery_count = %s, {CLEAR_LEASE}"
         )
         update_each(cursor, assignments, updates)
         return accepted

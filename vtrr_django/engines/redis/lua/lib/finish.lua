@@ -99,9 +99,10 @@ local function log_attempt(job, problem)
   call('HSET', key.attempts, job.id, log .. claimed .. '\t' .. worker .. '\t' .. problem .. '\n')
 end
 
-local function count_attempt(job)
+-- Set a job's delivery count, or add 1 if `count` is nil.
+local function count_attempts(job, count)
   local details = records().read_details(job.id)
-  details.deliveries = details.deliveries + 1
+  details.deliveries = count or details.deliveries + 1
   records().write_details(job.id, details)
   job.has_details = true
 end
@@ -118,10 +119,11 @@ end
 
 -- Apply one outcome, and return whether the job left the queue. An outcome has these values: kind
 -- (ack|fail|retry|snooze|release), id, token, delay in microseconds, runtime in seconds ("" to
--- measure it), reason, error_class, traceback, and JSON to keep (the result of an ack, the error
--- of a retry, or "").
-local function finish(job, kind, delay, runtime, reason, error_class, traceback, json)
+-- measure it), reason, error_class, traceback, JSON to keep (the result of an ack, the error of a
+-- retry, or ""), and a new delivery count (or "").
+local function finish(job, kind, delay, runtime, reason, error_class, traceback, json, count)
   local part, at_once = partition_of(job.name), kind == 'release'
+  if count ~= '' and (job.has_details or count ~= '0') then count_attempts(job, tonumber(count)) end
   local ran = tonumber(runtime)
   if not ran then ran = kind == 'release' and 0 or math.max(0, (now - lease_of(job)) / 1e6) end
   if measured then
@@ -136,7 +138,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
   elseif kind == 'release' then
     put_back(job, true)
   else
-    if kind == 'retry' then count_attempt(job) end
+    if kind == 'retry' then count_attempts(job) end
     if kind == 'retry' and json ~= '' then log_attempt(job, json) end
     at_once = tonumber(delay) == 0
     if at_once then put_back(job, false) else schedule(job, now + tonumber(delay)) end
@@ -146,7 +148,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
   return kind == 'ack' or kind == 'fail'
 end
 
-local OUTCOME = 9
+local OUTCOME = 10
 
 -- Apply the outcomes starting at ARGV[from]. Return a string with "1" or "0" for each.
 local function finish_all(from, count)
