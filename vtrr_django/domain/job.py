@@ -123,6 +123,9 @@ def expiry_time(options: Mapping[str, Any] | None, enqueued_at: datetime) -> dat
     return None if expires is None else enqueued_at + timedelta(seconds=expires)
 
 
+CELERY_MESSAGE = "celery"
+"""The payload option that has a whole Celery message. The job's arguments are only a copy."""
+
 LEASE_TIMEOUT = "vtrr_django.LeaseTimeout"
 """The ``error_class`` recorded for an expired lease."""
 

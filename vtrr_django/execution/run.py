@@ -11,7 +11,7 @@ from typing import Any
 
 from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.current_tenant import set_job_tenant
-from vtrr_django.domain.job import UNKNOWN_TASK, Outcome, OutcomeKind
+from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Outcome, OutcomeKind
 from vtrr_django.domain.payload import dump_result
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import (
@@ -180,6 +180,15 @@ class Runner:
     def resolve(self, lease: Lease) -> Runnable | None:
         """Return the job's task, or None if this process cannot run it."""
         queue, task_name = lease.tracker.name, lease.job.task_name
+        if lease.job.options is not None and CELERY_MESSAGE in lease.job.options:
+            if self._should_log(queue, CELERY_MESSAGE):
+                logger.error(
+                    "Queue %s holds Celery messages, which this worker postpones. Run them on "
+                    'Celery workers that call make_fair(), or use "manage.py vtrr_send_to_celery".',
+                    queue,
+                    extra=lease.log_extra,
+                )
+            return None
         try:
             runnable = lease.tracker.source.resolve_job(lease.job)
         except BaseException:  # noqa: BLE001 - importing a task can raise anything

@@ -6,6 +6,7 @@ import math
 import threading
 import time
 from abc import ABC, abstractmethod
+from contextlib import AbstractContextManager, nullcontext
 
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.logs import logger
@@ -24,6 +25,7 @@ class BackgroundThread(StoreThread, ABC):
 
     Attributes:
         busy_since: When the current tick began, or infinity. The heartbeat file checks this.
+        guard: Surrounds each tick.
     """
 
     def __init__(self, name: str, hooks: WorkerHooks, worker_id: str) -> None:
@@ -32,6 +34,7 @@ class BackgroundThread(StoreThread, ABC):
         self.worker_id = worker_id
         self.busy_since = math.inf
         self.stopping = False
+        self.guard: AbstractContextManager[object] = nullcontext()
         self._wakeup = threading.Event()
 
     @abstractmethod
@@ -55,7 +58,8 @@ class BackgroundThread(StoreThread, ABC):
             while not self.stopping:
                 self.busy_since = time.monotonic()
                 try:
-                    due = self.tick()
+                    with self.guard:
+                        due = self.tick()
                 except BaseException:  # noqa: BLE001 - leases would expire without this thread
                     logger.exception(
                         "Thread %s raised an exception. It will try again.",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import cast
 from weakref import WeakSet
@@ -61,6 +61,7 @@ class BaseQueue(TaskRegistry):
         self._dispatcher: Dispatcher | None = None
         self._lock = threading.Lock()
         self.recorder = Recorder()
+        self._holds_for: Callable[[], str] | None = None
         _queues.add(self)
 
     def __repr__(self) -> str:
@@ -132,6 +133,15 @@ class BaseQueue(TaskRegistry):
                 if self._dispatcher is None:
                     self._dispatcher = load_dispatcher(self)
         return self._dispatcher
+
+    @property
+    def holds_for(self) -> str | None:
+        """The Celery queue whose messages this queue holds, if ``make_fair()`` has named it."""
+        return None if self._holds_for is None else self._holds_for()
+
+    def hold_for(self, celery_queue: Callable[[], str] | None) -> None:
+        """Set :attr:`holds_for`. It is a function because settings may not be loaded yet."""
+        self._holds_for = celery_queue
 
     def attach(self) -> None:
         """Register the queue's tasks with Celery, if Celery runs the queue.

@@ -56,7 +56,7 @@ def store(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> l
     shares = declared_shares(config.shares, {job.partition_key for job in jobs})
     if _must_wait(engine, config.enqueue_on_commit if on_commit is None else on_commit):
         return _store_later(queue, engine, jobs, shares)
-    return _store_now(queue, engine, jobs, shares)
+    return store_now(queue, engine, jobs, shares)
 
 
 def store_once(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:
@@ -97,16 +97,17 @@ def _store_later(
     queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
 ) -> list[str]:
     """Store after the commit of the default database's transaction; return the ids now."""
-    pending = PendingEnqueue(queue.name, jobs, lambda: _store_now(queue, engine, jobs, shares))
+    pending = PendingEnqueue(queue.name, jobs, lambda: store_now(queue, engine, jobs, shares))
     ids = pending.ids(engine.duplicates(jobs))
     # Don't pass robust=True, because the caller must learn that the jobs were not stored.
     transaction.on_commit(pending)
     return list(map(str, ids))
 
 
-def _store_now(
+def store_now(
     queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
 ) -> list[str]:
+    """Like :func:`store`, but never wait for a commit. ``shares`` are the declared shares."""
     ids = engine.enqueue(jobs, shares)
     if any(job.msg_id is not None for job in jobs):
         _warn_of_conflicts(queue, jobs, ids)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
-from typing import Any
+from typing import Any, TypeVar
 
 from django.core.exceptions import ObjectDoesNotExist
 
@@ -15,20 +16,23 @@ from vtrr_django.execution.leases import Lease
 from vtrr_django.queues.atomic import AtomicJob, Call
 from vtrr_django.queues.base import BaseQueue
 
+T = TypeVar("T")
+
 
 def call_in_scope(queue: BaseQueue, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
     """Run a job inside ``TENANT_SCOPE``, and inside a transaction if it is atomic."""
     if not atomic:
-        return _call_as_tenant(lease.job.partition_key, call)
+        return call_as_tenant(lease.job.partition_key, call)
     # The scope is outermost so that it also covers the job's on_commit() callbacks.
     scoped = get_settings().tenant_scope is not None and bool(lease.job.partition_key)
     job = AtomicJob(queue, lease, call, scoped=scoped)
-    outcome = _call_as_tenant(lease.job.partition_key, job.run)
+    outcome = call_as_tenant(lease.job.partition_key, job.run)
     job.confirm()
     return outcome
 
 
-def _call_as_tenant(key: str, call: Call) -> Outcome | None:
+def call_as_tenant(key: str, call: Callable[[], T]) -> T:
+    """Call a function inside the tenant's ``TENANT_SCOPE``, if there is one."""
     scope = get_settings().tenant_scope
     if scope is None or not key:
         return call()

@@ -5,13 +5,19 @@ These have no public equivalent. They were checked against Celery 5.4 and 5.7.
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 from billiard import common
+from billiard.einfo import ExceptionWithTraceback
 from celery import _state
+from celery.app import trace
+from celery.worker import state
+from celery.worker.request import Request
 
 
 def current_app() -> Any:
@@ -76,3 +82,66 @@ def capture_pushes(channel: Any) -> list[tuple[str, str]]:
 def is_terminating() -> bool:
     """Return whether a signal has made this pool process raise SystemExit."""
     return bool(common._should_have_exited[0])
+
+
+def exception_of(info: Any) -> BaseException:
+    """Return the exception in a pool's ``ExceptionInfo``."""
+    exc = info.exception
+    return cast("BaseException", exc.exc if isinstance(exc, ExceptionWithTraceback) else exc)
+
+
+def message_handler(consumer: Any) -> Callable[[Any], object]:
+    """Return the function to which a worker passes each message from its broker."""
+    return cast("Callable[[Any], object]", consumer.create_task_handler())
+
+
+def pool_size(consumer: Any) -> int:
+    """Return how many tasks a worker can run at once. An autoscaled pool grows when it is full."""
+    pool = consumer.pool
+    size = pool.limit if pool.is_green else pool.num_processes
+    return int(max(size or 1, consumer.controller.max_concurrency or 0))
+
+
+def has_rate_limit(consumer: Any, task_name: str) -> bool:
+    """Return whether a worker may keep a task's messages back because of its ``rate_limit``."""
+    return not consumer.disable_rate_limits and bool(consumer.task_buckets.get(task_name))
+
+
+def intercept_execution(request: Any, submit: Callable[..., Any]) -> None:
+    """Make a request call ``submit(pool, tracer, args=..., **options)``, not ``pool.apply_async``.
+
+    The options include ``callback``, ``accept_callback``, ``error_callback`` and
+    ``timeout_callback``. The tracer runs the task, and its first argument is the task's name.
+    """
+    reference = weakref.ref(request)  # A cycle would keep large messages in memory.
+
+    def execute(pool: Any, **kwargs: Any) -> Any:
+        proxy = SimpleNamespace(apply_async=partial(submit, pool))
+        return Request.execute_using_pool(reference(), proxy, **kwargs)
+
+    request.execute_using_pool = execute
+
+
+def watch_requeue(request: Any, callback: Callable[[], object]) -> None:
+    """Call ``callback`` instead of asking the broker to deliver a request's message again."""
+
+    def on_reject(logger: Any, errors: Any, requeue: bool) -> None:
+        if requeue:
+            callback()
+
+    request._on_reject = on_reject
+
+
+def forget_request(request: Any) -> None:
+    """Remove a request from the worker's lists of reserved and active tasks."""
+    state.task_ready(request)
+
+
+def has_own_call(task: Any) -> bool:
+    """Return whether Celery runs a task through its ``__call__()``, instead of its ``run()``."""
+    return bool(trace.task_has_custom(task, "__call__"))
+
+
+def rebuild_tracer(task: Any, hostname: str) -> None:
+    """Make Celery use a ``__call__()`` that was added to a task's class after the worker began."""
+    task.__trace__ = trace.build_tracer(task.name, task, task.app.loader, hostname, app=task.app)

@@ -66,7 +66,7 @@ def is_prefork() -> bool:
 
 def is_green() -> bool:
     """Return whether the pool uses greenlets, which cannot be interrupted."""
-    return bool(detect_environment() != "default")  # type: ignore[no-untyped-call]
+    return bool(detect_environment() != "default")
 
 
 class _Repeater(threading.Thread):
@@ -177,7 +177,7 @@ def backstop(hard: float | None) -> Iterator[None]:
 @contextmanager
 def green_limits(hard: float | None, soft: float | None) -> Iterator[None]:
     """Interrupt a greenlet when it waits. As in Celery's gevent pool, ``hard`` raises Timeout."""
-    timeout = import_module(detect_environment()).Timeout  # type: ignore[no-untyped-call]
+    timeout = import_module(detect_environment()).Timeout
     with timeout(hard), timeout(soft, SoftTimeLimitExceeded()):
         yield
 

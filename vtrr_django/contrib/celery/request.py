@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import Terminated, WorkerLostError
 from celery.app.task import Context
 from celery.worker.request import Request
 
 from vtrr_django.contrib.celery.broker import KIND, RETRIED, TRIGGER
 from vtrr_django.contrib.celery.calls import is_call
-from vtrr_django.contrib.celery.internals import skip_timers
+from vtrr_django.contrib.celery.internals import exception_of, skip_timers
 from vtrr_django.domain.beat_tasks import shared_trigger
 
 NO_LIMIT: Final = 10**9
@@ -56,10 +55,7 @@ class TriggerRequest(Request):  # type: ignore[misc]
     def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
         """Replace a trigger whose process was lost or terminated."""
         result = super().on_failure(exc_info, *args, **kwargs)
-        exc = exc_info.exception
-        if isinstance(exc, ExceptionWithTraceback):
-            exc = exc.exc
-        if isinstance(exc, (Terminated, WorkerLostError)):
+        if isinstance(exception_of(exc_info), (Terminated, WorkerLostError)):
             self._replace()
         return result
 

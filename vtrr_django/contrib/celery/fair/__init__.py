@@ -1,0 +1,76 @@
+"""Make ordinary Celery tasks fair.
+
+A sender stores each message as a job instead of publishing it (``sending``). A worker's main
+process leases jobs when its pool has room (``feeder``), and handles their messages as if they came
+from the broker (``delivery``). Celery then runs them in its usual way (``running``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+from celery import Celery
+
+from vtrr_django.conf import DEFAULT_QUEUE
+from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions, TenantFunction
+from vtrr_django.contrib.celery.fair.sending import send_task
+from vtrr_django.contrib.celery.fair.step import FairStep
+from vtrr_django.domain.values import describe
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
+
+
+def make_fair(
+    app: Any,
+    *,
+    queues: Mapping[str, str] | None = None,
+    tenant: TenantFunction | None = None,
+    rerun_after_crash: bool = False,
+) -> None:
+    """Share a Celery app's workers fairly between tenants. Call this where the app is created.
+
+    Args:
+        app: The Celery app.
+        queues: Maps Celery's queues to ours. By default, Celery's default queue uses "default".
+        tenant: Called as ``tenant(task_name, args, kwargs)`` if there is no current tenant. It
+            returns a tenant's key, or None.
+        rerun_after_crash: Run any task again if its process dies, even without ``acks_late``.
+
+    Raises:
+        ConfigurationError: An argument is invalid.
+    """
+    if not isinstance(app, Celery):
+        raise ConfigurationError(f"make_fair() needs a Celery app, not {describe(app)}.")
+    if tenant is not None and not callable(tenant):
+        raise ConfigurationError(
+            f"tenant: Must be a function that takes a task's name, args and kwargs, not "
+            f"{describe(tenant)}."
+        )
+    options = FairOptions(app, _checked(queues), tenant, rerun_after_crash)
+    for queue in options.sources:
+        queue.hold_for(partial(options.celery_queue, queue))
+    setattr(app, ATTRIBUTE, options)
+    app.send_task = partial(send_task, options)
+    app.steps["consumer"].add(FairStep)
+
+
+def _checked(queues: object) -> dict[Queue, str | None]:
+    """Return the Celery queue of each of our queues. None stands for the default one."""
+    if queues is None:
+        return {get_queue(DEFAULT_QUEUE): None}
+    if not (isinstance(queues, Mapping) and queues and all(isinstance(k, str) for k in queues)):
+        raise ConfigurationError(
+            'queues: Must map the names of Celery\'s queues to ours, as in {"celery": "default"}, '
+            f"not {queues!r}."
+        )
+    sources: dict[Queue, str | None] = {}
+    for celery_queue, name in queues.items():
+        if (first := sources.setdefault(get_queue(name), celery_queue)) != celery_queue:
+            raise ConfigurationError(
+                f"queues: The Celery queues {first!r} and {celery_queue!r} both use {name!r}. "
+                "Give each its own queue, because a worker may consume only one of them."
+            )
+    return sources

@@ -1,0 +1,228 @@
+"""Follow a job's message through a worker's main process, and turn its end into an outcome."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+from weakref import WeakValueDictionary
+
+from billiard.exceptions import TimeLimitExceeded, WorkerLostError
+from celery import signals
+from celery.exceptions import Ignore, NotRegistered, Reject, Retry, TaskRevokedError
+from kombu.message import Message
+from kombu.serialization import prepare_accept_content
+
+from vtrr_django.contrib.celery import internals
+from vtrr_django.contrib.celery.fair.message import HeldMessage
+from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, TENANT, FairOptions
+from vtrr_django.contrib.celery.fair.running import NOT_STARTED, Run, run_task
+from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.domain.job import Expiry, OutcomeKind
+from vtrr_django.execution import error_text
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.run import fail, make_outcome
+
+_by_tag: WeakValueDictionary[str, Delivery] = WeakValueDictionary()
+
+
+class _Message(Message):
+    """A message without a broker. Its request knows whether it was acknowledged."""
+
+    def ack(self, multiple: bool = False) -> None:
+        pass
+
+    def reject(self, requeue: bool = False) -> None:
+        pass
+
+
+class Delivery:
+    """One lease of a held message. It calls ``on_end`` once, with an outcome or an ``expiry``.
+
+    Attributes:
+        expiry: Set if the task's process died, and the task may run again.
+        is_rate_limited: Celery is keeping the message back, so it uses no room in the pool.
+        interrupted_at: When Celery may have forgotten the message, because it stopped consuming.
+    """
+
+    def __init__(
+        self,
+        lease: Lease,
+        message: HeldMessage,
+        fair: FairOptions,
+        on_end: Callable[[Delivery], None],
+    ) -> None:
+        self.lease = lease
+        self.expiry: Expiry | None = None
+        self.is_rate_limited = False
+        self.interrupted_at: float | None = None
+        self._message = message
+        self._fair = fair
+        self._on_end = [on_end]
+        self._request: Any = None
+        self._requeue = False
+
+    def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
+        """Pass the message to Celery. Call this where the worker receives its messages."""
+        job, held = self.lease.job, self._message
+        _by_tag[tag := f"vtrr-{job.id}-{id(self)}"] = self
+        route = {"exchange": held.exchange, "routing_key": held.routing_key}
+        message = _Message(  # type: ignore[no-untyped-call]
+            body=held.body,
+            content_type=held.content_type,
+            content_encoding=held.content_encoding,
+            headers=held.headers_for(job.delivery_count),
+            properties={**held.properties, "delivery_tag": tag},
+            delivery_info={**route, "redelivered": job.timeouts > 0},
+            accept=prepare_accept_content(consumer.app.conf.accept_content),
+        )
+        self.is_rate_limited = internals.has_rate_limit(consumer, job.task_name)
+        try:
+            with tenant(job.partition_key):
+                handler(message)
+        except consumer.connection_errors:
+            raise  # The worker reconnects, and the feeder releases the job.
+        except Exception as error:  # noqa: BLE001 - it would stop every worker that leases the job
+            self.lease.outcome = fail(self.lease, error)
+            self._end()
+        if self._request is None and job.task_name not in consumer.strategies:
+            self._fail(NotRegistered(job.task_name))
+        elif self._request is None:
+            self._finish(
+                OutcomeKind.FAIL,
+                reason="Celery rejected the message. See the worker's log, and accept_content.",
+            )
+
+    def follow(self, request: Any) -> None:
+        """Watch the request that Celery has created for the message."""
+        job, worker_id = self.lease.job, self.lease.tracker.worker_id
+        may_repeat = request.task.acks_late or self._fair.rerun_after_crash
+        count = None if may_repeat else self._message.started_count
+        run = Run(job.partition_key, True, replace(job, options=None), worker_id, count)
+        self._request = request
+        internals.watch_requeue(request, partial(setattr, self, "_requeue", True))
+        internals.intercept_execution(request, partial(self._submit, run))
+
+    def _submit(self, run: Run, pool: Any, tracer: Any, **options: Any) -> Any:
+        self.is_rate_limited = False
+        for name, callback in (
+            ("accept_callback", self._on_accepted),
+            ("callback", self._on_result),
+            ("error_callback", self._on_error),
+            ("timeout_callback", self._on_timeout),
+        ):
+            options[name] = partial(callback, options[name])
+        return _submit(run, pool, tracer, **options)
+
+    def _on_accepted(self, celery_callback: Callable[..., Any], *args: Any) -> None:
+        self.lease.started_at = time.monotonic()
+        celery_callback(*args)
+
+    def _on_result(self, celery_callback: Callable[..., Any], result: Any) -> None:
+        if result == NOT_STARTED:
+            internals.forget_request(self._request)
+            self.lease.started_at = None
+            self._finish(OutcomeKind.RELEASE)
+            return
+        try:
+            celery_callback(result)
+        finally:
+            if not isinstance(result, tuple):  # A task has raised SystemExit in a thread.
+                self._after_exception(result)
+            elif result[0]:
+                self._after_exception(result[1])
+            else:
+                self._finish(OutcomeKind.ACK)
+
+    def _on_error(self, celery_callback: Callable[..., Any], info: Any) -> None:
+        crashed = isinstance(internals.exception_of(info), (WorkerLostError, SystemExit))
+        try:
+            if crashed and self._fair.rerun_after_crash and self._on_end:
+                self._requeue = True  # Celery would store a failure and call the errbacks.
+                internals.forget_request(self._request)
+            else:
+                celery_callback(info)
+        finally:
+            self._after_exception(info)
+
+    def _on_timeout(self, celery_callback: Callable[..., Any], soft: bool, timeout: float) -> None:
+        try:
+            celery_callback(soft, timeout)
+        finally:
+            if not soft:
+                self._fail(TimeLimitExceeded(timeout))
+
+    def _after_exception(self, info: Any) -> None:
+        exc = internals.exception_of(info)
+        if isinstance(exc, (Ignore, Retry)):  # A retry or replacement is a new job.
+            self._finish(OutcomeKind.ACK)
+        elif isinstance(exc, Reject) and self._requeue:
+            self._finish(OutcomeKind.SNOOZE)
+        else:
+            self._fail(exc, error_text.storable(str(info.traceback), error_text.MAX_TRACEBACK))
+
+    def _fail(self, exc: BaseException, traceback: str = "") -> None:
+        """Fail the job, unless the broker would now deliver its message again."""
+        job, reason = self.lease.job, error_text.reason(exc)
+        if self._requeue or (self._request is not None and not self._request.acknowledged):
+            self.expiry = Expiry(job_id=job.id, token=job.token, reason=reason, traceback=traceback)
+        error_class = error_text.error_class(exc)
+        self._finish(OutcomeKind.FAIL, reason=reason, error_class=error_class, traceback=traceback)
+
+    def revoked(self, *, expired: bool) -> None:
+        """Record that Celery has discarded the message, or terminated its task."""
+        self._fail(TaskRevokedError("The task expired." if expired else "The task was revoked."))
+
+    def _finish(self, kind: OutcomeKind, **details: Any) -> None:
+        lease = self.lease
+        if lease.outcome is None and self._on_end:
+            lease.runtime = lease.started_at and time.monotonic() - lease.started_at
+            outcome = make_outcome(kind, lease)
+            lease.outcome = replace(outcome, delivery_count=lease.job.delivery_count, **details)
+            self._end()
+
+    def release(self) -> None:
+        """Give up the lease, but keep the record of whether the task has started."""
+        self.lease.outcome = self.lease.outcome or self.lease.release_outcome()
+        self._end()
+
+    def _end(self) -> None:
+        try:
+            on_end = self._on_end.pop()
+        except IndexError:
+            return  # Another thread was first.
+        on_end(self)
+
+
+def _submit(run: Run, pool: Any, tracer: Any, *, args: Any, **options: Any) -> Any:
+    # If a process dies, Celery sends the task's errbacks from the main process.
+    for name in ("callback", "error_callback", "timeout_callback"):
+        options[name] = tenant(run.key)(options[name])
+    return pool.apply_async(run_task, args=(run, tracer, *args), **options)
+
+
+def _delivery_of(properties: Any) -> Delivery | None:
+    return _by_tag.get((properties or {}).get("delivery_tag", ""))
+
+
+def _on_received(request: Any, **kwargs: Any) -> None:
+    fair: FairOptions | None = getattr(request.app, ATTRIBUTE, None)
+    if fair is None:
+        return
+    if delivery := _delivery_of(request.message.properties):
+        delivery.follow(request)
+    elif key := request.request_dict.get(TENANT):
+        route = request.delivery_info
+        scoped = fair.queue_of(request.type, route["exchange"], route["routing_key"]) is not None
+        internals.intercept_execution(request, partial(_submit, Run(key, scoped)))
+
+
+def _on_revoked(request: Any, expired: bool, **kwargs: Any) -> None:
+    if delivery := _delivery_of(request.properties):
+        delivery.revoked(expired=expired)
+
+
+signals.task_received.connect(_on_received, weak=False)
+signals.task_revoked.connect(_on_revoked, weak=False)

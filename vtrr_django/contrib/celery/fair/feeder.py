@@ -1,0 +1,249 @@
+"""The thread in a worker's main process that leases held messages and saves their outcomes."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Collection
+from typing import Any, Final
+
+from django.db import connections
+
+from vtrr_django.connections import DjangoHooks
+from vtrr_django.contrib.celery import internals
+from vtrr_django.contrib.celery.fair.delivery import Delivery
+from vtrr_django.contrib.celery.fair.message import HeldMessage
+from vtrr_django.contrib.celery.fair.options import FairOptions
+from vtrr_django.contrib.celery.fair.threads import start_guarded
+from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
+from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.listening import ListenerThread
+from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.run import fail, postpone
+from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
+from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.maintenance import MaintenanceThread
+from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
+
+POLL_SECONDS: Final = 0.25
+
+SHORT_SECONDS: Final = 0.25
+"""While tasks are this short, jobs are leased ahead, so that the pool never waits for the store."""
+
+AHEAD_SECONDS: Final = 1.0
+"""A job that was leased ahead is released if the pool has no room for it by then."""
+
+FORGOTTEN_SECONDS: Final = 2.0
+"""How long the pool has to start a task after the worker stopped consuming."""
+
+
+class _Feed:
+    """A queue that the worker consumes, and the threads that every worker needs for it."""
+
+    def __init__(self, queue: Queue, feeder: Feeder) -> None:
+        self.queue = queue
+        self.tracker = tracker = LeaseTracker(queue, feeder.worker_id, feeder.hooks)
+        self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
+        self._feeder = feeder
+        maintenance = MaintenanceThread(tracker)
+        self.steps = maintenance.add_queue(tracker, queue.reclaim)
+        self.threads: list[BackgroundThread | ListenerThread] = []
+        alias = queue.engine.transaction_alias
+        # A SQLite listener would keep its connection open while the worker forks.
+        if alias is None or connections[alias].vendor != "sqlite":
+            self.threads.append(ListenerThread([queue], self._on_jobs))
+            self.threads[0].start()
+        for thread in (maintenance, LeaseRenewer(tracker)):
+            self.threads.append(thread)
+            start_guarded(thread)
+
+    def _on_jobs(self, names: Collection[str]) -> None:
+        self.poll_at = 0.0
+        self._feeder.wake()
+
+    def call(self, count: int) -> list[Lease]:
+        """Save the pending outcomes, and lease up to ``count`` jobs."""
+        now = time.monotonic()
+        stale, self.called_at = now - self.called_at > RETRY_SECONDS, now
+        if count:
+            self.poll_at = now + POLL_SECONDS
+        try:
+            leases = self.tracker.finish_and_lease([], min(count, MAX_PER_LEASE), stale=stale)
+        except Exception as error:  # noqa: BLE001 - the outcomes stay pending
+            self.paused_until = time.monotonic() + self.tracker.outage.failed(error)
+            return []
+        self.tracker.outage.recovered()
+        if leases:
+            self.served_at = now
+        if count and len(leases) == min(count, MAX_PER_LEASE):
+            self.poll_at = 0.0
+        return leases
+
+
+class Feeder(BackgroundThread):
+    """Keeps as many jobs as the pool can run, so the fair choice is made when there is room.
+
+    Attributes:
+        consumer: Celery's consumer while it is connected.
+    """
+
+    def __init__(self, fair: FairOptions, on_ready: Callable[[], object]) -> None:
+        super().__init__("vtrr-feeder", DjangoHooks(), new_worker_id())
+        self.consumer: Any = None
+        self._fair = fair
+        self._on_ready = on_ready
+        self._feeds: dict[str, _Feed] = {}
+        self._waiting: deque[Delivery] = deque()
+        self._delivered: set[Delivery] = set()
+        self._ended: deque[Delivery] = deque()
+        self._is_short = False
+
+    # These methods run in Celery's threads.
+
+    def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
+        """Pass leased jobs to Celery, as far as the pool has room."""
+        for _ in range(self._room(consumer)):
+            try:
+                delivery = self._waiting.popleft()
+            except IndexError:
+                return
+            self._delivered.add(delivery)
+            delivery.deliver(consumer, handler)
+            if delivery.is_rate_limited:
+                self.wake()
+
+    def interrupt(self) -> None:
+        """Stop leasing, because the worker has lost its broker or is shutting down."""
+        self.consumer = None
+        for delivery in self._delivered.copy():
+            delivery.interrupted_at = time.monotonic()
+        self.wake()
+
+    def _on_end(self, delivery: Delivery) -> None:
+        self._ended.append(delivery)
+        self._delivered.discard(delivery)
+        if self._waiting:
+            self._on_ready()
+        self.wake()
+
+    def _room(self, consumer: Any) -> int:
+        delivered = self._delivered.copy()
+        limited = sum(delivery.is_rate_limited for delivery in delivered)
+        extra = min(limited, consumer.initial_prefetch_count or limited)
+        return int(internals.pool_size(consumer) + extra - len(delivered))
+
+    # These methods run in the feeder's thread.
+
+    def tick(self) -> float:
+        consumer = self.consumer
+        self._release_unstarted(consumer is None)
+        self._collect()
+        wanted, consumed = 0, self._consumed(consumer)
+        if consumed:
+            ahead = internals.pool_size(consumer) if self._is_short else 0
+            wanted = self._room(consumer) + ahead - len(self._waiting)
+        now = time.monotonic()
+        feeds = [feed for feed in self._feeds.values() if feed.paused_until <= now]
+        due = [feed for feed in feeds if feed in consumed and feed.poll_at <= now]
+        for feed in sorted(feeds, key=lambda feed: feed.served_at):
+            count = 0
+            if feed in due:
+                count = max(0, math.ceil(wanted / len(due)))
+                due.remove(feed)
+            if count or feed.tracker.has_pending:
+                wanted -= sum(map(self._accept, feed.call(count)))
+        if self._waiting:
+            self._on_ready()
+        for feed in feeds:
+            if feed.tracker.has_pending or (wanted > 0 and feed in consumed and not feed.poll_at):
+                return max(now, feed.paused_until)
+        return now + POLL_SECONDS
+
+    def finalize(self) -> None:
+        with self.guard:
+            for delivery in (*self._waiting, *self._delivered):
+                delivery.release()
+            self._collect()
+            for feed in self._feeds.values():
+                for thread in feed.threads:
+                    thread.stop()
+                try:
+                    feed.tracker.release_all()
+                except Exception as error:  # noqa: BLE001 - the leases expire instead
+                    feed.tracker.outage.failed(error)
+                feed.steps["archive"].try_run()
+                feed.steps["measure"].try_run()
+
+    def _consumed(self, consumer: Any) -> list[_Feed]:
+        """Return the queues whose Celery queues the worker consumes, which can change."""
+        source = None if consumer is None else consumer.task_consumer
+        feeds = []
+        for queue in self._fair.sources:
+            if source is not None and source.consuming_from(self._fair.celery_queue(queue)):
+                if queue.name not in self._feeds:
+                    self._feeds[queue.name] = _Feed(queue, self)
+                feeds.append(self._feeds[queue.name])
+        return feeds
+
+    def _accept(self, lease: Lease) -> bool:
+        """Make a job wait for the pool, or else give it an outcome and return False."""
+        job = lease.job
+        if job.options is None or CELERY_MESSAGE not in job.options:
+            problem = "Job %s was postponed. Queue %s uses make_fair() and cannot run other jobs."
+            logger.error(problem, label(job), job.queue, extra=lease.log_extra)
+            lease.outcome = postpone(lease, UNKNOWN_TASK)
+        else:
+            try:
+                message = HeldMessage.from_options(job.options)
+                if failure := message.failure_if_started(job):
+                    logger.error(
+                        "Job %s failed: %s", label(job), failure.reason, extra=lease.log_extra
+                    )
+                    lease.outcome = failure
+                else:
+                    self._waiting.append(Delivery(lease, message, self._fair, self._on_end))
+                    return True
+            except (AttributeError, KeyError, TypeError, ValueError) as error:
+                lease.outcome = fail(lease, error)
+        lease.tracker.defer([lease])
+        return False
+
+    def _collect(self) -> None:
+        """Queue the outcomes of ended deliveries for the next call to their store."""
+        while self._ended:
+            delivery = self._ended.popleft()
+            lease, feed = delivery.lease, self._feeds[delivery.lease.job.queue]
+            feed.poll_at = 0.0  # The task may have sent another, or kept its tenant at its limit.
+            runtime = lease.runtime or math.inf
+            self._is_short = runtime < SHORT_SECONDS and feed.tracker.config.prefetch > 1
+            if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE:
+                feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
+            if delivery.expiry is None:
+                feed.tracker.defer([lease])
+                continue
+            feed.tracker.drop(lease, "died")
+            try:
+                feed.queue.engine.expire([delivery.expiry])  # This enforces MAX_TIMEOUTS.
+            except Exception as error:  # noqa: BLE001 - the lease expires by itself
+                feed.tracker.outage.failed(error)
+
+    def _release_unstarted(self, stopped: bool) -> None:
+        now = time.monotonic()
+        while self._waiting:
+            try:
+                if not stopped and now - self._waiting[0].lease.received_at < AHEAD_SECONDS:
+                    break
+                self._waiting.popleft().release()
+            except IndexError:
+                break  # The pool has just taken it.
+        for delivery in self._delivered.copy():
+            since, job = delivery.interrupted_at, delivery.lease.job
+            if since is None or delivery.lease.started_at or now - since < FORGOTTEN_SECONDS:
+                continue
+            # Until the worker reconnects, it doesn't hear that its pool has started a task.
+            stored = self._feeds[job.queue].queue.engine.job(job.id)
+            delivery.interrupted_at = None
+            if stored is None or stored.delivery_count == job.delivery_count:
+                delivery.release()

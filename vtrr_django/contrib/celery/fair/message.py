@@ -1,0 +1,117 @@
+"""Store a Celery message in a job. Only a Celery worker ever deserializes its body."""
+
+from __future__ import annotations
+
+import base64
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from kombu import compression, serialization
+from kombu.utils import json
+
+from vtrr_django.domain.job import CELERY_MESSAGE, LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.payload import dump_payload
+from vtrr_django.exceptions import ValidationError
+
+MAX_COPY_BYTES: Final = 16 * 1024
+"""Larger arguments are not copied for the admin."""
+
+WORKER_LOST: Final = "billiard.exceptions.WorkerLostError"
+
+_NOT_PROPERTIES: Final = {
+    *("serializer", "compression", "content_type", "content_encoding", "declare", "expiration"),
+    *("retry", "retry_policy", "timeout", "confirm_timeout", "headers", "exchange", "routing_key"),
+}
+"""Arguments of ``Producer.publish()``. Celery also has the expiration in a header."""
+
+
+@dataclass
+class HeldMessage:
+    """A serialized message with its route."""
+
+    body: bytes
+    content_type: str
+    content_encoding: str
+    headers: dict[str, Any]
+    properties: dict[str, Any]
+    exchange: str
+    routing_key: str
+
+    @classmethod
+    def from_publish(cls, body: object, options: Mapping[str, Any]) -> HeldMessage:
+        """Serialize the arguments of ``Producer.publish()``, or raise kombu's EncodeError."""
+        content_type, encoding, data = serialization.dumps(body, options["serializer"])
+        data = data.encode(encoding) if isinstance(data, str) else data
+        headers = dict(options["headers"])
+        if options["compression"]:
+            data, headers["compression"] = compression.compress(data, options["compression"])
+        properties = {name: options[name] for name in options.keys() - _NOT_PROPERTIES}
+        exchange = getattr(options["exchange"], "name", options["exchange"]) or ""
+        return cls(
+            data, content_type, encoding, headers, properties, exchange, options["routing_key"]
+        )
+
+    @classmethod
+    def from_options(cls, options: Mapping[str, Any]) -> HeldMessage:
+        """Return the message in a job's options. Raise an exception if it is corrupt."""
+        fields = json.loads(options[CELERY_MESSAGE])
+        return cls(**{**fields, "body": base64.b64decode(fields["body"])})
+
+    def payload(self, args: Sequence[Any], kwargs: Mapping[str, Any], max_bytes: int) -> str:
+        """Return a job's payload, with a copy of these arguments for the admin.
+
+        Raises:
+            ValidationError: The message is too large, or its headers cannot be stored.
+        """
+        try:
+            text = json.dumps({**vars(self), "body": base64.b64encode(self.body).decode()})
+        except (TypeError, ValueError) as error:
+            raise ValidationError("headers", f"Cannot be stored as JSON: {error}") from error
+        if len(text) > max_bytes:
+            raise ValidationError("message", f"It exceeds MAX_PAYLOAD_BYTES ({max_bytes:,} bytes).")
+        options = {CELERY_MESSAGE: text}
+        try:
+            return dump_payload(list(args), dict(kwargs), max_bytes=MAX_COPY_BYTES, options=options)
+        except ValidationError:
+            args = list(map(_copy, args))
+            kwargs = {ascii(name).strip("'"): _copy(value) for name, value in kwargs.items()}
+            return dump_payload(args, kwargs, max_bytes=sys.maxsize, options=options)
+
+    @property
+    def started_count(self) -> int:
+        """The ``delivery_count`` that records the start of a task which must not run again."""
+        return int(self.headers.get("retries") or 0) + 1
+
+    def headers_for(self, retries: int) -> dict[str, Any]:
+        """Return the headers with the job's own count of retries, which requeuing resets."""
+        if "retries" not in self.headers:
+            return self.headers
+        return {**self.headers, "retries": retries}
+
+    def failure_if_started(self, job: LeasedJob) -> Outcome | None:
+        """Return the outcome of a job that a worker started under an earlier lease."""
+        if job.delivery_count < self.started_count:
+            return None
+        return Outcome(
+            kind=OutcomeKind.FAIL,
+            job_id=job.id,
+            token=job.token,
+            runtime=0.0,
+            delivery_count=job.delivery_count - 1,
+            error_class=WORKER_LOST,
+            reason=(
+                "The worker stopped or lost its lease after the task had started, so the task may "
+                "or may not have finished. It was not run again because it doesn't set acks_late."
+            ),
+        )
+
+
+def _copy(value: object) -> object:
+    """Return a value that is small and valid JSON, or else the name of its type."""
+    try:
+        dump_payload([value], {}, max_bytes=MAX_COPY_BYTES // 16)
+    except ValidationError:
+        return f"<{type(value).__name__}>"
+    return value

@@ -1,0 +1,60 @@
+"""The arguments of ``make_fair()``, and which messages they apply to."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from vtrr_django.domain.values import Key
+from vtrr_django.queues.queue import Queue
+
+TenantFunction = Callable[[str, Sequence[Any], Mapping[str, Any]], Key | None]
+
+ATTRIBUTE: Final = "vtrr_fair"
+"""The attribute of a Celery app that has its :class:`FairOptions`."""
+
+TENANT: Final = "vtrr_tenant"
+"""The header with the tenant of a message that goes through the broker."""
+
+_NEVER_HELD: Final = ("celery.chord_unlock", "celery.backend_cleanup", "vtrr_queue.")
+
+
+@dataclass(frozen=True)
+class FairOptions:
+    """``sources`` has the Celery queue of each of our queues, or None for the default one."""
+
+    app: Any
+    sources: Mapping[Queue, str | None]
+    tenant: TenantFunction | None
+    rerun_after_crash: bool
+
+    def celery_queue(self, queue: Queue) -> str:
+        """Return the name of the Celery queue whose messages a queue holds."""
+        return self.sources[queue] or str(self.app.conf.task_default_queue)
+
+    def queue_of(self, task_name: str, exchange: str | None, routing_key: str) -> Queue | None:
+        """Return the queue that holds a message with this route, if any."""
+        if task_name.startswith(_NEVER_HELD):
+            return None
+        names = self._bound_queues(exchange, routing_key) if exchange else [routing_key]
+        # A message for several Celery queues must reach each of them.
+        return next((queue for queue in self.sources if [self.celery_queue(queue)] == names), None)
+
+    def _bound_queues(self, exchange: str, routing_key: str) -> list[str]:
+        return [
+            queue.name
+            for queue in list(self.app.amqp.queues.values())
+            if any(_accepts(binding, exchange, routing_key) for binding in (queue, *queue.bindings))
+        ]
+
+
+def _accepts(binding: Any, exchange: str, routing_key: str) -> bool:
+    if binding.exchange is None or binding.exchange.name != exchange:
+        return False
+    if binding.exchange.type != "topic":
+        return bool(binding.exchange.type == "direct" and binding.routing_key == routing_key)
+    wildcards = {"*": r"\.[^.]*", "#": r"(\..*)?"}
+    words = (wildcards.get(word, re.escape(f".{word}")) for word in binding.routing_key.split("."))
+    return re.fullmatch("".join(words), f".{routing_key}") is not None

@@ -1,0 +1,112 @@
+"""What surrounds a Celery task in the pool: the record of its start, its tenant and its scope."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from billiard.einfo import ExceptionInfo
+
+from vtrr_django.conf import get_settings
+from vtrr_django.contrib.celery import internals
+from vtrr_django.contrib.celery.fair.threads import call_apart
+from vtrr_django.contrib.celery.pool import is_prefork
+from vtrr_django.domain.current_job import CURRENT_JOB
+from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.domain.job import LeasedJob, Renewal
+from vtrr_django.execution.logs import job_extra, label, logger
+from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.scope import call_as_tenant
+
+NOT_STARTED: Final = "not started"
+"""The result that the main process gets instead of the tracer's."""
+
+_UNSCOPED: ContextVar[tuple[Any, str] | None] = ContextVar("vtrr_unscoped", default=None)
+"""The task that Celery is about to call, and the tenant whose scope it needs."""
+
+_lock = threading.Lock()
+
+
+@dataclass(frozen=True)
+class Run:
+    """What the main process sends to the pool with a message.
+
+    Attributes:
+        scoped: Whether ``TENANT_SCOPE`` applies.
+        job: None if the message came from the broker.
+        started_count: The ``delivery_count`` to record first, unless the task may run again.
+    """
+
+    key: str
+    scoped: bool
+    job: LeasedJob | None = None
+    worker_id: str = ""
+    started_count: int | None = None
+
+
+def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any:
+    """Call Celery's tracer, which also runs the task's hooks and sends the next tasks."""
+    if run.job is not None and not _claim(run, run.job):
+        return NOT_STARTED
+    unscoped = None
+    if run.scoped and run.key and get_settings().tenant_scope is not None:
+        task = internals.current_app().tasks[name]
+        _add_scope(task, args[1].get("hostname"))
+        unscoped = (task, run.key)
+    tokens = CURRENT_JOB.set(run.job), _UNSCOPED.set(unscoped)
+    try:
+        with tenant(run.key):
+            if run.job is not None:
+                get_queue(run.job.queue).job_started(run.job, run.worker_id)
+            return tracer(name, *args)
+    except Exception:
+        if is_prefork():
+            raise
+        return 1, ExceptionInfo(), None  # Other pools would never report the end of the task.
+    finally:
+        CURRENT_JOB.reset(tokens[0])
+        _UNSCOPED.reset(tokens[1])
+
+
+def _claim(run: Run, job: LeasedJob) -> bool:
+    """Record the start in the store. Return False if that fails, or the lease was lost."""
+    queue = get_queue(job.queue)
+    renewal = Renewal(job_id=job.id, token=job.token, runtime=0, delivery_count=run.started_count)
+    renew = partial(queue.engine.renew, [renewal], lease_seconds=queue.config.lease_seconds)
+    problem: object = "Its lease has ended."
+    try:
+        if (renew() if queue.engine.transaction_alias is None else call_apart(renew))[0]:
+            return True
+    except Exception as error:  # noqa: BLE001 - the main process releases the job
+        problem = error
+    message = "Job %s was not started, and remains in its queue. %s"
+    logger.warning(message, label(job), problem, extra=job_extra(job, run.worker_id))
+    return False
+
+
+def _add_scope(task: Any, hostname: str) -> None:
+    """Wrap the task's ``__call__()``, where a transaction ends before the result is stored."""
+    with _lock:
+        if vars(task).get("vtrr_scoped"):
+            return
+        if not hasattr(type(task).__call__, "vtrr_scoped"):
+            type(task).__call__ = _scoped(type(task).__call__, internals.has_own_call(task))
+        internals.rebuild_tracer(task, hostname)
+        task.vtrr_scoped = True
+
+
+def _scoped(original: Callable[..., Any], is_own: bool) -> Callable[..., Any]:
+    def call(task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        unscoped = _UNSCOPED.get()
+        if unscoped is None or unscoped[0] is not task:
+            return original(task, *args, **kwargs)
+        _UNSCOPED.set(None)
+        function = partial(original, task) if is_own else task.run
+        return call_as_tenant(unscoped[1], partial(function, *args, **kwargs))
+
+    call.vtrr_scoped = True  # type: ignore[attr-defined]
+    return call

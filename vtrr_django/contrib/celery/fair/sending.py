@@ -1,0 +1,165 @@
+"""Store a task's message as a job instead of publishing it."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+import django
+from celery import Celery
+from celery.utils.time import maybe_iso8601, maybe_make_aware
+from django.apps import apps
+from django.db import connections
+from kombu.exceptions import OperationalError
+
+from vtrr_django.contrib.celery.broker import KIND, TRIGGER, logger
+from vtrr_django.contrib.celery.fair.message import HeldMessage
+from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
+from vtrr_django.contrib.celery.fair.threads import call_apart
+from vtrr_django.domain import values as checks
+from vtrr_django.domain.current_job import current_job
+from vtrr_django.domain.current_tenant import current_tenant
+from vtrr_django.domain.ids import new_job_ids
+from vtrr_django.domain.job import NewJob
+from vtrr_django.engines.sql.store import in_transaction
+from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
+from vtrr_django.queues.enqueue import lock_for_writing, store_now
+from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.validation import declared_shares
+
+RETRY_SECONDS: Final = 0.2
+"""The pause before trying the store again. Only a task tries more than twice."""
+
+_READABLE_SERIALIZERS: Final = {"json", "msgpack", "pickle", "yaml"}
+"""Another serializer may encrypt the arguments."""
+
+_POSITIONAL: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
+
+
+def send_task(fair: FairOptions, name: str, *positional: Any, **options: Any) -> Any:
+    """Replace ``Celery.send_task()``, which every way to send a task calls."""
+    app = fair.app
+    options.update(zip(_POSITIONAL, positional, strict=False))
+    given = options.pop("producer", None) or options.pop("publisher", None)
+    if connection := options.pop("connection", None):
+        given = app.amqp.Producer(connection, auto_declare=False)
+    with app.producer_or_acquire(given) as producer:
+        holder = _Holder(producer, fair, name, options.get("args"), options.get("kwargs"))
+        return type(app).send_task(app, name, producer=holder, **options)
+
+
+@dataclass
+class _Holder:
+    """Stands in for a kombu producer while Celery sends one task, with its signals and event."""
+
+    producer: Any
+    fair: FairOptions
+    name: str
+    args: Sequence[Any] | None
+    kwargs: Mapping[str, Any] | None
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.producer, name)
+
+    def publish(self, body: Any, **options: Any) -> Any:
+        headers = options.get("headers") or {}
+        if "correlation_id" not in options or headers.get(KIND) == TRIGGER:  # Not a task.
+            return self.producer.publish(body, **options)
+        key = self._tenant(headers.pop(TENANT, None))
+        exchange = getattr(options["exchange"], "name", options["exchange"])
+        if queue := self.fair.queue_of(self.name, exchange, options["routing_key"]):
+            if not apps.loading:
+                django.setup()  # Scripts can send Celery tasks without this.
+            try:
+                job = self._job(queue, key, body, options)
+                return _hold(queue, job, in_task=bool(self.fair.app.current_worker_task))
+            except (DataRejected, ValidationError) as error:
+                logger.warning(
+                    "Task %s[%s] cannot be stored in queue %s, so it was sent to the broker and "
+                    "ignores its tenant's share, limit and pause. %s",
+                    self.name,
+                    options["correlation_id"],
+                    queue.name,
+                    error,
+                    extra={"queue": queue.name, "task_name": self.name, "partition_key": key},
+                )
+        if key:
+            options["headers"] = {**headers, TENANT: key}
+        return self.producer.publish(body, **options)
+
+    def _tenant(self, header: object) -> str:
+        key = current_tenant() or header
+        if key is None and self.fair.tenant is not None:
+            key = self.fair.tenant(self.name, self.args or (), self.kwargs or {})
+        return "" if key is None else checks.check_partition_key(key, "tenant", required=False)
+
+    def _job(self, queue: Queue, key: str, body: Any, options: dict[str, Any]) -> NewJob:
+        fields = body if isinstance(body, dict) else options["headers"]  # Protocol 1 or 2.
+        args, kwargs = self.args or (), self.kwargs or {}
+        has_repr = options.get("argsrepr") or options.get("kwargsrepr")
+        if has_repr or options["serializer"] not in _READABLE_SERIALIZERS:
+            args, kwargs = ["<hidden>"], {}
+        message = HeldMessage.from_publish(body, options)
+        priority = min(int(options.get("priority") or 0), checks.MAX_PRIORITY)
+        if priority and self.producer.connection.transport.driver_type == "redis":
+            priority = -priority  # There, 0 is the highest.
+        eta = maybe_iso8601(fields.get("eta"))
+        parent = current_job()
+        return NewJob(
+            id=new_job_ids(1)[0],
+            task_name=checks.check_task_name(self.name, "name"),
+            payload=message.payload(args, kwargs, queue.config.max_payload_bytes),
+            partition_key=key,
+            priority=checks.check_priority(priority, "priority"),
+            due_at=eta
+            and checks.check_due_at(maybe_make_aware(eta, self.fair.app.timezone), "eta"),
+            parent_id=None if parent is None else parent.id,
+            delivery_count=message.started_count - 1,
+        )
+
+
+def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
+    """Store a job now, whatever happens to the caller's transaction, as a broker would."""
+    engine = queue.engine
+    shares = partial(declared_shares, queue.config.shares, [job.partition_key])
+    if _must_join_transaction(engine.transaction_alias):
+        if job.delivery_count:  # The exception from retry() is about to roll it back.
+            raise ValidationError("retry", "It was requested inside a SQLite transaction.")
+        lock_for_writing(engine)
+        store_now(queue, engine, [job], shares())
+        return
+    # SHARES may need rows that only the caller's connection can see.
+    declared = call_apart(shares) if _in_event_loop() else shares()
+    # A task waits longer, because an error would lose its retry or the rest of its chain.
+    deadline = time.monotonic() + (queue.config.lease_seconds if in_task else 0.0)
+    while True:
+        store = partial(store_now, queue, engine, [job], declared)
+        try:
+            _ = store() if engine.transaction_alias is None else call_apart(store)
+        except StoreUnavailable as error:
+            if job.given_id and time.monotonic() >= deadline:
+                raise OperationalError(f"Could not store the task's message. {error}") from error
+            job = job._replace(given_id=True)  # Only the reply may have been lost.
+            time.sleep(RETRY_SECONDS)
+        else:
+            return
+
+
+def _must_join_transaction(alias: str | None) -> bool:
+    """Return whether a second connection would block on SQLite's lock, or outlive a TestCase."""
+    if alias is None or not in_transaction(connection := connections[alias]):
+        return False
+    blocks = connection.atomic_blocks
+    return connection.vendor == "sqlite" or any(getattr(b, "_from_testcase", 0) for b in blocks)
+
+
+def _in_event_loop() -> bool:
+    with suppress(RuntimeError):
+        return asyncio.get_running_loop() is not None
+    return False

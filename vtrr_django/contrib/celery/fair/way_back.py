@@ -1,0 +1,98 @@
+"""Publish a queue's held messages to the broker, for a project that stops using ``make_fair``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final, Literal
+
+from kombu.exceptions import OperationalError
+
+from vtrr_django.contrib.celery.broker import RETRY_POLICY, acquire_producer
+from vtrr_django.contrib.celery.fair.message import HeldMessage
+from vtrr_django.contrib.celery.fair.options import TENANT
+from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
+from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo
+from vtrr_django.domain.payload import load_options
+from vtrr_django.domain.states import State
+from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
+from vtrr_django.queues.queue import Queue
+
+Result = Literal["sent", "failed", "held"]
+
+_LIVE: Final = (State.SCHEDULED, State.READY, State.LEASED)
+
+
+def send_to_broker(queue: Queue) -> Iterator[Result]:
+    """Publish and remove the messages of tenants that aren't paused. Yield each one's result."""
+    if not any(any(_held(queue, state)) for state in _LIVE):
+        return
+    app = current_app()
+    if is_fallback_app(app):
+        raise ConfigurationError(
+            'No Celery app is loaded. Add "from .celery import app as celery_app" to the '
+            "__init__.py of your project package."
+        )
+    try:
+        with acquire_producer(app) as producer:
+            yield from _send_scheduled(queue, app, producer)
+            yield from _send_ready(queue, app, producer)
+    except OperationalError as error:
+        raise StoreUnavailable(f"The Celery broker is unavailable: {error}") from error
+    queue.archive()
+    for state in _LIVE:
+        for _ in _held(queue, state):
+            yield "held"
+
+
+def _held(queue: Queue, state: State) -> Iterator[JobInfo]:
+    after = None
+    while True:
+        page = queue.engine.jobs(state, after=after, limit=500)
+        yield from (job for job in page.jobs if CELERY_MESSAGE in load_options(job.payload))
+        if (after := page.next) is None:
+            return
+
+
+def _send_scheduled(queue: Queue, app: Any, producer: Any) -> Iterator[Result]:
+    for job in () if queue.engine.depth().paused else _held(queue, State.SCHEDULED):
+        if not any(tenant.paused for tenant in queue.partitions(job.partition_key)):
+            message = HeldMessage.from_options(load_options(job.payload))
+            _publish(message, job, app, producer)
+            queue.cancel(job.id)
+            yield "sent"
+
+
+def _send_ready(queue: Queue, app: Any, producer: Any) -> Iterator[Result]:
+    while jobs := queue.lease():  # A lease keeps any remaining worker from also running the job.
+        [job] = jobs
+        try:
+            if job.options is None or CELERY_MESSAGE not in job.options:
+                raise ConfigurationError(
+                    f"Job {job.id} in queue {queue.name} is not a Celery message. Run or cancel "
+                    "such jobs first."
+                )
+            message = HeldMessage.from_options(job.options)
+            if not (failure := message.failure_if_started(job)):
+                _publish(message, job, app, producer)
+        except BaseException:
+            queue.release(job)
+            raise
+        _ = queue.finish([failure]) if failure else queue.ack(job)
+        yield "failed" if failure else "sent"
+
+
+def _publish(message: HeldMessage, job: Any, app: Any, producer: Any) -> None:
+    queues, headers = app.amqp.queues, message.headers_for(job.delivery_count)
+    names = list(queues) if message.exchange else [message.routing_key]
+    producer.publish(
+        message.body,
+        content_type=message.content_type,
+        content_encoding=message.content_encoding,
+        headers={**headers, TENANT: job.partition_key} if job.partition_key else headers,
+        exchange=message.exchange,
+        routing_key=message.routing_key,
+        declare=[queues[name] for name in names],
+        retry=True,
+        retry_policy=RETRY_POLICY,
+        **message.properties,
+    )

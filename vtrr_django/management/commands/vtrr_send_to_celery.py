@@ -1,0 +1,52 @@
+"""The ``vtrr_send_to_celery`` command."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from django.core.management.base import CommandError, CommandParser
+from django.utils.module_loading import import_string
+
+from vtrr_django.domain.values import pluralize
+from vtrr_django.management.commands._base import QueueCommand, add_queues_argument, select_queues
+
+
+class Command(QueueCommand):
+    """Publish the Celery messages that ``make_fair()`` has stored."""
+
+    help = (
+        "Publishes the Celery messages that make_fair() has stored to the broker, and removes them "
+        "from their queues. Run this after removing make_fair() from your project."
+    )
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        add_queues_argument(parser)
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        try:
+            send = import_string("vtrr_django.contrib.celery.fair.way_back.send_to_broker")
+        except ImportError as error:
+            raise CommandError(f"Celery could not be imported: {error}") from error
+        unfinished = []
+        for queue in select_queues(options["queue"]):
+            counts: Counter[str] = Counter()
+            try:
+                for result in send(queue):
+                    counts[result] += 1
+            finally:
+                sent = pluralize(counts["sent"], "message")
+                self.info(f"Sent {sent} from queue {queue.name} to the broker.", options)
+            if counts["failed"]:
+                self.warn(
+                    f"{pluralize(counts['failed'], 'job')} had started on a worker that stopped, "
+                    "and failed. To send such a job, requeue it and run this command again.",
+                    options,
+                )
+            if counts["held"]:
+                unfinished.append(f"{pluralize(counts['held'], 'message')} in queue {queue.name}")
+        if unfinished:
+            raise CommandError(
+                f"Could not send {', '.join(unfinished)}. Resume paused queues and tenants, wait "
+                "for running jobs to end or their leases to expire, and run this command again."
+            )
