@@ -206,6 +206,13 @@ class SQLEngine(Engine):
         return open_listener(engines[0].config.database, [engine.name for engine in engines])
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
+        # A Celery task waits for this renewal before it starts, so it avoids a transaction.
+        if len(renewals) == 1 and renewals[0].runtime == 0 and not self.store.in_transaction:
+            one = partial(
+                self._finisher.renew_one, renewal=renewals[0], lease_seconds=lease_seconds
+            )
+            if self.store.call(one):
+                return [True]
         return self.store.transact(
             lambda cursor: self._finisher.renew(cursor, renewals, lease_seconds)
         )

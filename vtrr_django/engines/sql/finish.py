@@ -13,7 +13,13 @@ from vtrr_django.domain.fairness import after_charge, new_average
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
-from vtrr_django.engines.sql.lookups import Lookup, delete_by_id, delete_jobs, update_each
+from vtrr_django.engines.sql.lookups import (
+    Lookup,
+    delete_by_id,
+    delete_jobs,
+    update_by_id,
+    update_each,
+)
 from vtrr_django.engines.sql.models import (
     AVERAGE,
     CLEAR_LEASE,
@@ -151,6 +157,19 @@ class Finisher:
         )
         update_each(cursor, assignments, updates)
         return accepted
+
+    def renew_one(self, cursor: Cursor, renewal: Renewal, lease_seconds: float) -> bool:
+        """Renew a lease in one statement, without a charge. If it fails, call :meth:`renew`."""
+        dialect = cursor.dialect
+        assignments = (
+            f"lease_expires_at = {dialect.clock} + %s, token = %s, "
+            "delivery_count = COALESCE(%s, delivery_count)"
+        )
+        update, params = update_by_id(dialect, self.name, renewal.job_id, assignments)
+        length, token = round(lease_seconds * 1_000_000), renewal.new_token or renewal.token
+        values = [*dialect.clock_params(), length, token, renewal.delivery_count]
+        where = f" AND token = %s AND state + 0 = {LEASED}"
+        return cursor.run(update + where, [*values, *params, renewal.token]) > 0
 
     def renew(
         self, cursor: Cursor, renewals: Sequence[Renewal], lease_seconds: float

@@ -138,11 +138,24 @@ def delete_jobs(cursor: Cursor, seqs: Sequence[int]) -> None:
 
 def delete_by_id(dialect: Dialect, queue: str, ids: Sequence[str]) -> tuple[str, list[Any]]:
     """Return a DELETE and its parameters. It may miss a job that is being updated."""
+    table, where, params = _by_id(dialect, queue, ids)
+    return f"DELETE FROM {table} WHERE {where}", params
+
+
+def update_by_id(
+    dialect: Dialect, queue: str, job_id: str, assignments: str
+) -> tuple[str, list[Any]]:
+    """Return an UPDATE and the parameters of its WHERE. It may miss a job that is being updated."""
+    table, where, params = _by_id(dialect, queue, [job_id])
+    return f"UPDATE {table} SET {assignments} WHERE {where}", params
+
+
+def _by_id(dialect: Dialect, queue: str, ids: Sequence[str]) -> tuple[str, str, list[Any]]:
     if dialect.order_selects_index:
         select, params = Lookup(JOB, "id", "ctid").statement(dialect, queue, ids)
-        return f"DELETE FROM {JOB} WHERE {_by_address(select)}", params
-    table = JOB + dialect.using("vtrr_job_id")
-    return f"DELETE FROM {table} WHERE queue = %s AND id IN {placeholders(ids)}", [queue, *ids]
+        return JOB, _by_address(select), params
+    where = f"queue = %s AND id IN {placeholders(ids)}"
+    return JOB + dialect.using("vtrr_job_id"), where, [queue, *ids]
 
 
 def _by_address(select: str) -> str:
