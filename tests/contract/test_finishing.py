@@ -177,6 +177,30 @@ def test_a_lease_that_was_taken_over_is_its_old_holders_no_more(store, kind):
     assert not take_over("first", "fourth")
 
 
+@every_store
+def test_a_renewal_before_the_job_has_run_records_its_start(store):
+    engine = store.engine()
+    put(engine, "a", "b")
+    one, other = take(engine, 2)
+
+    def renew(token: str, **fields) -> bool:
+        renewal = Renewal(job_id=one.id, token=token, runtime=0.0, **fields)
+        return engine.renew([renewal], lease_seconds=10 * LEASE_SECONDS)[0]
+
+    assert not renew(other.token, delivery_count=5)
+    assert renew(one.token, delivery_count=1)
+    assert renew(one.token, new_token="new")
+    assert renew(one.token, new_token="new")
+    assert not renew(one.token, delivery_count=5)
+    store.advance(engine.name, 2 * LEASE_SECONDS)
+    assert [expired.job_id for expired in engine.reclaim()] == [other.id]
+    store.advance(engine.name, 9 * LEASE_SECONDS)
+    assert [expired.job_id for expired in engine.reclaim()] == [one.id]
+    assert not renew("new", delivery_count=5)
+    live = store.live(engine.name)
+    assert [live[job.id]["delivery_count"] for job in (one, other)] == [1, 0]
+
+
 def test_a_lease_that_was_taken_over_runs_out(store):
     engine = store.engine()
     put(engine, "a")

@@ -93,7 +93,9 @@ def use(store, engine):
     """Call everything that a busy producer or worker calls."""
     for batch in (1, 5):
         first, *others = take(engine, batch)
-        engine.renew([Renewal(job_id=first.id, token=first.token)], lease_seconds=LEASE_SECONDS)
+        for runtime in (None, 0.0):
+            renewal = Renewal(job_id=first.id, token=first.token, runtime=runtime)
+            engine.renew([renewal], lease_seconds=LEASE_SECONDS)
         acks = [outcome(OutcomeKind.ACK, one, result="1") for one in (first, *others)]
         leased = engine.finish_and_lease(acks, 4, worker_id="w", lease_seconds=LEASE_SECONDS)[1]
         kinds = (OutcomeKind.RETRY, OutcomeKind.RELEASE, OutcomeKind.FAIL)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from itertools import islice
+from typing import TypeVar
 
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.propagation import Propagator
@@ -18,6 +19,8 @@ from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
 from vtrr_django.execution.rejection import fallback_outcome
 from vtrr_django.execution.source import JobSource
+
+T = TypeVar("T")
 
 MAX_PENDING_PER_CALL = 100
 
@@ -335,7 +338,7 @@ def count_released(leases: Iterable[Lease]) -> int:
     return sum(1 for lease in leases if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE)
 
 
-def drain(leases: deque[Lease]) -> Iterator[Lease]:
+def drain(leases: deque[T]) -> Iterator[T]:
     """Remove and yield leases. Several threads can drain the same deque without a lock."""
     while leases:
         try:

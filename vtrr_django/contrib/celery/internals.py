@@ -102,6 +102,11 @@ def pool_size(consumer: Any) -> int:
     return int(max(size or 1, consumer.controller.max_concurrency or 0))
 
 
+def has_processes(pool: Any) -> bool:
+    """Return whether a pool runs tasks in other processes. It then gets one per idle process."""
+    return bool(pool.uses_semaphore)
+
+
 def has_rate_limit(consumer: Any, task_name: str) -> bool:
     """Return whether a worker may keep a task's messages back because of its ``rate_limit``."""
     return not consumer.disable_rate_limits and bool(consumer.task_buckets.get(task_name))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 from weakref import WeakValueDictionary
 
 from billiard.exceptions import TimeLimitExceeded, WorkerLostError
@@ -38,8 +39,15 @@ class _Message(Message):
         pass
 
 
+class Observer(Protocol):
+    """Hears from deliveries, in any thread. Each ends once, with an outcome or an ``expiry``."""
+
+    def on_start(self) -> None: ...
+    def on_end(self, delivery: Delivery) -> None: ...
+
+
 class Delivery:
-    """One lease of a held message. It calls ``on_end`` once, with an outcome or an ``expiry``.
+    """One lease of a held message.
 
     Attributes:
         expiry: Set if the task's process died, and the task may run again.
@@ -52,7 +60,7 @@ class Delivery:
         lease: Lease,
         message: HeldMessage,
         fair: FairOptions,
-        on_end: Callable[[Delivery], None],
+        observer: Observer,
     ) -> None:
         self.lease = lease
         self.expiry: Expiry | None = None
@@ -60,12 +68,16 @@ class Delivery:
         self.interrupted_at: float | None = None
         self._message = message
         self._fair = fair
-        self._on_end = [on_end]
+        self._observer = observer
+        self._ended = threading.Lock()
+        self._taken = threading.Lock()  # By the pool, or by withdraw().
         self._request: Any = None
         self._requeue = False
 
     def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
         """Pass the message to Celery. Call this where the worker receives its messages."""
+        if self._ended.locked():
+            return
         job, held = self.lease.job, self._message
         _by_tag[tag := f"vtrr-{job.id}-{id(self)}"] = self
         route = {"exchange": held.exchange, "routing_key": held.routing_key}
@@ -100,15 +112,19 @@ class Delivery:
         job, worker_id = self.lease.job, self.lease.tracker.worker_id
         may_repeat = request.task.acks_late or self._fair.rerun_after_crash
         count = None if may_repeat else self._message.started_count
-        run = Run(job.partition_key, True, replace(job, options=None), worker_id, count)
+        valid_until = self.lease.renewed_at + self.lease.tracker.config.lease_seconds / 2
+        job = replace(job, options=None)
+        run = Run(job.partition_key, True, job, worker_id, count, valid_until)
         self._request = request
         internals.watch_requeue(request, partial(setattr, self, "_requeue", True))
         internals.intercept_execution(request, partial(self._submit, run))
 
     def _submit(self, run: Run, pool: Any, tracer: Any, **options: Any) -> Any:
         self.is_rate_limited = False
+        if is_remote := internals.has_processes(pool):
+            self._take()
         for name, callback in (
-            ("accept_callback", self._on_accepted),
+            ("accept_callback", partial(self._on_accepted, is_remote)),
             ("callback", self._on_result),
             ("error_callback", self._on_error),
             ("timeout_callback", self._on_timeout),
@@ -116,9 +132,19 @@ class Delivery:
             options[name] = partial(callback, options[name])
         return _submit(run, pool, tracer, **options)
 
-    def _on_accepted(self, celery_callback: Callable[..., Any], *args: Any) -> None:
+    def _take(self) -> None:
+        if not self._taken.acquire(blocking=False):
+            internals.forget_request(self._request)
+            raise TaskRevokedError(self._request.id)  # Celery only frees its slot.
+
+    def _on_accepted(
+        self, is_remote: bool, celery_callback: Callable[..., Any], *args: Any
+    ) -> None:
+        if not is_remote:
+            self._take()
         self.lease.started_at = time.monotonic()
         celery_callback(*args)
+        self._observer.on_start()
 
     def _on_result(self, celery_callback: Callable[..., Any], result: Any) -> None:
         if result == NOT_STARTED:
@@ -139,7 +165,7 @@ class Delivery:
     def _on_error(self, celery_callback: Callable[..., Any], info: Any) -> None:
         crashed = isinstance(internals.exception_of(info), (WorkerLostError, SystemExit))
         try:
-            if crashed and self._fair.rerun_after_crash and self._on_end:
+            if crashed and self._fair.rerun_after_crash and not self._ended.locked():
                 self._requeue = True  # Celery would store a failure and call the errbacks.
                 internals.forget_request(self._request)
             else:
@@ -177,11 +203,17 @@ class Delivery:
 
     def _finish(self, kind: OutcomeKind, **details: Any) -> None:
         lease = self.lease
-        if lease.outcome is None and self._on_end:
+        if lease.outcome is None:
             lease.runtime = lease.started_at and time.monotonic() - lease.started_at
             outcome = make_outcome(kind, lease)
             lease.outcome = replace(outcome, delivery_count=lease.job.delivery_count, **details)
             self._end()
+
+    def withdraw(self) -> bool:
+        """Release the job and return True, unless the pool has taken it."""
+        if is_free := self._taken.acquire(blocking=False):
+            self.release()
+        return is_free
 
     def release(self) -> None:
         """Give up the lease, but keep the record of whether the task has started."""
@@ -189,11 +221,8 @@ class Delivery:
         self._end()
 
     def _end(self) -> None:
-        try:
-            on_end = self._on_end.pop()
-        except IndexError:
-            return  # Another thread was first.
-        on_end(self)
+        if self._ended.acquire(blocking=False):
+            self._observer.on_end(self)
 
 
 def _submit(run: Run, pool: Any, tracer: Any, *, args: Any, **options: Any) -> Any:

@@ -6,6 +6,7 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Collection
+from itertools import islice
 from typing import Any, Final
 
 from django.db import connections
@@ -18,7 +19,7 @@ from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
-from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.leases import Lease, LeaseTracker, drain
 from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import fail, postpone
@@ -29,8 +30,11 @@ from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
 
 POLL_SECONDS: Final = 0.25
 
+BATCH_SECONDS: Final = 0.1
+"""About this much work is leased ahead, so that short tasks don't wait for the store."""
+
 SHORT_SECONDS: Final = 0.25
-"""While tasks are this short, jobs are leased ahead, so that the pool never waits for the store."""
+"""Nothing is leased ahead of tasks that take longer."""
 
 AHEAD_SECONDS: Final = 1.0
 """A job that was leased ahead is released if the pool has no room for it by then."""
@@ -95,21 +99,17 @@ class Feeder(BackgroundThread):
         self._fair = fair
         self._on_ready = on_ready
         self._feeds: dict[str, _Feed] = {}
-        self._waiting: deque[Delivery] = deque()
-        self._delivered: set[Delivery] = set()
+        self._deliveries: dict[Delivery, None] = {}  # In the order of their leases.
+        self._undelivered: deque[Delivery] = deque()
         self._ended: deque[Delivery] = deque()
-        self._is_short = False
+        self._size = 1
+        self._ahead = 0  # For each slot in the pool.
 
     # These methods run in Celery's threads.
 
     def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
-        """Pass leased jobs to Celery, as far as the pool has room."""
-        for _ in range(self._room(consumer)):
-            try:
-                delivery = self._waiting.popleft()
-            except IndexError:
-                return
-            self._delivered.add(delivery)
+        """Pass leased jobs to Celery. The solo pool runs them here, so later ones must wait."""
+        for delivery in islice(drain(self._undelivered), len(self._undelivered)):
             delivery.deliver(consumer, handler)
             if delivery.is_rate_limited:
                 self.wake()
@@ -117,33 +117,36 @@ class Feeder(BackgroundThread):
     def interrupt(self) -> None:
         """Stop leasing, because the worker has lost its broker or is shutting down."""
         self.consumer = None
-        for delivery in self._delivered.copy():
+        for delivery in self._deliveries.copy():
             delivery.interrupted_at = time.monotonic()
         self.wake()
 
-    def _on_end(self, delivery: Delivery) -> None:
-        self._ended.append(delivery)
-        self._delivered.discard(delivery)
-        if self._waiting:
-            self._on_ready()
-        self.wake()
+    def on_start(self) -> None:
+        """Lease the next batch while the pool is busy, so that no task waits for this thread."""
+        if self._ahead and len(self._deliveries) <= 2 * self._size:
+            self.wake()
 
-    def _room(self, consumer: Any) -> int:
-        delivered = self._delivered.copy()
-        limited = sum(delivery.is_rate_limited for delivery in delivered)
-        extra = min(limited, consumer.initial_prefetch_count or limited)
-        return int(internals.pool_size(consumer) + extra - len(delivered))
+    def on_end(self, delivery: Delivery) -> None:
+        """Save an outcome now if the pool has room, or else with the next batch."""
+        self._ended.append(delivery)
+        self._deliveries.pop(delivery, None)
+        if len(self._deliveries) < self._size or not self._ahead:
+            self.wake()
 
     # These methods run in the feeder's thread.
 
     def tick(self) -> float:
         consumer = self.consumer
-        self._release_unstarted(consumer is None)
+        self._release_unstarted()
         self._collect()
         wanted, consumed = 0, self._consumed(consumer)
         if consumed:
-            ahead = internals.pool_size(consumer) if self._is_short else 0
-            wanted = self._room(consumer) + ahead - len(self._waiting)
+            self._size = internals.pool_size(consumer)
+            deliveries = self._deliveries.copy()
+            limited = sum(delivery.is_rate_limited for delivery in deliveries)
+            limited = min(limited, consumer.initial_prefetch_count or limited)
+            ahead = 0 if consumer.pool.is_green else self._ahead  # A full pool would block.
+            wanted = self._size * (1 + ahead) + limited - len(deliveries)
         now = time.monotonic()
         feeds = [feed for feed in self._feeds.values() if feed.paused_until <= now]
         due = [feed for feed in feeds if feed in consumed and feed.poll_at <= now]
@@ -154,7 +157,7 @@ class Feeder(BackgroundThread):
                 due.remove(feed)
             if count or feed.tracker.has_pending:
                 wanted -= sum(map(self._accept, feed.call(count)))
-        if self._waiting:
+        if self._undelivered:
             self._on_ready()
         for feed in feeds:
             if feed.tracker.has_pending or (wanted > 0 and feed in consumed and not feed.poll_at):
@@ -163,7 +166,7 @@ class Feeder(BackgroundThread):
 
     def finalize(self) -> None:
         with self.guard:
-            for delivery in (*self._waiting, *self._delivered):
+            for delivery in self._deliveries.copy():
                 delivery.release()
             self._collect()
             for feed in self._feeds.values():
@@ -203,7 +206,9 @@ class Feeder(BackgroundThread):
                     )
                     lease.outcome = failure
                 else:
-                    self._waiting.append(Delivery(lease, message, self._fair, self._on_end))
+                    delivery = Delivery(lease, message, self._fair, self)
+                    self._deliveries[delivery] = None
+                    self._undelivered.append(delivery)
                     return True
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 lease.outcome = fail(lease, error)
@@ -217,7 +222,8 @@ class Feeder(BackgroundThread):
             lease, feed = delivery.lease, self._feeds[delivery.lease.job.queue]
             feed.poll_at = 0.0  # The task may have sent another, or kept its tenant at its limit.
             runtime = lease.runtime or math.inf
-            self._is_short = runtime < SHORT_SECONDS and feed.tracker.config.prefetch > 1
+            most = feed.tracker.config.prefetch - 1 if runtime < SHORT_SECONDS else 0
+            self._ahead = min(most, math.ceil(BATCH_SECONDS / runtime))
             if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE:
                 feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
             if delivery.expiry is None:
@@ -229,21 +235,19 @@ class Feeder(BackgroundThread):
             except Exception as error:  # noqa: BLE001 - the lease expires by itself
                 feed.tracker.outage.failed(error)
 
-    def _release_unstarted(self, stopped: bool) -> None:
-        now = time.monotonic()
-        while self._waiting:
-            try:
-                if not stopped and now - self._waiting[0].lease.received_at < AHEAD_SECONDS:
-                    break
-                self._waiting.popleft().release()
-            except IndexError:
-                break  # The pool has just taken it.
-        for delivery in self._delivered.copy():
+    def _release_unstarted(self) -> None:
+        """Release the jobs that are stuck behind long tasks, or that Celery may have forgotten."""
+        now, deliveries = time.monotonic(), list(self._deliveries.copy())
+        for delivery in [one for one in deliveries if not one.is_rate_limited][self._size :]:
+            if now - delivery.lease.received_at > AHEAD_SECONDS:
+                delivery.withdraw()
+        for delivery in deliveries:
             since, job = delivery.interrupted_at, delivery.lease.job
-            if since is None or delivery.lease.started_at or now - since < FORGOTTEN_SECONDS:
+            if since is None or delivery.lease.started_at or delivery.withdraw():
                 continue
-            # Until the worker reconnects, it doesn't hear that its pool has started a task.
-            stored = self._feeds[job.queue].queue.engine.job(job.id)
-            delivery.interrupted_at = None
-            if stored is None or stored.delivery_count == job.delivery_count:
-                delivery.release()
+            if now - since > FORGOTTEN_SECONDS:
+                # Until the worker reconnects, it doesn't hear that its pool has started a task.
+                stored = self._feeds[job.queue].queue.engine.job(job.id)
+                delivery.interrupted_at = None
+                if stored is None or stored.delivery_count == job.delivery_count:
+                    delivery.release()

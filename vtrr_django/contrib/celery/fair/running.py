@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -39,6 +40,7 @@ class Run:
         scoped: Whether ``TENANT_SCOPE`` applies.
         job: None if the message came from the broker.
         started_count: The ``delivery_count`` to record first, unless the task may run again.
+        valid_until: A ``time.monotonic()`` until which the lease needs no check.
     """
 
     key: str
@@ -46,6 +48,7 @@ class Run:
     job: LeasedJob | None = None
     worker_id: str = ""
     started_count: int | None = None
+    valid_until: float = 0.0
 
 
 def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any:
@@ -74,6 +77,8 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
 
 def _claim(run: Run, job: LeasedJob) -> bool:
     """Record the start in the store. Return False if that fails, or the lease was lost."""
+    if run.started_count is None and time.monotonic() < run.valid_until:
+        return True
     queue = get_queue(job.queue)
     renewal = Renewal(job_id=job.id, token=job.token, runtime=0, delivery_count=run.started_count)
     renew = partial(queue.engine.renew, [renewal], lease_seconds=queue.config.lease_seconds)
