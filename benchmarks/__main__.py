@@ -30,6 +30,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "tasks": (workers.tasks, STORES),
     "tasks-fairness": (workers.tasks_fairness, STORES),
     "celery": (workers.celery, ["redis"]),
+    "make-fair": (workers.make_fair, workers.FAIR_CELERY_STORES),
     "enqueue": (operations.enqueue, SQL_STORES),
     "backlog": (operations.backlog, SQL_STORES),
     "redis-lease": (operations.redis_lease, ["redis"]),
@@ -96,7 +97,10 @@ def _parse() -> argparse.Namespace:
     )
     parser.add_argument("--rounds", type=int, default=5, help="repetitions (default: 5)")
     parser.add_argument(
-        "--only", default="", help="use only pages or neighbors with this in their names"
+        "--only",
+        default="",
+        help="use only pages or neighbors with this in their names; "
+        "make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument("--chart", type=Path, help="write the waits benchmark to this SVG file")
     options = parser.parse_args()

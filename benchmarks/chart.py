@@ -6,11 +6,13 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
-WIDTH, HEIGHT = 760, 380
+WIDTH, HEIGHT = 800, 380
 LEFT, RIGHT, TOP, BOTTOM = 90, 510, 50, 320
 WAITS = {0.001: "1 ms", 0.01: "10 ms", 0.1: "100 ms", 1: "1 s", 10: "10 s", 100: "100 s"}
 STORES = {"sqlite": "SQLite", "postgres": "PostgreSQL", "redis": "Redis"}
 OUR_COLORS = ("#0b6e4f", "#1f9e6e", "#5bbf8f")
+FAIR_CELERY = "Celery with make_fair"
+FAIR_CELERY_COLORS = ("#1c5fa8", "#5aa0e0")
 PEER_COLORS = ("#b3541e", "#7a4fa3", "#c2408a", "#8c6d1f", "#555555")
 
 _STYLE = f'width="{WIDTH}" font-family="sans-serif" font-size="13" fill="#222"'
@@ -53,10 +55,11 @@ def draw(points: Sequence[Point]) -> str:
         parts.append(f'<path d="M{LEFT} {y(seconds):.0f}H{RIGHT}" stroke="#ddd"/>')
         parts.append(_text(LEFT - 14, y(seconds) + 4, label, 'text-anchor="end"'))
     parts += [_text(x(backlog), BOTTOM + 22, f"{backlog:,}", _MIDDLE) for backlog in backlogs]
-    ours, theirs = iter(OUR_COLORS), iter(PEER_COLORS)
+    ours = {"vtrr-django": iter(OUR_COLORS), FAIR_CELERY: iter(FAIR_CELERY_COLORS)}
+    theirs = iter(PEER_COLORS)
     legend = RIGHT + 35
     for row, ((library, store), line) in enumerate(lines.items()):
-        color = next(ours if library == "vtrr-django" else theirs)
+        color = next(ours.get(library, theirs))
         stroke, top = f'stroke="{color}" stroke-width="2"', TOP + 8 + 24 * row
         path = " ".join(f"{x(point.backlog):.0f},{y(point.seconds):.0f}" for point in line)
         parts.append(f'<polyline points="{path}" fill="none" {stroke}/>')

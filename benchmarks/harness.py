@@ -37,12 +37,14 @@ class Library:
         module: The name of its module in ``benchmarks.sites``.
         queues: The settings of vtrr-django's queues, without the store.
         is_peer: Whether it runs in the peers' virtual environment.
+        has_broker: Whether it needs Redis as Celery's broker, whatever the store.
     """
 
     name: str
     module: str
     queues: Mapping[str, dict[str, Any]] = field(default_factory=lambda: {"default": {}})
     is_peer: bool = False
+    has_broker: bool = False
 
 
 class Deployment:
@@ -53,7 +55,7 @@ class Deployment:
     ) -> None:
         self.logs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="vtrr-bench-")))
         aliases = {queue.get("DATABASE", "default") for queue in library.queues.values()}
-        engine = {"ENGINE": "redis", "URL": redis_url} if redis_url else {}
+        engine = {"ENGINE": "redis", "URL": redis_url} if store == "redis" else {}
         config = {
             "module": library.module,
             "databases": {name: stack.enter_context(databases.create(store)) for name in aliases},
@@ -123,13 +125,13 @@ class Bench:
 
     @contextlib.contextmanager
     def deploy_all(self, libraries: list[Library]) -> Iterator[dict[Library, Deployment]]:
-        """Set up the libraries. On Redis, each gets one database of a new server."""
+        """Set up the libraries. Those that use Redis each get one database of a new server."""
         with contextlib.ExitStack() as stack:
-            on_redis = self.store == "redis"
+            on_redis = [one for one in libraries if self.store == "redis" or one.has_broker]
             server = stack.enter_context(databases.redis_server()) if on_redis else None
             deployments = {}
             for number, library in enumerate(libraries):
-                url = server.url(number) if server else None
+                url = server.url(number) if server and library in on_redis else None
                 deployments[library] = Deployment(library, self.store, url, stack)
             yield deployments
 

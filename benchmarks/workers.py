@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from itertools import accumulate
 from statistics import median
 
+from benchmarks import chart, databases
 from benchmarks.chart import Point
 from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, Measurements, per_second
 from benchmarks.results import BenchmarkFailed, Result, compare, megabytes, milliseconds, p99, rate
@@ -21,7 +22,11 @@ HUEY = Library("Huey", "huey", is_peer=True)
 PROCRASTINATE = Library("Procrastinate", "procrastinate", is_peer=True)
 OX = Library("django-ox", "ox", is_peer=True)
 TASKS_DB = Library("django-tasks-db", "tasks_db", is_peer=True)
-CELERY = Library("Celery", "celery")
+CELERY = Library("Celery", "celery", has_broker=True)
+FAIR_CELERY = Library(chart.FAIR_CELERY, "fair_celery", has_broker=True)
+
+FAIR_CELERY_STORES = ("postgres", "redis")
+CELERY_POOLS = {"solo pool": "--pool solo", "two prefork processes": "--concurrency 2"}
 
 PEERS = {
     "sqlite": [HUEY],
@@ -81,7 +86,10 @@ def pickup(bench: Bench) -> Iterator[Result]:
 
 
 def waits(bench: Bench) -> Iterator[Result]:
-    """Measure a small tenant's p99 wait behind 1,000, 10,000 and 100,000 jobs."""
+    """Measure a small tenant's p99 wait behind 1,000, 10,000 and 100,000 jobs.
+
+    For ``make_fair()``, also measure what this costs in throughput with 20 ms tasks.
+    """
     small_jobs, cap = bench.size(100, least=2), bench.size(60, least=5)
 
     def run(deployment: Deployment, backlog: int) -> tuple[float, bool]:
@@ -95,15 +103,59 @@ def waits(bench: Bench) -> Iterator[Result]:
             found = deployment.reports(1 + small_jobs, cap, "waits")[1:]
         return (cap, True) if len(found) < small_jobs else (p99(found), False)
 
-    with bench.deploy_all([VTRR, *PEERS[bench.store]]) as deployments:
+    libraries = [VTRR, *PEERS[bench.store]]
+    if bench.store in FAIR_CELERY_STORES and not databases.why_missing("redis"):
+        libraries.append(FAIR_CELERY)
+    if bench.only == "make_fair":
+        libraries = [library for library in libraries if library.has_broker]
+    with bench.deploy_all(libraries) as deployments:
         for backlog in map(bench.size, (1000, 10_000, 100_000)):
-            ours, *theirs = points = [
-                Point(library.name, bench.store, backlog, *run(deployment, backlog))
+            points = {
+                library: Point(library.name, bench.store, backlog, *run(deployment, backlog))
                 for library, deployment in deployments.items()
-            ]
-            what = f"small tenant's p99 wait behind {backlog:,} jobs"
-            others = ", ".join(f"{point.library} {point}" for point in theirs)
-            yield Result(what, str(ours), others, points=points)
+            }
+            what = f"small tenant's p99 wait behind {backlog:,}"
+            if fair := points.pop(FAIR_CELERY, None):
+                plain = f"plain Celery {points[CELERY]}" if CELERY in points else ""
+                charted = [fair] if VTRR in points else [fair, *points.values()]
+                yield Result(f"{fair.library}: {what} tasks", str(fair), plain, points=charted)
+            if VTRR in points:
+                ours, *theirs = points.values()
+                others = ", ".join(f"{point.library} {point}" for point in theirs)
+                yield Result(f"{what} jobs", str(ours), others, points=[ours, *theirs])
+    if FAIR_CELERY in libraries:
+        for pool in CELERY_POOLS:
+            yield from _beside_celery(bench, pool, bench.size(300, least=10), 0.02, ["run"])
+
+
+def make_fair(bench: Bench) -> Iterator[Result]:
+    """Compare sending and running no-op tasks, on fair and on plain Celery."""
+    if reason := databases.why_missing("redis"):
+        print(f"Skipping make-fair, which needs a broker: {reason}")
+        return
+    for pool, stages in zip(CELERY_POOLS, (["send", "run"], ["run"]), strict=True):
+        yield from _beside_celery(bench, pool, bench.size(2000, least=10), 0, stages)
+
+
+def _beside_celery(
+    bench: Bench, pool: str, tasks: int, seconds: float, stages: list[str]
+) -> Iterator[Result]:
+    """Send ten tenants' tasks one at a time, then start a worker and run them."""
+
+    def run(deployment: Deployment) -> Measurements:
+        deployment.producer.call("send_sleeps", n=1, seconds=0)  # Connect first.
+        started = time.perf_counter()
+        deployment.producer.call("send_sleeps", n=tasks, seconds=seconds)
+        sending = time.perf_counter() - started
+        with deployment.worker(pool=CELERY_POOLS[pool]):
+            times = deployment.all_reports(1 + tasks)
+        return {"send": tasks / sending, "run": per_second(times, jobs_per_report=1)}
+
+    runs = bench.measure([FAIR_CELERY, CELERY], run)
+    kind = f"{seconds * 1000:.0f} ms" if seconds else "no-op"
+    for stage in stages:
+        what = f"{FAIR_CELERY.name}: {stage} {kind} tasks{f', {pool}' if stage == 'run' else ''}"
+        yield compare(what, rate, runs[FAIR_CELERY][stage], "plain Celery", runs[CELERY][stage])
 
 
 def slots(bench: Bench) -> Iterator[Result]:

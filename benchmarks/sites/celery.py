@@ -15,7 +15,7 @@ from benchmarks.sites import jobs
 app = Celery("benchmark", broker=settings.REDIS_URL)
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
 
-no_op, timed = app.task(jobs.no_op), app.task(jobs.timed)
+no_op, timed, sleep = app.task(jobs.no_op), app.task(jobs.timed), app.task(jobs.sleep)
 stamp, short, bad = app.task(jobs.stamp), app.task(jobs.short), app.task(jobs.bad)
 
 _FAILURES = Path(settings.LOGS, "failures")
@@ -51,6 +51,11 @@ def send_stamps(n: int) -> None:
         stamp.delay()
 
 
+def send_sleeps(n: int, seconds: float) -> None:
+    for _ in range(n):
+        sleep.delay(seconds)
+
+
 def send_short(tenant: str, number: int) -> None:
     short.delay(number)
 
@@ -69,6 +74,6 @@ def failures() -> list[list[str]]:
     return list(by_id.values())
 
 
-def work() -> None:
-    options = "--pool solo --loglevel WARNING --without-gossip --without-mingle --without-heartbeat"
+def work(pool: str = "--pool solo") -> None:
+    options = f"{pool} --loglevel WARNING --without-gossip --without-mingle --without-heartbeat"
     app.worker_main(["--quiet", "worker", *options.split()])

@@ -41,6 +41,13 @@ def stamp() -> None:
     report(time.time())
 
 
+def sleep(seconds: float) -> None:
+    """Sleep unless ``seconds`` is 0, then report the time."""
+    if seconds:
+        time.sleep(seconds)
+    report(time.time())
+
+
 def timed(tenant: str, sent_at: float, seconds: float) -> None:
     """Sleep. A job of the small tenant first reports how long it waited."""
     if tenant == "small":

@@ -22,6 +22,8 @@ def _tables() -> list[str]:
 
 
 def empty_tables() -> None:
+    if not _tables():  # Plain Celery has none.
+        return
     with connection.cursor() as cursor:
         if connection.vendor == "postgresql":
             cursor.execute(f"TRUNCATE {', '.join(_tables())} CASCADE")
