@@ -93,6 +93,20 @@ def make_queue(store, settings):
 
 
 @pytest.fixture
+def hold_for():
+    """A function that marks a queue as ``make_fair()`` does, until the test ends."""
+    queues = []
+
+    def mark(queue, celery_queue="images"):
+        queues.append(queue)
+        queue.hold_for(lambda: celery_queue)
+
+    yield mark
+    for queue in queues:
+        queue.hold_for(None)
+
+
+@pytest.fixture
 def make_process_group(settings, tmp_path):
     """A function that returns a group of child processes for a queue. They end with the test."""
     crews = []

@@ -87,8 +87,8 @@ def check_time_limits() -> list[CheckMessage]:
 def _tasks(name: str) -> list[Runnable]:
     queue = get_queue(name)
     tasks = list(queue.runnables.values())
-    if get_settings().django_tasks and not tasks:  # These have the queue's limits.
-        tasks.append(Runnable(queue, "@task", TaskOptions()))
+    if get_settings().django_tasks and not tasks and not queue.holds_for:
+        tasks.append(Runnable(queue, "@task", TaskOptions()))  # These have the queue's limits.
     return tasks
 
 

@@ -14,6 +14,7 @@ from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.conf import errors
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.registry import get_queue
 
 _MIDDLEWARE = "vtrr_django.middleware.tenant_middleware"
 _REDIS_KEYS = ("CACHE", "URL", "HASH_TAG", "MIN_REPLICAS")
@@ -58,7 +59,7 @@ def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     if config.engine == "orm":
         reason, hint = "this queue's ENGINE is 'orm'", "Remove it, or set ENGINE to 'redis'."
         yield from (_unused(name, key, reason, hint) for key in _REDIS_KEYS if values.get(key))
-    if config.celery_queue is not None:
+    if config.celery_queue is not None or get_queue(name).holds_for:
         return
     reason = "this queue has no CELERY_QUEUE"
     hint = "Remove it, or set CELERY_QUEUE."

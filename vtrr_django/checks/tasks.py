@@ -19,6 +19,7 @@ from django.core.checks import CheckMessage
 from django.db import Error as DatabaseError
 from django.utils.module_loading import module_has_submodule
 
+from vtrr_django.checks.fair_celery import check_fair_celery
 from vtrr_django.checks.leases import check_time_limits
 from vtrr_django.checks.utils import configured_queues
 from vtrr_django.conf import get_config
@@ -39,6 +40,7 @@ def check_tasks(
             messages += _import_tasks(app)
     if wanted:
         messages += _check_queues()
+    messages += check_fair_celery()
     return [*messages, *_check_bases(), *_check_backport(), *check_time_limits()]
 
 
