@@ -24,6 +24,13 @@ def test_omitted_fields_get_their_defaults(api, queue):
     assert leased.enqueued_at > before
 
 
+def test_a_queue_of_make_fair_refuses_jobs(api, queue, hold_for):
+    hold_for(queue)
+    found = api.post("jobs", {"task": "t"})
+    assert (found.status, found.body["path"]) == (400, "queue")
+    assert queue.depth().ready == 0
+
+
 def test_the_largest_batch_returns_its_ids_in_order(api, queue):
     ids = api.publish(*({"task": f"t{n}", "partition_key": f"p{n % 5}"} for n in range(500)))
     tasks = {job.id: job.task_name for job in queue.jobs(limit=500).jobs}

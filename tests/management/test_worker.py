@@ -224,6 +224,15 @@ def test_celery_runs_them_all():
         call("vtrr_worker", "--burst")
 
 
+def test_a_queue_of_make_fair_is_skipped_or_refused(hold_for):
+    hold_for(get_queue("mails"))
+    with override_settings(VTRR={"QUEUES": {"mails": {}}}):
+        with pytest.raises(CommandError, match=r"Every configured queue.*make_fair"):
+            call("vtrr_worker", "--burst")
+        with pytest.raises(CommandError, match=r"'mails'.*make_fair.*-Q images"):
+            call("vtrr_worker", "--burst", "--queue=mails")
+
+
 # -- refusals ---------------------------------------------------------------------------------
 
 

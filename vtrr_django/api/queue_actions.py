@@ -20,6 +20,9 @@ def publish(call: ApiCall) -> dict[str, Any]:
     Arguments aren't checked against the task's signature, because the worker may run another
     version of the task or be written in another language.
     """
+    if call.queue.holds_for:
+        problem = "make_fair() uses this queue, so it only runs tasks that are sent with Celery."
+        raise ValidationError("queue", problem)
     jobs = call.data.get("jobs", [call.data])
     path = "jobs" if "jobs" in call.data else ""
     if call.queue.config.celery_queue is not None:

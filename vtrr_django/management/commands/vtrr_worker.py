@@ -66,7 +66,7 @@ class Command(QueueCommand):
         super().run_from_argv(argv)
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_queues_argument(parser, "all configured queues without a CELERY_QUEUE")
+        add_queues_argument(parser, "all configured queues that Celery doesn't run")
         parser.add_argument(
             "--concurrency",
             type=int,
@@ -303,12 +303,18 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -
 def _queues(names: Sequence[str] | None) -> list[Queue]:
     queues = select_queues(names)
     if names is None:
-        queues = [queue for queue in queues if queue.config.celery_queue is None]
+        queues = [one for one in queues if one.config.celery_queue is None and not one.holds_for]
     if not queues:
         raise CommandError(
-            "Every configured queue has a CELERY_QUEUE. Start a Celery worker, or choose a queue "
-            "with --queue to run it here."
+            "Every configured queue has a CELERY_QUEUE or is used by make_fair(). Start a Celery "
+            "worker. To run a queue with a CELERY_QUEUE here instead, choose it with --queue."
         )
+    for queue in queues:
+        if queue.holds_for:
+            raise CommandError(
+                f"vtrr_worker cannot run queue {queue.name!r}, because make_fair() stores Celery "
+                f"tasks in it. Start a Celery worker with -Q {queue.holds_for}."
+            )
     return queues
 
 
