@@ -67,6 +67,14 @@ def tenants(page):
     return page.texts("#partitions tbody th")
 
 
+def test_a_queue_of_make_fair_needs_a_celery_worker(queue, root, hold_for):
+    hold_for(queue)
+    put(queue.engine, "acme")
+    [note] = notes(root, queue)
+    assert "-Q images" in note
+    assert "make_fair()" in note
+
+
 @both_engines
 def test_statistics(queue, root):
     fill(queue)

@@ -10,6 +10,7 @@ from tests.health.conftest import age, findings, idle, resumed, status
 from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import Queue, Snooze, StoreUnavailable, get_queue
+from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.health import check_health
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -243,6 +244,24 @@ def test_celery_processes_count_as_one_worker(make_queue, no_grace_period):
     queue.lease(1, "host:2:bbb")
     queue.measure()
     assert status(queue, "workers") == "ok"
+
+
+def test_a_queue_of_make_fair_needs_a_celery_worker(queue, hold_for, no_grace_period):
+    hold_for(queue)
+    put(queue)
+    assert "-Q images. Its app must call make_fair()" in findings(queue)["workers"].sentence
+    watched(queue, "host:1:aaa")
+    found = findings(queue)["workers"]
+    assert found.status == "critical"
+    assert "broker and consume the Celery queue images" in found.sentence
+
+
+def test_a_queue_of_make_fair_does_not_need_beat(queue, hold_for, monkeypatch):
+    scheduled = ({MAINTENANCE_TASK: 60.0}, "")
+    monkeypatch.setattr("vtrr_django.health.probe.ProbeSession.beat_intervals", scheduled)
+    assert status(queue, "beat") == "warning"
+    hold_for(queue)
+    assert "beat" not in findings(queue)
 
 
 # -- jobs that nobody there can run --------------------------------------------------------

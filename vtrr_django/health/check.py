@@ -60,7 +60,7 @@ def _run_checks(
             yield workers_finding(probe, depth, totals)
             yield reclaim_finding(probe, depth, totals)
         yield _outbox(probe, depth)
-    if totals is not None:
+    if totals is not None and not probe.queue.holds_for:
         yield beat_finding(probe, totals)
 
 

@@ -131,11 +131,13 @@ def _no_worker_notes(queue: Queue, stats: QueueStats, activity: Activity, due: D
     else:
         ago = duration((activity.now - activity.worker_seen_at).total_seconds())
         seen = gettext("A worker was last seen %(duration)s ago.") % {"duration": ago}
-    if queue.config.celery_queue is None:
+    if queue.holds_for:
+        fix = gettext("Start a Celery worker with “-Q %(queue)s”. Its app must call make_fair().")
+    elif queue.config.celery_queue is None:
         fix = gettext("Start one with “manage.py vtrr_worker --queue %(queue)s”.")
     else:
         fix = gettext("Start a Celery worker that consumes the “%(queue)s” queue.")
-    fix %= {"queue": queue.config.celery_queue or queue.name}
+    fix %= {"queue": queue.holds_for or queue.config.celery_queue or queue.name}
     notes = [f"{note} {seen} {fix}"]
     if stats.leased:
         notes.append(

@@ -101,6 +101,8 @@ def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status
     late = max(waits) > max(STALL_SECONDS, probe.queue.config.health_max_wait or 0.0)
     celery = probe.queue.config.celery_queue
     fix = "Start vtrr_worker." if celery is None else f"Start a Celery worker with -Q {celery}."
+    if source := probe.queue.holds_for:
+        fix = f"Start a Celery worker with -Q {source}. Its app must call make_fair()."
     return (
         "critical" if late else "warning",
         f"{missing}, and jobs have been ready for {duration(max(waits))}. {fix}",
@@ -135,7 +137,11 @@ def _stalled(
         "Some workers have not started a job for %(idle)s, although jobs have been ready for "
         "%(wait)s: %(workers)s."
     ) % {"idle": duration(since), "wait": duration(longest), "workers": names}
-    if celery is None:
+    if source := probe.queue.holds_for:
+        fix = gettext(
+            "Check that they are connected to the broker and consume the Celery queue %(queue)s."
+        ) % {"queue": source}
+    elif celery is None:
         fix = gettext("Restart them if this continues.")
     else:
         fix = gettext(
@@ -150,7 +156,7 @@ def _idle_workers(probe: Probe, totals: Totals) -> list[SeenWorker]:
     idle = [worker for worker in probe.workers if idle_seconds(worker, totals.now) > STALL_SECONDS]
     if not idle:
         return []
-    # A Celery process has a separate worker ID for each queue.
+    # A Celery process has a separate worker ID for each CELERY_QUEUE, but one for make_fair().
     per_process = probe.queue.config.celery_queue is None
     holders = probe.session.busy_workers(totals.now - ALIVE)
     if holders is None:
