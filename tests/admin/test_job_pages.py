@@ -11,6 +11,7 @@ from tests.admin.helpers import (
     QUEUES,
     add,
     add_failed,
+    all_urls,
     both_engines,
     fill,
     get_page,
@@ -96,6 +97,30 @@ def test_job_page_follows_a_job_through_its_states(queue, root):
     assert history_url(FailedJob.objects.get()) in failed.urls
     states = [page.one(".vtrr-state").text.lower() for page in (ready, leased, failed)]
     assert states == ["ready", "running", "failed"]
+
+
+def celery_payload(message):
+    return json.dumps({"args": [], "kwargs": {}, "options": {"celery": message}})
+
+
+def test_only_the_task_id_of_a_celery_message_is_shown(queue, root):
+    message = {"body": "secret", "headers": {"id": "celery-id-7", "argsrepr": "secret"}}
+    fill(queue, payload=celery_payload(json.dumps(message)))
+    live = [queue.jobs(state).jobs[0] for state in ("ready", "leased")]
+    rows = [model.objects.get() for model in (CompletedJob, FailedJob)]
+    urls = [*(job_url(queue, job.id) for job in (*live, *rows)), *map(history_url, rows)]
+
+    pages = [get_page(root, url) for url in urls]
+
+    assert all("celery-id-7" in values(page) for page in pages)
+    assert [page.url for page in pages if "Retries used" not in page.text] == [urls[1]]
+    assert not any("secret" in root.get(url).text for url in all_urls(queue))
+
+
+def test_a_celery_message_without_a_readable_id_is_tolerated(queue, root):
+    for message in ('{"headers": {}}', '{"headers": {"id": [1]}}', "[]", "{", "[" * 100_000, 7):
+        [job_id] = put(queue.engine, "acme", payload=celery_payload(message))
+        assert "Celery task ID" not in get_page(root, job_url(queue, job_id)).text
 
 
 def test_unknown_job_is_not_found(queue, root):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import datetime
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from tests.api.server import (
     closed_port,
 )
+from tests.contract.jobs import put
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -111,3 +113,15 @@ def test_metrics_without_prometheus_client(api, monkeypatch):
     found = api.send("GET", "/metrics")
     assert found.status == 404
     assert "vtrr-django[metrics]" in found.body["error"]
+
+
+def test_a_celery_message_is_not_revealed(api, queue):
+    options = {"celery": json.dumps({"body": SECRET, "headers": {"argsrepr": SECRET}})}
+    payload = json.dumps({"args": [], "kwargs": {}, "options": options})
+    ids = put(queue.engine, *["acme"] * 4, payload=payload)
+    completed, failed, _ = queue.lease(3)
+    assert queue.ack(completed)
+    assert queue.fail(failed, "no")
+    found = [api.get(path) for path in ("stats", *(f"jobs/{job_id}" for job_id in ids))]
+    assert {one.status for one in found} == {200}
+    assert SECRET not in str([one.body for one in found])

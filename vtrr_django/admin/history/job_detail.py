@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -25,8 +26,9 @@ from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.job import JobInfo, expiry_time
+from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo, expiry_time
 from vtrr_django.domain.payload import load_options
+from vtrr_django.domain.states import State
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.registry import get_queue
@@ -94,15 +96,31 @@ def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[st
 def option_fields(job: JobInfo | FinishedJob) -> list[tuple[str, str]]:
     """Return the labels and values that a job has in any state."""
     enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
-    expires_at = enqueued_at and expiry_time(load_options(job.payload), enqueued_at)
+    options = load_options(job.payload)
+    expires_at = enqueued_at and expiry_time(options, enqueued_at)
+    task_id = _celery_task_id(options)
+    # While a Celery task runs, its count may include the current attempt.
+    is_inexact = (
+        CELERY_MESSAGE in options and isinstance(job, JobInfo) and job.state is State.LEASED
+    )
     return [
+        *([(gettext("Celery task ID"), markup.name(task_id))] if task_id else ()),
         *([(gettext("Expires at"), markup.absolute_time(expires_at, None))] if expires_at else ()),
         ("msg_id", markup.name(job.msg_id)),
         (gettext("Weight"), number(job.weight)),
         (gettext("Priority"), number(job.priority)),
-        (gettext("Retries used"), number(job.delivery_count)),
+        *(() if is_inexact else [(gettext("Retries used"), number(job.delivery_count))]),
         (gettext("Expired leases"), number(job.timeouts)),
     ]
+
+
+def _celery_task_id(options: dict[str, Any]) -> str:
+    """Return the task ID of a stored Celery message. Protocol 1 has it only in the body."""
+    try:
+        task_id = json.loads(options[CELERY_MESSAGE])["headers"]["id"]
+    except (KeyError, RecursionError, TypeError, ValueError):
+        return ""
+    return task_id if isinstance(task_id, str) else ""
 
 
 def outcome_fields(job: FinishedJob, now: datetime | None = None) -> list[tuple[str, str]]:
