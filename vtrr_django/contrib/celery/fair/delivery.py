@@ -95,7 +95,8 @@ class Delivery:
             with tenant(job.partition_key):
                 handler(message)
         except consumer.connection_errors:
-            raise  # The worker reconnects, and the feeder releases the job.
+            self.withdraw()
+            raise  # The worker reconnects.
         except Exception as error:  # noqa: BLE001 - it would stop every worker that leases the job
             self.lease.outcome = fail(self.lease, error)
             self._end()
@@ -191,6 +192,8 @@ class Delivery:
 
     def _fail(self, exc: BaseException, traceback: str = "") -> None:
         """Fail the job, unless the broker would now deliver its message again."""
+        if self.lease.outcome is not None:
+            return
         job, reason = self.lease.job, error_text.reason(exc)
         if self._requeue or (self._request is not None and not self._request.acknowledged):
             self.expiry = Expiry(job_id=job.id, token=job.token, reason=reason, traceback=traceback)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import threading
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -10,6 +11,7 @@ from typing import Any, Final
 from celery import bootsteps
 
 from vtrr_django.contrib.celery import internals
+from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
 from vtrr_django.contrib.celery.fair.threads import start_guarded
@@ -25,12 +27,14 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def __init__(self, consumer: Any, **kwargs: Any) -> None:
         super().__init__(consumer, **kwargs)
-        self._consumer = consumer
         self._feeder = Feeder(getattr(consumer.app, ATTRIBUTE), self._on_ready)
         self._deliver: partial[None] | None = None
         self._reader, self._writer = socket.socketpair()
-        self._reader.setblocking(False)
+        self._reader.setblocking(consumer.hub is None)
         self._writer.setblocking(False)
+        self._thread = None
+        if consumer.hub is None:  # Some brokers and pools have no event loop.
+            self._thread = threading.Thread(target=self._loop, name="vtrr-delivery", daemon=True)
 
     def start(self, consumer: Any) -> None:
         self._deliver = partial(self._feeder.deliver, consumer, internals.message_handler(consumer))
@@ -39,6 +43,8 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         self._feeder.consumer = consumer
         if self._feeder.ident is None:
             start_guarded(self._feeder)
+            if self._thread is not None:
+                self._thread.start()
 
     def stop(self, consumer: Any) -> None:
         self._deliver = None
@@ -48,6 +54,9 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def shutdown(self, consumer: Any) -> None:
         """Save the last outcomes. Celery calls this after its pool has stopped."""
+        if self._thread is not None and self._thread.is_alive():
+            self._writer.shutdown(socket.SHUT_WR)
+            self._thread.join()  # The solo pool runs its tasks there.
         self._feeder.stop()
         if self._feeder.is_alive():
             self._feeder.join(SHUTDOWN_SECONDS)
@@ -55,15 +64,22 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         self._writer.close()
 
     def _on_ready(self) -> None:
-        """Have the worker's event loop deliver jobs. Any thread can call this."""
-        if self._consumer.hub is None:  # Celery also uses its timer for messages with an ETA.
-            self._consumer.timer.call_after(0, self._on_readable)
-            return
-        with suppress(OSError):  # The loop has been woken already, or it has ended.
+        with suppress(OSError):  # The reader has been woken already, or has ended.
             self._writer.send(b"\0")
 
-    def _on_readable(self) -> None:
-        with suppress(OSError):
-            self._reader.recv(4096)
+    def _on_readable(self) -> bool:
+        """Deliver the leased jobs. Return False if the worker has shut down."""
+        with suppress(BlockingIOError):
+            if not self._reader.recv(4096):
+                return False
         if (deliver := self._deliver) is not None:
             deliver()
+        return True
+
+    def _loop(self) -> None:
+        while True:
+            try:
+                if not self._on_readable():
+                    return
+            except Exception:  # noqa: BLE001 - the job was released, and the consumer reconnects
+                logger.exception("Could not pass a job to Celery.")
