@@ -135,6 +135,7 @@ def quick_start(tmp_path_factory):
     create, run = (code for code in blocks("README", "console") if code in text)
     shell(folder, create)
     assert add_files(folder / "mysite", "README") == ""
+    (folder / "mysite/mysite/celery.py").unlink()  # It is an alternative to the other blocks.
     return folder / "mysite", shell(folder / "mysite", run)
 
 
@@ -175,6 +176,25 @@ def test_redis_and_celery(project, own_redis):
         worker.wait_for("Processing d.pdf for acme")
 
 
+def test_existing_celery(project):
+    [line] = (code for code in blocks("README", "python") if "make_fair" in code)
+    assert line in blocks("existing-celery", "python")
+    add_files(project, "redis-and-celery")  # This creates the Celery app.
+    with (project / "mysite/settings.py").open("a") as settings:
+        settings.write("del VTRR, TASKS\nCELERY_BROKER_URL = 'memory://'\n")
+    (project / "uploads/tasks.py").write_text("from uploads.celery_tasks import resize")
+    (project / "uploads/celery_tasks.py").write_text(
+        "import celery, vtrr_django\n"
+        "@celery.shared_task\n"
+        "def resize(n): print(f'Resizing {n} for {vtrr_django.current_tenant()}')\n"
+    )
+    (project / "examples.py").write_text(add_files(project, "existing-celery"))
+    python(project, "manage.py", "shell", "-c", "import examples")
+    command = "-m celery -A mysite worker --concurrency 1 --without-mingle"
+    with start(project, *command.split(), preload="celery.bin.celery") as worker:
+        worker.wait_for("Resizing 7 for acme")
+
+
 @pytest.mark.slow
 def test_sentinel(project, own_redis):
     add_files(project, "reliability")
@@ -193,4 +213,5 @@ def test_sentinel(project, own_redis):
 def test_no_page_has_untested_python():
     # tests/api and tests/standalone run their pages' examples. contributing.md's is a test.
     others = {"README", "redis-and-celery", "testing", "client", "standalone", "contributing"}
-    assert {page for page in PAGES if blocks(page, "python")} == {*EXPECTED, *others, "reliability"}
+    others |= {"existing-celery", "reliability"}
+    assert {page for page in PAGES if blocks(page, "python")} == {*EXPECTED, *others}
