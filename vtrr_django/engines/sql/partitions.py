@@ -44,6 +44,7 @@ from vtrr_django.engines.sql.partition_rows import (
     save_or_create,
 )
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.transactions import record_partition_locks
 from vtrr_django.exceptions import count_progress
 
 _REFRESH_BATCH = 100
@@ -177,6 +178,7 @@ class Partitions:
         """Lock partitions and update their declared shares. Missing ones are returned with id 0."""
         changes = _Changes(period=current_period(cursor, self.name))
         rows = lock_partitions(cursor, self.name, keys)
+        record_partition_locks(self.store.connection)
         new_shares = [
             (shares[row.partition_key], row.id)
             for row in rows

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
 from django.db import connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.engines.sql.store import is_manual
 
@@ -28,3 +29,13 @@ def after_commit(alias: str | None, callback: Callable[[], object]) -> None:
         return
     with allow_on_commit(alias):
         transaction.on_commit(callback, using=alias, robust=True)
+
+
+def record_partition_locks(connection: BaseDatabaseWrapper) -> None:
+    """Remember that the open transaction has locked partitions. Django then replaces this list."""
+    vars(connection)["vtrr_locks"] = connection.run_on_commit
+
+
+def has_partition_locks(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether an enqueue on another connection could wait for this one's transaction."""
+    return vars(connection).get("vtrr_locks") is connection.run_on_commit

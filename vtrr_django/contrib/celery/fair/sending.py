@@ -28,6 +28,7 @@ from vtrr_django.domain.current_tenant import current_tenant
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.store import in_transaction
+from vtrr_django.engines.sql.transactions import has_partition_locks
 from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
 from vtrr_django.queues.enqueue import lock_for_writing, store_now
 from vtrr_django.queues.queue import Queue
@@ -130,7 +131,9 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
     shares = partial(declared_shares, queue.config.shares, [job.partition_key])
     if _must_join_transaction(engine.transaction_alias):
         if job.delivery_count:  # The exception from retry() is about to roll it back.
-            raise ValidationError("retry", "It was requested inside a SQLite transaction.")
+            raise ValidationError(
+                "retry", "It was requested in a transaction that has locked the queue."
+            )
         lock_for_writing(engine)
         store_now(queue, engine, [job], shares())
         return
@@ -152,11 +155,11 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
 
 
 def _must_join_transaction(alias: str | None) -> bool:
-    """Return whether a second connection would block on SQLite's lock, or outlive a TestCase."""
+    """Return whether a second connection would wait for the caller, or outlive a TestCase."""
     if alias is None or not in_transaction(connection := connections[alias]):
         return False
-    blocks = connection.atomic_blocks
-    return connection.vendor == "sqlite" or any(getattr(b, "_from_testcase", 0) for b in blocks)
+    in_test = any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+    return in_test or connection.vendor == "sqlite" or has_partition_locks(connection)
 
 
 def _in_event_loop() -> bool:

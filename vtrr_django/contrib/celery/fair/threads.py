@@ -16,12 +16,15 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.threads import BackgroundThread
 
 T = TypeVar("T")
 
 IDLE_SECONDS: Final = 2.0
 """How long :func:`call_apart` keeps an unused connection."""
+
+CALL_SECONDS: Final = 30.0
 
 FORK_SECONDS: Final = 10.0
 """How long a fork waits for threads that are using the store."""
@@ -57,7 +60,8 @@ class _Caller(BackgroundThread):
         while self.calls:
             call, future = self.calls.popleft()
             try:
-                future.set_result(call())
+                if future.set_running_or_notify_cancel():
+                    future.set_result(call())
             except BaseException as error:  # noqa: BLE001 - the waiting thread raises it
                 future.set_exception(error)
             self._close_at = time.monotonic() + IDLE_SECONDS
@@ -101,6 +105,12 @@ def call_apart(call: Callable[[], T]) -> T:
     future: Future[T] = Future()
     caller.calls.append((call, future))
     caller.wake()
+    try:
+        future.exception(CALL_SECONDS)
+    except TimeoutError:
+        raise StoreUnavailable(f"The database did not answer in {CALL_SECONDS:g} s.") from None
+    finally:
+        future.cancel()  # This has no effect once the call has begun.
     return future.result()
 
 
