@@ -1,0 +1,81 @@
+"""Fixtures for projects that use make_fair()."""
+
+import uuid
+from contextlib import closing, contextmanager
+
+import pytest
+from django.test import override_settings
+
+from tests import services
+from tests.contract.stores import STORES
+from tests.contrib.celery.fair.project.plan import Plan
+from tests.contrib.celery.fair.site import Site
+from vtrr_django import tenant
+from vtrr_django.contrib.celery.fair import threads
+
+
+def broker_settings(broker, run, folder):
+    """Each broker has another result backend. Only the Redis one supports chords natively."""
+    if broker == "memory":
+        return {"broker_url": "memory://", "result_backend": "cache+memory://"}
+    if broker == "rabbitmq":
+        (folder / "results").mkdir()
+        return {
+            "broker_url": services.SERVICES[broker].url("amqp"),
+            "broker_transport_options": {"confirm_publish": True},
+            "result_backend": f"file://{folder}/results",
+        }
+    url, options = services.SERVICES[broker].url("redis"), {"global_keyprefix": f"{run}:"}
+    return {
+        "broker_url": url,
+        "broker_transport_options": options,
+        "result_backend": url,
+        "result_backend_transport_options": options,
+    }
+
+
+@pytest.fixture(scope="module")
+def open_site(django_db_setup, django_db_blocker, tmp_path_factory):
+    """A context manager that yields a Site. Uppercase arguments are settings of its queues."""
+
+    @contextmanager
+    def start(store_name="sqlite", broker="memory", *, vtrr=None, celery=None, **config):
+        for name in {store_name, broker} - {"sqlite", "memory"}:
+            services.need(name)
+        store, folder = STORES[store_name](), tmp_path_factory.mktemp("fair")
+        run = f"t{uuid.uuid4().hex[:10]}"
+        place = {"ENGINE": "redis"} if "URL" in config else store.settings()
+        plan = Plan(
+            run=run,
+            journal=str(folder / "journal"),
+            store={**place, "LEASE_SECONDS": 600, **config},
+            vtrr=vtrr or {},
+            celery={**broker_settings(broker, run, folder), **(celery or {})},
+        )
+        with pytest.MonkeyPatch.context() as patch, override_settings(VTRR=plan.vtrr_settings()):
+            for name, value in plan.environment().items():
+                patch.setenv(name, value)
+            with closing(Site(plan, folder, store)) as site:
+                yield site
+
+    with django_db_blocker.unblock():
+        yield start
+        # Other modules must not inherit the thread that stores messages, or its connections.
+        if caller := threads._process.caller:
+            threads._process.caller = None
+            caller.stop()
+            caller.join()
+
+
+@pytest.fixture
+def site(open_site):
+    """A site without a worker."""
+    with open_site() as site:
+        yield site
+
+
+@pytest.fixture(autouse=True)
+def key():
+    """The current tenant. Each test has its own, so tests can share a worker."""
+    with tenant(key := uuid.uuid4().hex[:8]):
+        yield key
