@@ -19,6 +19,7 @@ os.environ["DJANGO_SETTINGS_MODULE"] = "tests.settings"
 os.environ["VTRR_TEST_DATABASES"] = '{"default": ":memory:"}'
 
 import tests.races.child  # noqa: F401 - It calls django.setup().
+from tests.chaos.celery_run import CeleryRun
 from tests.chaos.conftest import choose_seed
 from tests.chaos.run import Run
 from tests.chaos.scenarios import SCENARIOS
@@ -37,9 +38,9 @@ def parse_arguments():
     names = ", ".join(SCENARIOS)
     parser = argparse.ArgumentParser(prog="python -m tests.chaos", description=__doc__)
     parser.add_argument("scenarios", nargs="*", default=[*SCENARIOS], help=f"default: {names}")
-    parser.add_argument("--jobs", type=count, default=10_000, help="minimum jobs to accept")
+    parser.add_argument("--jobs", type=count, help="minimum jobs to accept")
     parser.add_argument("--kills", type=count, help="workers to kill in each scenario")
-    parser.add_argument("--faults", type=count, help="store faults in each scenario")
+    parser.add_argument("--faults", type=count, help="store or broker faults in each scenario")
     arguments = parser.parse_args()
     for name in arguments.scenarios:
         if name not in SCENARIOS:
@@ -53,9 +54,10 @@ def run_scenario(name, arguments, seed):
     """Return the scenario's table row, or None if it didn't finish, and whether it passed."""
     scenario, started = SCENARIOS[name], time.monotonic()
     folder = Path(tempfile.mkdtemp(prefix=f"vtrr-chaos-{name}-"))
+    run_class = CeleryRun if scenario.celery else Run
     try:
-        row, problems = Run(scenario, folder, f"{seed}-{name}").execute(
-            jobs=arguments.jobs,
+        row, problems = run_class(scenario, folder, f"{seed}-{name}").execute(
+            jobs=scenario.jobs if arguments.jobs is None else arguments.jobs,
             kills=scenario.kills if arguments.kills is None else arguments.kills,
             faults=scenario.faults if arguments.faults is None else arguments.faults,
         )
@@ -106,10 +108,12 @@ def main():
         signal.signal(number, interrupt_once)
     seed = choose_seed()
     # The Sentinel scenarios mostly wait for Sentinel's timers, so they can share the machine.
-    groups = itertools.groupby(arguments.scenarios, lambda name: name.split("-")[0])
+    groups = itertools.groupby(
+        arguments.scenarios, lambda name: name.startswith("sentinel") or name
+    )
     results = [result for _, names in groups for result in run_together([*names], arguments, seed)]
-    if rows := [row for row, _ in results if row]:
-        print_table(rows)
+    for _, rows in itertools.groupby((row for row, _ in results if row), list):
+        print_table([*rows])  # The Celery scenarios have other columns.
     return 0 if all(passed for _, passed in results) else 1
 
 

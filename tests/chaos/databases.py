@@ -81,12 +81,12 @@ class DatabaseServer:
     def kill(self):
         """SIGKILL the server and its child processes."""
         suspend(self._process.pid)  # It must not fork while its children are listed.
-        children = {pid for pid, parent in _parent_pids().items() if parent == self._process.pid}
+        children = {pid for pid, parent in parent_pids().items() if parent == self._process.pid}
         for pid in children:
             os.kill(pid, signal.SIGKILL)
         self._process.kill()
         self._process.wait(PATIENCE)
-        until(lambda: children.isdisjoint(_parent_pids()), "the server's processes to exit")
+        until(lambda: children.isdisjoint(parent_pids()), "the server's processes to exit")
 
     def _stop(self):
         # Unlike SIGKILL, this lets PostgreSQL free its shared memory.
@@ -131,7 +131,7 @@ class MariaDB(DatabaseServer):
         return super().settings() | {"OPTIONS": options}
 
 
-def _parent_pids():
+def parent_pids():
     """Map the id of each live process to the id of its parent."""
     parents = {}
     for pid in (path.name for path in Path("/proc").iterdir() if path.name.isdigit()):

@@ -34,7 +34,8 @@ class Scenario:
     """A store and its default number of faults.
 
     ``keeps_leases`` is false if the fault can undo leases and acks. Stale acks and exceeded limits
-    are then reported, but they don't fail the run.
+    are then reported, but they don't fail the run. With ``celery``, Celery's workers run the jobs,
+    and the faults affect the broker instead of the store.
     """
 
     title: str
@@ -43,7 +44,9 @@ class Scenario:
     programs: tuple = (PROGRAM,)
     faults: int = 3
     kills: int = 100
+    jobs: int = 10_000
     keeps_leases: bool = True
+    celery: bool = False
 
     def missing_programs(self):
         return [name for name in self.programs if find_program(name) is None]
@@ -105,6 +108,10 @@ def _sentinel_scenario(fault_name, fault):
     return Scenario("Redis Sentinel", fault_name, setup, faults=5, kills=0, keeps_leases=False)
 
 
+def _celery_scenario(title, setup, *programs):
+    return Scenario(title, "flushes", setup, (PROGRAM, *programs), kills=50, jobs=5000, celery=True)
+
+
 SCENARIOS = {
     "sqlite": Scenario("SQLite", "write locks", sqlite, ()),
     "postgres": Scenario(
@@ -117,4 +124,8 @@ SCENARIOS = {
     "sentinel-failover": _sentinel_scenario("planned failovers", SentinelSetup.failover),
     "sentinel-kill": _sentinel_scenario("killed masters", SentinelSetup.kill_master),
     "cluster": Scenario("Redis Cluster", "slot moves", cluster, faults=5, kills=0),
+    "celery-postgres": _celery_scenario(
+        "PostgreSQL", partial(database, PostgreSQL), "initdb", "postgres"
+    ),
+    "celery-redis": _celery_scenario("Redis", redis),
 }
