@@ -142,6 +142,15 @@ def test_retries_and_expired_leases_are_logged(store, kind):
         assert log_of(take(engine)[0]) == []
 
 
+def test_a_snooze_can_be_logged_without_counting_as_a_retry(store):
+    engine = store.engine()
+    put(engine, "a")
+    [leased] = take(engine, worker_id="snoozes")
+    end(engine, leased, OutcomeKind.SNOOZE, error_class="app.Later", log_attempt=True)
+    [leased] = take(engine)
+    assert (log_of(leased), leased.delivery_count) == ([("snoozes", "app.Later", "")], 0)
+
+
 def test_the_log_of_a_job_that_reaches_max_timeouts_has_only_earlier_attempts(store):
     engine = store.engine(max_timeouts=2)
     [job_id] = put(engine, "a")

@@ -153,7 +153,7 @@ class Outcome:
         error_class: The dotted name of the exception's class, if there was one.
         runtime: The seconds the job ran. If None, the store measures from the start of the lease.
         result: For ACK, the return value to store as JSON text, if any.
-        log_attempt: For RETRY, whether to keep the worker's id and the error with the job.
+        log_attempt: For RETRY and SNOOZE, whether to keep the worker's id and error with the job.
         delivery_count: Replaces the job's count before the outcome is applied. This undoes a
             ``Renewal`` that used the count to record the start of an attempt.
     """

@@ -142,7 +142,7 @@ class Finisher:
                 delay = round(outcome.delay * 1_000_000)
                 state, due = SCHEDULED if delay else READY, job.ended_at + len(accepted) + delay
             retry, log = outcome.kind is OutcomeKind.RETRY, job.attempts
-            if retry and outcome.log_attempt:
+            if outcome.log_attempt:
                 error = encode_error(outcome.error_class, outcome.traceback)
                 log = append_attempt(log, job.claimed_at, job.claimed_by, error)
             if outcome.delivery_count is not None:

@@ -208,6 +208,19 @@ class TestTransactions:
                 raise KeyError
             assert (len(site.jobs()), site.published()) == (kept, [])
 
+    @pytest.mark.parametrize("store_name", ["postgres", "mariadb"])
+    def test_only_a_transaction_that_has_locked_the_tenant_is_joined(
+        self, open_site, store_name, key
+    ):
+        with open_site(store_name, SHARES={key: 2}) as site:
+            with transaction.atomic(store_name):
+                site.queue.set_partition(key, limit=3)
+                add.delay("joined", "")
+            with suppress(KeyError), transaction.atomic(store_name):
+                add.delay("apart", "")
+                raise KeyError
+            assert [arguments(job)[0][0] for job in site.jobs()] == ["joined", "apart"]
+
     def test_a_retry_in_a_sqlite_transaction_uses_the_broker(self, site, key):
         with transaction.atomic():
             add.apply_async((1, 2), retries=1)

@@ -237,6 +237,10 @@ class Scheduling(Worker):
         assert site.outcomes(1) == [expected]
         assert site.labels() == labels
 
+    def test_a_task_that_requeues_its_message_sees_the_redelivery(self, site):
+        tasks.late.delay("a", *[["reject once"]] * 3)
+        assert (site.outcomes(1), site.labels()) == ([COMPLETED], ["a", "a"])
+
     def test_rate_limited_tasks_all_run(self, site):
         for number in range(4):
             tasks.throttled.delay(number)
@@ -313,6 +317,19 @@ class Tenants(Worker):
                 for task in [work] * 8 + [tasks.send_mail] * 8:
                     task.delay(task.name)
             assert set(site.labels(16)[:7]) == {work.name, tasks.send_mail.name}
+
+    def test_jobs_that_were_leased_ahead_do_not_wait_behind_long_tasks(self, site):
+        flag, slots = site.flag(), site.concurrency
+        kinds = {"short": [], "long": [["wait", flag]], "ahead": []}
+        labels = [(f"{kind} {number}", kind) for kind in kinds for number in range(slots)]
+        with site.paused():
+            for label, kind in labels:
+                tasks.work.delay(label, *kinds[kind])
+        site.starts(2 * slots)
+        until(lambda: len(site.jobs()) == slots, "the jobs to be available to other workers")
+        Path(flag).touch()
+        assert site.outcomes(len(labels)) == [COMPLETED] * len(labels)
+        assert sorted(site.labels()) == sorted(label for label, _ in labels)
 
     def test_pausing_a_tenant(self, site, key):
         site.queue.pause(key)

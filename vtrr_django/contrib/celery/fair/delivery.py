@@ -87,7 +87,7 @@ class Delivery:
             content_encoding=held.content_encoding,
             headers=held.headers_for(job.delivery_count),
             properties={**held.properties, "delivery_tag": tag},
-            delivery_info={**route, "redelivered": job.timeouts > 0},
+            delivery_info={**route, "redelivered": bool(job.timeouts or job.earlier_attempts)},
             accept=prepare_accept_content(consumer.app.conf.accept_content),
         )
         self.is_rate_limited = internals.has_rate_limit(consumer, job.task_name)
@@ -186,7 +186,9 @@ class Delivery:
         if isinstance(exc, (Ignore, Retry)):  # A retry or replacement is a new job.
             self._finish(OutcomeKind.ACK)
         elif isinstance(exc, Reject) and self._requeue:
-            self._finish(OutcomeKind.SNOOZE)
+            # The logged attempt marks the next delivery as redelivered.
+            error_class = error_text.error_class(exc)
+            self._finish(OutcomeKind.SNOOZE, log_attempt=True, error_class=error_class)
         else:
             self._fail(exc, error_text.storable(str(info.traceback), error_text.MAX_TRACEBACK))
 

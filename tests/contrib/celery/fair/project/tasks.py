@@ -78,6 +78,11 @@ def _reject(task, requeue):
     raise Reject("The task was rejected.", requeue=requeue)
 
 
+def _reject_once(task):
+    if not task.request.delivery_info["redelivered"]:
+        _reject(task, requeue=True)
+
+
 def _ignore(task):
     raise Ignore
 
@@ -100,6 +105,7 @@ STEPS = {
     "retry in transaction": _retry_in_transaction,
     "wait and retry": _wait_and_retry,
     "reject": _reject,
+    "reject once": _reject_once,
     "ignore": _ignore,
     "progress": _report_progress,
     "send": lambda task, other: signature(other, app=task.app).delay(),

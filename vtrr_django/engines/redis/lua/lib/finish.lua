@@ -120,7 +120,7 @@ end
 -- Apply one outcome, and return whether the job left the queue. An outcome has these values: kind
 -- (ack|fail|retry|snooze|release), id, token, delay in microseconds, runtime in seconds ("" to
 -- measure it), reason, error_class, traceback, JSON to keep (the result of an ack, the error of a
--- retry, or ""), and a new delivery count (or "").
+-- retry or snooze, or ""), and a new delivery count (or "").
 local function finish(job, kind, delay, runtime, reason, error_class, traceback, json, count)
   local part, at_once = partition_of(job.name), kind == 'release'
   if count ~= '' and (job.has_details or count ~= '0') then count_attempts(job, tonumber(count)) end
@@ -139,7 +139,10 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
     put_back(job, true)
   else
     if kind == 'retry' then count_attempts(job) end
-    if kind == 'retry' and json ~= '' then log_attempt(job, json) end
+    if json ~= '' then
+      if not job.has_details then count_attempts(job, 0) end -- The log is only read with details.
+      log_attempt(job, json)
+    end
     at_once = tonumber(delay) == 0
     if at_once then put_back(job, false) else schedule(job, now + tonumber(delay)) end
   end
