@@ -102,14 +102,9 @@ def pool_size(consumer: Any) -> int:
     return int(max(size or 1, consumer.controller.max_concurrency or 0))
 
 
-def has_processes(pool: Any) -> bool:
-    """Return whether a pool runs tasks in other processes. It then gets one per idle process."""
-    return bool(pool.uses_semaphore)
-
-
-def has_rate_limit(consumer: Any, task_name: str) -> bool:
-    """Return whether a worker may keep a task's messages back because of its ``rate_limit``."""
-    return not consumer.disable_rate_limits and bool(consumer.task_buckets.get(task_name))
+def intercept_requests(consumer: Any, gate: Callable[[Callable[[Any], Any], Any], object]) -> None:
+    """Call ``gate(submit, request)`` when a request's ETA and rate limit allow it to run."""
+    consumer.on_task_request = partial(gate, consumer.on_task_request)
 
 
 def intercept_execution(request: Any, submit: Callable[..., Any]) -> None:

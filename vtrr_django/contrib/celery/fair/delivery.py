@@ -42,6 +42,7 @@ class _Message(Message):
 class Observer(Protocol):
     """Hears from deliveries, in any thread. Each ends once, with an outcome or an ``expiry``."""
 
+    def on_ready(self, delivery: Delivery) -> None: ...
     def on_start(self) -> None: ...
     def on_end(self, delivery: Delivery) -> None: ...
 
@@ -51,7 +52,6 @@ class Delivery:
 
     Attributes:
         expiry: Set if the task's process died, and the task may run again.
-        is_rate_limited: Celery is keeping the message back, so it uses no room in the pool.
         interrupted_at: When Celery may have forgotten the message, because it stopped consuming.
     """
 
@@ -64,7 +64,6 @@ class Delivery:
     ) -> None:
         self.lease = lease
         self.expiry: Expiry | None = None
-        self.is_rate_limited = False
         self.interrupted_at: float | None = None
         self._message = message
         self._fair = fair
@@ -72,7 +71,13 @@ class Delivery:
         self._ended = threading.Lock()
         self._taken = threading.Lock()  # By the pool, or by withdraw().
         self._request: Any = None
+        self._to_pool: Callable[[Any], object] | None = None
         self._requeue = False
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether Celery is keeping the message back, for its rate limit or its ETA."""
+        return self._request is not None and self._to_pool is None
 
     def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
         """Pass the message to Celery. Call this where the worker receives its messages."""
@@ -90,7 +95,6 @@ class Delivery:
             delivery_info={**route, "redelivered": bool(job.timeouts or job.earlier_attempts)},
             accept=prepare_accept_content(consumer.app.conf.accept_content),
         )
-        self.is_rate_limited = internals.has_rate_limit(consumer, job.task_name)
         try:
             with tenant(job.partition_key):
                 handler(message)
@@ -100,9 +104,11 @@ class Delivery:
         except Exception as error:  # noqa: BLE001 - it would stop every worker that leases the job
             self.lease.outcome = fail(self.lease, error)
             self._end()
-        if self._request is None and job.task_name not in consumer.strategies:
+        if self._request is not None:
+            return
+        if job.task_name not in consumer.strategies:
             self._fail(NotRegistered(job.task_name))
-        elif self._request is None:
+        else:
             self._finish(
                 OutcomeKind.FAIL,
                 reason="Celery rejected the message. See the worker's log, and accept_content.",
@@ -120,12 +126,23 @@ class Delivery:
         internals.watch_requeue(request, partial(setattr, self, "_requeue", True))
         internals.intercept_execution(request, partial(self._submit, run))
 
+    def wait_for_room(self, to_pool: Callable[[Any], object]) -> None:
+        """Keep the request out of the pool's own queue, from which it could not be withdrawn."""
+        self._to_pool = to_pool
+        self._observer.on_ready(self)
+
+    def start(self) -> bool:
+        """Pass the request to the pool and return True, unless the job has been withdrawn."""
+        if self._to_pool is None or not self._taken.acquire(blocking=False):
+            internals.forget_request(self._request)
+            return False
+        with tenant(self.lease.job.partition_key):  # A revoked task may send errbacks.
+            self._to_pool(self._request)
+        return True
+
     def _submit(self, run: Run, pool: Any, tracer: Any, **options: Any) -> Any:
-        self.is_rate_limited = False
-        if is_remote := internals.has_processes(pool):
-            self._take()
         for name, callback in (
-            ("accept_callback", partial(self._on_accepted, is_remote)),
+            ("accept_callback", self._on_accepted),
             ("callback", self._on_result),
             ("error_callback", self._on_error),
             ("timeout_callback", self._on_timeout),
@@ -133,16 +150,7 @@ class Delivery:
             options[name] = partial(callback, options[name])
         return _submit(run, pool, tracer, **options)
 
-    def _take(self) -> None:
-        if not self._taken.acquire(blocking=False):
-            internals.forget_request(self._request)
-            raise TaskRevokedError(self._request.id)  # Celery only frees its slot.
-
-    def _on_accepted(
-        self, is_remote: bool, celery_callback: Callable[..., Any], *args: Any
-    ) -> None:
-        if not is_remote:
-            self._take()
+    def _on_accepted(self, celery_callback: Callable[..., Any], *args: Any) -> None:
         self.lease.started_at = time.monotonic()
         celery_callback(*args)
         self._observer.on_start()
@@ -218,6 +226,8 @@ class Delivery:
         """Release the job and return True, unless the pool has taken it."""
         if is_free := self._taken.acquire(blocking=False):
             self.release()
+            if self._request is not None:
+                internals.forget_request(self._request)
         return is_free
 
     def release(self) -> None:
@@ -251,6 +261,14 @@ def _on_received(request: Any, **kwargs: Any) -> None:
         route = request.delivery_info
         scoped = fair.queue_of(request.type, route["exchange"], route["routing_key"]) is not None
         internals.intercept_execution(request, partial(_submit, Run(key, scoped)))
+
+
+def gate(to_pool: Callable[[Any], object], request: Any) -> None:
+    """Receive a request that is ready to run. One from the broker goes straight to the pool."""
+    if delivery := _delivery_of(request.message.properties):
+        delivery.wait_for_room(to_pool)
+    else:
+        to_pool(request)
 
 
 def _on_revoked(request: Any, expired: bool, **kwargs: Any) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection
@@ -93,26 +94,42 @@ class Feeder(BackgroundThread):
         consumer: Celery's consumer while it is connected.
     """
 
-    def __init__(self, fair: FairOptions, on_ready: Callable[[], object]) -> None:
+    def __init__(self, fair: FairOptions, wake_loop: Callable[[], object]) -> None:
         super().__init__("vtrr-feeder", DjangoHooks(), new_worker_id())
         self.consumer: Any = None
         self._fair = fair
-        self._on_ready = on_ready
+        self._wake_loop = wake_loop
         self._feeds: dict[str, _Feed] = {}
         self._deliveries: dict[Delivery, None] = {}  # In the order of their leases.
         self._undelivered: deque[Delivery] = deque()
+        self._ready: deque[Delivery] = deque()
+        self._in_pool: set[Delivery] = set()
         self._ended: deque[Delivery] = deque()
         self._size = 1
         self._ahead = 0  # For each slot in the pool.
+        self._loop: int | None = None  # The thread that delivers jobs, while it isn't doing that.
 
     # These methods run in Celery's threads.
 
     def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
         """Pass leased jobs to Celery. The solo pool runs them here, so later ones must wait."""
+        self._loop = threading.get_ident()
+        self._fill_pool()
         for delivery in islice(drain(self._undelivered), len(self._undelivered)):
             delivery.deliver(consumer, handler)
-            if delivery.is_rate_limited:
-                self.wake()
+
+    def _fill_pool(self) -> None:
+        if self._loop != threading.get_ident():
+            self._wake_loop()
+            return
+        self._loop = None
+        try:
+            while self._ready and len(self._in_pool) < self._size and self.consumer is not None:
+                self._in_pool.add(delivery := self._ready.popleft())
+                if not delivery.start():
+                    self._in_pool.discard(delivery)
+        finally:
+            self._loop = threading.get_ident()
 
     def interrupt(self) -> None:
         """Stop leasing, because the worker has lost its broker or is shutting down."""
@@ -120,6 +137,11 @@ class Feeder(BackgroundThread):
         for delivery in self._deliveries.copy():
             delivery.interrupted_at = time.monotonic()
         self.wake()
+
+    def on_ready(self, delivery: Delivery) -> None:
+        """Start a task when the pool has room."""
+        self._ready.append(delivery)
+        self._fill_pool()
 
     def on_start(self) -> None:
         """Lease the next batch while the pool is busy, so that no task waits for this thread."""
@@ -130,6 +152,9 @@ class Feeder(BackgroundThread):
         """Save an outcome now if the pool has room, or else with the next batch."""
         self._ended.append(delivery)
         self._deliveries.pop(delivery, None)
+        self._in_pool.discard(delivery)
+        if self._ready:
+            self._fill_pool()
         if len(self._deliveries) < self._size or not self._ahead:
             self.wake()
 
@@ -143,10 +168,9 @@ class Feeder(BackgroundThread):
         if consumed:
             self._size = internals.pool_size(consumer)
             deliveries = self._deliveries.copy()
-            limited = sum(delivery.is_rate_limited for delivery in deliveries)
-            limited = min(limited, consumer.initial_prefetch_count or limited)
-            ahead = 0 if consumer.pool.is_green else self._ahead  # A full pool would block.
-            wanted = self._size * (1 + ahead) + limited - len(deliveries)
+            parked = sum(delivery.is_parked for delivery in deliveries)
+            parked = min(parked, consumer.initial_prefetch_count or parked)
+            wanted = self._size * (1 + self._ahead) + parked - len(deliveries)
         now = time.monotonic()
         feeds = [feed for feed in self._feeds.values() if feed.paused_until <= now]
         due = [feed for feed in feeds if feed in consumed and feed.poll_at <= now]
@@ -157,8 +181,8 @@ class Feeder(BackgroundThread):
                 due.remove(feed)
             if count or feed.tracker.has_pending:
                 wanted -= sum(map(self._accept, feed.call(count)))
-        if self._undelivered:
-            self._on_ready()
+        if self._undelivered or (self._ready and len(self._in_pool) < self._size):
+            self._wake_loop()
         for feed in feeds:
             if feed.tracker.has_pending or (wanted > 0 and feed in consumed and not feed.poll_at):
                 return max(now, feed.paused_until)
@@ -238,7 +262,7 @@ class Feeder(BackgroundThread):
     def _release_unstarted(self) -> None:
         """Release the jobs that are stuck behind long tasks, or that Celery may have forgotten."""
         now, deliveries = time.monotonic(), list(self._deliveries.copy())
-        for delivery in [one for one in deliveries if not one.is_rate_limited][self._size :]:
+        for delivery in [one for one in deliveries if not one.is_parked][self._size :]:
             if now - delivery.lease.received_at > AHEAD_SECONDS:
                 delivery.withdraw()
         for delivery in deliveries:

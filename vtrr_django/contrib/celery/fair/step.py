@@ -12,6 +12,7 @@ from celery import bootsteps
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import logger
+from vtrr_django.contrib.celery.fair.delivery import gate
 from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
 from vtrr_django.contrib.celery.fair.threads import start_guarded
@@ -27,7 +28,8 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def __init__(self, consumer: Any, **kwargs: Any) -> None:
         super().__init__(consumer, **kwargs)
-        self._feeder = Feeder(getattr(consumer.app, ATTRIBUTE), self._on_ready)
+        self._feeder = Feeder(getattr(consumer.app, ATTRIBUTE), self._wake_loop)
+        internals.intercept_requests(consumer, gate)
         self._deliver: partial[None] | None = None
         self._reader, self._writer = socket.socketpair()
         self._reader.setblocking(consumer.hub is None)
@@ -63,7 +65,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         self._reader.close()
         self._writer.close()
 
-    def _on_ready(self) -> None:
+    def _wake_loop(self) -> None:
         with suppress(OSError):  # The reader has been woken already, or has ended.
             self._writer.send(b"\0")
 
