@@ -122,6 +122,22 @@ def intercept_execution(request: Any, submit: Callable[..., Any]) -> None:
     request.execute_using_pool = execute
 
 
+def keep_in_pool(result: Any) -> bool:
+    """Return whether a pool will report a task's end, although the worker has stopped consuming.
+
+    An event loop's prefork pool drops the tasks that it hasn't sent to a process. It can also
+    forget those that it has sent, which this undoes.
+    """
+    if not hasattr(result, "_payload"):
+        return True
+    process = result._write_to
+    if process is None:
+        result.discard()
+    elif process._is_alive():
+        result._cache[result._job] = result
+    return result._job in result._cache
+
+
 def watch_requeue(request: Any, callback: Callable[[], object]) -> None:
     """Call ``callback`` instead of asking the broker to deliver a request's message again."""
 

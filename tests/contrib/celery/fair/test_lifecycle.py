@@ -121,8 +121,7 @@ def test_a_worker_survives_messages_that_it_cannot_use(open_site, tmp_path, key)
         assert not (tmp_path / "loaded").exists()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("pool", ["prefork", "threads"])
+@pytest.mark.parametrize("pool", ["prefork", pytest.param("threads", marks=pytest.mark.slow)])
 def test_losing_the_broker_neither_loses_nor_repeats_a_task(open_site, own_redis, pool):
     broker = own_redis()
     with open_site("postgres", "redis", celery={"broker_url": broker.url()}) as site:
@@ -134,12 +133,11 @@ def test_losing_the_broker_neither_loses_nor_repeats_a_task(open_site, own_redis
         worker.wait_for("Connection to broker lost")
         work.delay("sent without a broker")
         broker.start()
-        site.starts(2)
-        Path(flag).touch()
-        assert site.outcomes(2) == [COMPLETED] * 2
-        assert site.labels() == ["running", "sent without a broker"]
         # Celery drops the messages that it has not started when it reconnects.
         assert site.recorded("signal", forgotten.id, 2) == [("task_received",)] * 2
+        Path(flag).touch()  # The pool of Celery 5.4 has forgotten this task.
+        assert site.outcomes(2) == [COMPLETED] * 2
+        assert site.labels() == ["running", "sent without a broker"]
 
 
 @pytest.mark.slow

@@ -52,7 +52,6 @@ class Delivery:
 
     Attributes:
         expiry: Set if the task's process died, and the task may run again.
-        interrupted_at: When Celery may have forgotten the message, because it stopped consuming.
     """
 
     def __init__(
@@ -64,7 +63,6 @@ class Delivery:
     ) -> None:
         self.lease = lease
         self.expiry: Expiry | None = None
-        self.interrupted_at: float | None = None
         self._message = message
         self._fair = fair
         self._observer = observer
@@ -72,6 +70,8 @@ class Delivery:
         self._taken = threading.Lock()  # By the pool, or by withdraw().
         self._request: Any = None
         self._to_pool: Callable[[Any], object] | None = None
+        self._is_submitted = False
+        self._pool_result: Any = None
         self._requeue = False
 
     @property
@@ -148,7 +148,9 @@ class Delivery:
             ("timeout_callback", self._on_timeout),
         ):
             options[name] = partial(callback, options[name])
-        return _submit(run, pool, tracer, **options)
+        self._is_submitted = True
+        self._pool_result = _submit(run, pool, tracer, **options)
+        return self._pool_result
 
     def _on_accepted(self, celery_callback: Callable[..., Any], *args: Any) -> None:
         self.lease.started_at = time.monotonic()
@@ -229,6 +231,13 @@ class Delivery:
             if self._request is not None:
                 internals.forget_request(self._request)
         return is_free
+
+    def interrupt(self) -> None:
+        """Release the job, unless the pool will still report its end."""
+        if not self.withdraw() and not (
+            self._is_submitted and internals.keep_in_pool(self._pool_result)
+        ):
+            self.release()
 
     def release(self) -> None:
         """Give up the lease, but keep the record of whether the task has started."""

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import math
-import threading
 import time
-from collections import deque
 from collections.abc import Callable, Collection
-from itertools import islice
 from typing import Any, Final
 
 from django.db import connections
@@ -17,6 +14,7 @@ from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.delivery import Delivery
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
+from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
@@ -36,12 +34,6 @@ BATCH_SECONDS: Final = 0.1
 
 SHORT_SECONDS: Final = 0.25
 """Nothing is leased ahead of tasks that take longer."""
-
-AHEAD_SECONDS: Final = 1.0
-"""A job that was leased ahead is released if the pool has no room for it by then."""
-
-FORGOTTEN_SECONDS: Final = 2.0
-"""How long the pool has to start a task after the worker stopped consuming."""
 
 
 class _Feed:
@@ -88,89 +80,22 @@ class _Feed:
 
 
 class Feeder(BackgroundThread):
-    """Keeps as many jobs as the pool can run, so the fair choice is made when there is room.
-
-    Attributes:
-        consumer: Celery's consumer while it is connected.
-    """
+    """Leases about as many jobs as the pool can run, so the fair choice is made at the end."""
 
     def __init__(self, fair: FairOptions, wake_loop: Callable[[], object]) -> None:
         super().__init__("vtrr-feeder", DjangoHooks(), new_worker_id())
-        self.consumer: Any = None
+        self.slots = Slots(wake_loop, self.wake)
         self._fair = fair
-        self._wake_loop = wake_loop
         self._feeds: dict[str, _Feed] = {}
-        self._deliveries: dict[Delivery, None] = {}  # In the order of their leases.
-        self._undelivered: deque[Delivery] = deque()
-        self._ready: deque[Delivery] = deque()
-        self._in_pool: set[Delivery] = set()
-        self._ended: deque[Delivery] = deque()
-        self._size = 1
-        self._ahead = 0  # For each slot in the pool.
-        self._loop: int | None = None  # The thread that delivers jobs, while it isn't doing that.
-
-    # These methods run in Celery's threads.
-
-    def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
-        """Pass leased jobs to Celery. The solo pool runs them here, so later ones must wait."""
-        self._loop = threading.get_ident()
-        self._fill_pool()
-        for delivery in islice(drain(self._undelivered), len(self._undelivered)):
-            delivery.deliver(consumer, handler)
-
-    def _fill_pool(self) -> None:
-        if self._loop != threading.get_ident():
-            self._wake_loop()
-            return
-        self._loop = None
-        try:
-            while self._ready and len(self._in_pool) < self._size and self.consumer is not None:
-                self._in_pool.add(delivery := self._ready.popleft())
-                if not delivery.start():
-                    self._in_pool.discard(delivery)
-        finally:
-            self._loop = threading.get_ident()
-
-    def interrupt(self) -> None:
-        """Stop leasing, because the worker has lost its broker or is shutting down."""
-        self.consumer = None
-        for delivery in self._deliveries.copy():
-            delivery.interrupted_at = time.monotonic()
-        self.wake()
-
-    def on_ready(self, delivery: Delivery) -> None:
-        """Start a task when the pool has room."""
-        self._ready.append(delivery)
-        self._fill_pool()
-
-    def on_start(self) -> None:
-        """Lease the next batch while the pool is busy, so that no task waits for this thread."""
-        if self._ahead and len(self._deliveries) <= 2 * self._size:
-            self.wake()
-
-    def on_end(self, delivery: Delivery) -> None:
-        """Save an outcome now if the pool has room, or else with the next batch."""
-        self._ended.append(delivery)
-        self._deliveries.pop(delivery, None)
-        self._in_pool.discard(delivery)
-        if self._ready:
-            self._fill_pool()
-        if len(self._deliveries) < self._size or not self._ahead:
-            self.wake()
-
-    # These methods run in the feeder's thread.
 
     def tick(self) -> float:
-        consumer = self.consumer
-        self._release_unstarted()
+        consumer = self.slots.consumer
+        self.slots.withdraw_stuck()
         self._collect()
         wanted, consumed = 0, self._consumed(consumer)
         if consumed:
-            self._size = internals.pool_size(consumer)
-            deliveries = self._deliveries.copy()
-            parked = sum(delivery.is_parked for delivery in deliveries)
-            parked = min(parked, consumer.initial_prefetch_count or parked)
-            wanted = self._size * (1 + self._ahead) + parked - len(deliveries)
+            self.slots.size = internals.pool_size(consumer)
+            wanted = self.slots.wanted(consumer.initial_prefetch_count)
         now = time.monotonic()
         feeds = [feed for feed in self._feeds.values() if feed.paused_until <= now]
         due = [feed for feed in feeds if feed in consumed and feed.poll_at <= now]
@@ -181,8 +106,7 @@ class Feeder(BackgroundThread):
                 due.remove(feed)
             if count or feed.tracker.has_pending:
                 wanted -= sum(map(self._accept, feed.call(count)))
-        if self._undelivered or (self._ready and len(self._in_pool) < self._size):
-            self._wake_loop()
+        self.slots.notify()
         for feed in feeds:
             if feed.tracker.has_pending or (wanted > 0 and feed in consumed and not feed.poll_at):
                 return max(now, feed.paused_until)
@@ -190,8 +114,7 @@ class Feeder(BackgroundThread):
 
     def finalize(self) -> None:
         with self.guard:
-            for delivery in self._deliveries.copy():
-                delivery.release()
+            self.slots.release_all()
             self._collect()
             for feed in self._feeds.values():
                 for thread in feed.threads:
@@ -230,9 +153,7 @@ class Feeder(BackgroundThread):
                     )
                     lease.outcome = failure
                 else:
-                    delivery = Delivery(lease, message, self._fair, self)
-                    self._deliveries[delivery] = None
-                    self._undelivered.append(delivery)
+                    self.slots.add(Delivery(lease, message, self._fair, self.slots))
                     return True
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 lease.outcome = fail(lease, error)
@@ -241,13 +162,12 @@ class Feeder(BackgroundThread):
 
     def _collect(self) -> None:
         """Queue the outcomes of ended deliveries for the next call to their store."""
-        while self._ended:
-            delivery = self._ended.popleft()
+        for delivery in drain(self.slots.ended):
             lease, feed = delivery.lease, self._feeds[delivery.lease.job.queue]
             feed.poll_at = 0.0  # The task may have sent another, or kept its tenant at its limit.
             runtime = lease.runtime or math.inf
             most = feed.tracker.config.prefetch - 1 if runtime < SHORT_SECONDS else 0
-            self._ahead = min(most, math.ceil(BATCH_SECONDS / runtime))
+            self.slots.ahead = min(most, math.ceil(BATCH_SECONDS / runtime))
             if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE:
                 feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
             if delivery.expiry is None:
@@ -258,20 +178,3 @@ class Feeder(BackgroundThread):
                 feed.queue.engine.expire([delivery.expiry])  # This enforces MAX_TIMEOUTS.
             except Exception as error:  # noqa: BLE001 - the lease expires by itself
                 feed.tracker.outage.failed(error)
-
-    def _release_unstarted(self) -> None:
-        """Release the jobs that are stuck behind long tasks, or that Celery may have forgotten."""
-        now, deliveries = time.monotonic(), list(self._deliveries.copy())
-        for delivery in [one for one in deliveries if not one.is_parked][self._size :]:
-            if now - delivery.lease.received_at > AHEAD_SECONDS:
-                delivery.withdraw()
-        for delivery in deliveries:
-            since, job = delivery.interrupted_at, delivery.lease.job
-            if since is None or delivery.lease.started_at or delivery.withdraw():
-                continue
-            if now - since > FORGOTTEN_SECONDS:
-                # Until the worker reconnects, it doesn't hear that its pool has started a task.
-                stored = self._feeds[job.queue].queue.engine.job(job.id)
-                delivery.interrupted_at = None
-                if stored is None or stored.delivery_count == job.delivery_count:
-                    delivery.release()

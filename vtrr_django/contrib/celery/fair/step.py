@@ -39,10 +39,12 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
             self._thread = threading.Thread(target=self._loop, name="vtrr-delivery", daemon=True)
 
     def start(self, consumer: Any) -> None:
-        self._deliver = partial(self._feeder.deliver, consumer, internals.message_handler(consumer))
+        self._deliver = partial(
+            self._feeder.slots.deliver, consumer, internals.message_handler(consumer)
+        )
         if consumer.hub is not None:
             consumer.hub.add_reader(self._reader, self._on_readable)
-        self._feeder.consumer = consumer
+        self._feeder.slots.consumer = consumer
         if self._feeder.ident is None:
             start_guarded(self._feeder)
             if self._thread is not None:
@@ -50,7 +52,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def stop(self, consumer: Any) -> None:
         self._deliver = None
-        self._feeder.interrupt()
+        self._feeder.slots.interrupt()
         if consumer.hub is not None:
             consumer.hub.remove(self._reader)
 
