@@ -6,6 +6,7 @@ import logging
 import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import cast
 from weakref import WeakSet
 
@@ -62,6 +63,7 @@ class BaseQueue(TaskRegistry):
         self._lock = threading.Lock()
         self.recorder = Recorder()
         self._holds_for: Callable[[], str] | None = None
+        self._held_config: tuple[QueueConfig, QueueConfig] | None = None
         _queues.add(self)
 
     def __repr__(self) -> str:
@@ -75,7 +77,13 @@ class BaseQueue(TaskRegistry):
             UnknownQueueError: The queue is not configured.
             ConfigurationError: ``settings.VTRR`` is invalid.
         """
-        return self._fixed_config or conf.get_config(self.name)
+        config = self._fixed_config or conf.get_config(self.name)
+        if self._holds_for is None:
+            return config
+        # A Celery worker counts a task's starts instead, so one that hasn't started never fails.
+        if (held := self._held_config) is None or held[0] is not config:
+            held = self._held_config = config, replace(config, max_timeouts=None, heartbeat=True)
+        return held[1]
 
     @property
     def engine(self) -> Engine:

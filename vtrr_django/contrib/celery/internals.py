@@ -153,6 +153,14 @@ def forget_request(request: Any) -> None:
     state.task_ready(request)
 
 
+def store_failure(request: Any, exc: BaseException) -> None:
+    """Fail a task's result and its chord, and call its errbacks."""
+    backend = request.task.backend
+    backend.mark_as_failure(
+        request.id, exc, request=request._context, store_result=request.store_errors
+    )
+
+
 def has_own_call(task: Any) -> bool:
     """Return whether Celery runs a task through its ``__call__()``, instead of its ``run()``."""
     return bool(trace.task_has_custom(task, "__call__"))

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import redis
 from celery import Celery, _state
+from celery.backends.redis import RedisBackend
 
 from tests import launcher
 from tests.contract.stores import Store
@@ -77,6 +78,7 @@ class Site:
         self.remove_make_fair()
         self._clear_servers()
         for app in self._apps:
+            _disconnect(app.backend)
             app.close()
         _state._tls.current_app = self._previous_app
         self.journal.close()
@@ -244,6 +246,14 @@ class Site:
             queue = self.app.amqp.queues[self.plan.celery_queue(name)](connection.default_channel)
             queue.declare()
             return list(iter(lambda: queue.get(no_ack=True), None))
+
+
+def _disconnect(backend: Any) -> None:
+    """Close a Redis result backend. Its unread results would otherwise reconnect it later."""
+    if isinstance(backend, RedisBackend):
+        backend.result_consumer.stop()
+        backend.result_consumer._pubsub = None
+        backend.client.connection_pool.disconnect()
 
 
 def outcome(result: Any) -> Any:

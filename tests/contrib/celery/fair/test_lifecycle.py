@@ -59,6 +59,31 @@ def test_after_sigkill_only_tasks_that_may_repeat_or_never_started_run(
         assert (site.starts()[-1].label, site.starts()[-1].retries) == ("started", 0)
 
 
+def test_max_timeouts_counts_starts_instead_of_expired_leases(open_site):
+    with open_site("redis", "redis", MAX_TIMEOUTS=1) as site:
+        tasks.late.delay("late", ["wait", site.flag()])
+        work.delay("not started")
+        assert len(site.queue.lease(2)) == 2
+        site.expire_leases()
+        worker = site.start_worker("threads")
+        site.starts(2)
+        assert site.outcomes(1) == [COMPLETED]
+        worker.kill()
+        site.expire_leases()
+        site.start_worker("threads")
+        assert site.outcomes(2) == ["WorkerLostError", COMPLETED]
+        assert sorted(site.labels()) == ["late", "not started"]
+
+
+@pytest.mark.slow
+def test_a_worker_warns_of_a_queue_that_celery_does_not_declare(open_site):
+    with open_site("redis", "redis") as site:
+        declared = {site.plan.celery_queue("main"): {}}
+        celery = {**site.plan.celery, "task_queues": declared}
+        worker = site.start_worker("solo", queues=("main",), celery=celery)
+        assert f"names the Celery queue {site.plan.celery_queue('mail')!r}" in worker.err
+
+
 def test_rerun_after_crash(open_site):
     with open_site("redis", "redis") as site:
         options = {"fair": {"rerun_after_crash": True}}
@@ -71,7 +96,7 @@ def test_rerun_after_crash(open_site):
         site.expire_leases()
         site.start_worker("prefork", **options)
         assert outcome(result) == "a"
-        assert (site.history(1)[0].timeouts, site.labels()) == (2, ["a"] * 3)
+        assert (site.history(1)[0].timeouts, site.labels()) == (1, ["a"] * 3)
 
 
 @setups(THREADS)

@@ -71,11 +71,16 @@ def test_send_task_accepts_positional_options(site):
     assert (result.id, job.ready_at, arguments(job)) == ("my-id", eta, ([7], {"width": 80}))
 
 
-def test_delay_on_commit_waits_for_the_commit(site):
+def test_delay_on_commit_waits_for_the_commit_and_keeps_its_tenant(site):
     with transaction.atomic():
-        add.delay_on_commit(1, 2)
-        assert site.jobs() == []
-    assert len(site.jobs()) == 1
+        with tenant("a"):
+            add.delay_on_commit(1, 2)
+        with tenant("b"):
+            add.apply_async_on_commit((1, 2))
+        with tenant(None):
+            add.delay_on_commit(1, 2)
+        assert site.queue.jobs().jobs == []
+    assert [job.partition_key for job in site.queue.jobs().jobs] == ["", "a", "b"]
 
 
 def test_the_same_task_id_can_be_sent_twice(site):
@@ -165,8 +170,8 @@ class TestTenant:
     @pytest.mark.parametrize(
         ("current", "header", "returned", "expected"),
         [
-            ("current", "header", "returned", "current"),
-            (None, "header", "returned", "header"),
+            ("current", "header", "returned", "header"),
+            ("current", None, "returned", "current"),
             (None, None, 42, "42"),
             (None, None, None, ""),
         ],

@@ -417,13 +417,13 @@ class Processes(Worker):
     def test_reject_on_worker_lost_runs_the_task_again(self, site):
         assert outcome(tasks.redelivered.delay("a", CRASH)) == "a"
         assert site.outcomes(1) == [COMPLETED]
-        assert (site.history()[0].timeouts, site.labels()) == (1, ["a", "a"])
+        assert (site.history()[0].delivery_count, site.labels()) == (1, ["a", "a"])
 
     def test_max_timeouts_stops_a_task_that_always_crashes(self, site):
-        tasks.redelivered.delay("a", *[CRASH] * 10)
-        [job] = site.history(1)
-        assert "WorkerLostError" in job.reason
-        assert len(site.starts()) == job.timeouts == MAX_TIMEOUTS
+        result = tasks.redelivered.delay("a", *[CRASH] * 10)
+        assert isinstance(outcome(result), WorkerLostError)
+        assert site.outcomes(1) == ["WorkerLostError"]
+        assert [start.retries for start in site.starts()] == [0] * MAX_TIMEOUTS
 
 
 class TestPrefork(Results, Canvas, Scheduling, Tenants, Concurrency, Processes):

@@ -15,7 +15,7 @@ from celery import Celery
 
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions, TenantFunction
-from vtrr_django.contrib.celery.fair.sending import send_task
+from vtrr_django.contrib.celery.fair.sending import keep_tenant_until_commit, send_task
 from vtrr_django.contrib.celery.fair.step import FairStep
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
@@ -54,6 +54,7 @@ def make_fair(
         queue.hold_for(partial(options.celery_queue, queue))
     setattr(app, ATTRIBUTE, options)
     app.send_task = partial(send_task, options)
+    keep_tenant_until_commit()
     app.steps["consumer"].add(FairStep)
 
 

@@ -21,7 +21,7 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.running import NOT_STARTED, Run, run_task
 from vtrr_django.domain.current_tenant import tenant
-from vtrr_django.domain.job import Expiry, OutcomeKind
+from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.run import fail, make_outcome
@@ -40,7 +40,7 @@ class _Message(Message):
 
 
 class Observer(Protocol):
-    """Hears from deliveries, in any thread. Each ends once, with an outcome or an ``expiry``."""
+    """Hears from deliveries, in any thread. Each ends once, with an outcome."""
 
     def on_ready(self, delivery: Delivery) -> None: ...
     def on_start(self) -> None: ...
@@ -48,11 +48,7 @@ class Observer(Protocol):
 
 
 class Delivery:
-    """One lease of a held message.
-
-    Attributes:
-        expiry: Set if the task's process died, and the task may run again.
-    """
+    """One lease of a held message."""
 
     def __init__(
         self,
@@ -62,7 +58,6 @@ class Delivery:
         observer: Observer,
     ) -> None:
         self.lease = lease
-        self.expiry: Expiry | None = None
         self._message = message
         self._fair = fair
         self._observer = observer
@@ -117,8 +112,9 @@ class Delivery:
     def follow(self, request: Any) -> None:
         """Watch the request that Celery has created for the message."""
         job, worker_id = self.lease.job, self.lease.tracker.worker_id
-        may_repeat = request.task.acks_late or self._fair.rerun_after_crash
-        count = None if may_repeat else self._message.started_count
+        count: int | None = self._message.retries + self._message.starts(job) + 1
+        if self._fair.may_repeat(job.task_name) and not job.timeouts:
+            count = None  # Starts are only worth a write once a worker has died with this job.
         valid_until = self.lease.renewed_at + self.lease.tracker.config.lease_seconds / 2
         job = replace(job, options=None)
         run = Run(job.partition_key, True, job, worker_id, count, valid_until)
@@ -176,7 +172,7 @@ class Delivery:
     def _on_error(self, celery_callback: Callable[..., Any], info: Any) -> None:
         crashed = isinstance(internals.exception_of(info), (WorkerLostError, SystemExit))
         try:
-            if crashed and self._fair.rerun_after_crash and not self._ended.locked():
+            if crashed and self._fair.rerun_after_crash and self.lease.outcome is None:
                 self._requeue = True  # Celery would store a failure and call the errbacks.
                 internals.forget_request(self._request)
             else:
@@ -206,11 +202,16 @@ class Delivery:
         """Fail the job, unless the broker would now deliver its message again."""
         if self.lease.outcome is not None:
             return
-        job, reason = self.lease.job, error_text.reason(exc)
-        if self._requeue or (self._request is not None and not self._request.acknowledged):
-            self.expiry = Expiry(job_id=job.id, token=job.token, reason=reason, traceback=traceback)
-        error_class = error_text.error_class(exc)
-        self._finish(OutcomeKind.FAIL, reason=reason, error_class=error_class, traceback=traceback)
+        job, held, request = self.lease.job, self._message, self._request
+        details = {"reason": error_text.reason(exc), "error_class": error_text.error_class(exc)}
+        if not (self._requeue or (request is not None and not request.acknowledged)):
+            self._finish(OutcomeKind.FAIL, traceback=traceback, **details)
+        elif held.starts(job) + 1 < self._fair.max_starts(job):
+            count = held.retries + held.starts(job)
+            self._finish(OutcomeKind.RETRY, delivery_count=count, log_attempt=True, **details)
+        else:
+            self._finish(OutcomeKind.FAIL, traceback=traceback, **details)
+            internals.store_failure(request, exc)
 
     def revoked(self, *, expired: bool) -> None:
         """Record that Celery has discarded the message, or terminated its task."""
@@ -220,8 +221,8 @@ class Delivery:
         lease = self.lease
         if lease.outcome is None:
             lease.runtime = lease.started_at and time.monotonic() - lease.started_at
-            outcome = make_outcome(kind, lease)
-            lease.outcome = replace(outcome, delivery_count=lease.job.delivery_count, **details)
+            details.setdefault("delivery_count", lease.job.delivery_count)
+            lease.outcome = replace(make_outcome(kind, lease), **details)
             self._end()
 
     def withdraw(self) -> bool:

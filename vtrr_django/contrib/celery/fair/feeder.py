@@ -147,7 +147,7 @@ class Feeder(BackgroundThread):
         else:
             try:
                 message = HeldMessage.from_options(job.options)
-                if failure := message.failure_if_started(job):
+                if failure := message.failure_if_started(job, self._fair.max_starts(job)):
                     logger.error(
                         "Job %s failed: %s", label(job), failure.reason, extra=lease.log_extra
                     )
@@ -170,11 +170,4 @@ class Feeder(BackgroundThread):
             self.slots.ahead = min(most, math.ceil(BATCH_SECONDS / runtime))
             if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE:
                 feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
-            if delivery.expiry is None:
-                feed.tracker.defer([lease])
-                continue
-            feed.tracker.drop(lease, "died")
-            try:
-                feed.queue.engine.expire([delivery.expiry])  # This enforces MAX_TIMEOUTS.
-            except Exception as error:  # noqa: BLE001 - the lease expires by itself
-                feed.tracker.outage.failed(error)
+            feed.tracker.defer([lease])

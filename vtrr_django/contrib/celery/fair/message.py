@@ -80,19 +80,23 @@ class HeldMessage:
             return dump_payload(args, kwargs, max_bytes=sys.maxsize, options=options)
 
     @property
-    def started_count(self) -> int:
-        """The ``delivery_count`` that records the start of a task which must not run again."""
-        return int(self.headers.get("retries") or 0) + 1
+    def retries(self) -> int:
+        """The task's earlier retries. Each start that has no outcome adds 1 to the job's count."""
+        return int(self.headers.get("retries") or 0)
 
-    def headers_for(self, retries: int) -> dict[str, Any]:
-        """Return the headers with the job's own count of retries, which requeuing resets."""
+    def starts(self, job: LeasedJob) -> int:
+        """Return how often a job's task has started under earlier leases."""
+        return max(0, job.delivery_count - self.retries)
+
+    def headers_for(self, delivery_count: int) -> dict[str, Any]:
+        """Return the headers for a job. Requeuing it resets its retries."""
         if "retries" not in self.headers:
             return self.headers
-        return {**self.headers, "retries": retries}
+        return {**self.headers, "retries": min(self.retries, delivery_count)}
 
-    def failure_if_started(self, job: LeasedJob) -> Outcome | None:
-        """Return the outcome of a job that a worker started under an earlier lease."""
-        if job.delivery_count < self.started_count:
+    def failure_if_started(self, job: LeasedJob, max_starts: float = 1) -> Outcome | None:
+        """Return the outcome of a job whose task may not start again."""
+        if self.starts(job) < max_starts:
             return None
         return Outcome(
             kind=OutcomeKind.FAIL,
@@ -103,7 +107,8 @@ class HeldMessage:
             error_class=WORKER_LOST,
             reason=(
                 "The worker stopped or lost its lease after the task had started, so the task may "
-                "or may not have finished. It was not run again because it doesn't set acks_late."
+                "or may not have finished. It runs again only with acks_late or rerun_after_crash, "
+                "and at most MAX_TIMEOUTS times."
             ),
         )
 

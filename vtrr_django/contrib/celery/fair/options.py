@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from vtrr_django.conf import get_config
+from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import Key
 from vtrr_django.queues.queue import Queue
 
@@ -33,6 +36,16 @@ class FairOptions:
     def celery_queue(self, queue: Queue) -> str:
         """Return the name of the Celery queue whose messages a queue holds."""
         return self.sources[queue] or str(self.app.conf.task_default_queue)
+
+    def may_repeat(self, task_name: str) -> bool:
+        """Return whether a task may run again after its worker has died."""
+        return self.rerun_after_crash or getattr(self.app.tasks.get(task_name), "acks_late", False)
+
+    def max_starts(self, job: LeasedJob) -> float:
+        """Return how often a job's task may start."""
+        if not self.may_repeat(job.task_name):
+            return 1
+        return get_config(job.queue).max_timeouts or math.inf
 
     def queue_of(self, task_name: str, exchange: str | None, routing_key: str) -> Queue | None:
         """Return the queue that holds a message with this route, if any."""

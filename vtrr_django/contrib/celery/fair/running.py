@@ -39,7 +39,7 @@ class Run:
     Attributes:
         scoped: Whether ``TENANT_SCOPE`` applies.
         job: None if the message came from the broker.
-        started_count: The ``delivery_count`` to record first, unless the task may run again.
+        started_count: The ``delivery_count`` to record first, if any.
         valid_until: A ``time.monotonic()`` until which the lease needs no check.
     """
 

@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import inspect
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import partial, wraps
 from typing import Any, Final
 
 import django
 from celery import Celery
+from celery.contrib.django.task import DjangoTask
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.apps import apps
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
 from kombu.exceptions import OperationalError
 
 from vtrr_django.contrib.celery.broker import KIND, TRIGGER, logger
@@ -24,12 +25,12 @@ from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.current_job import current_job
-from vtrr_django.domain.current_tenant import current_tenant
+from vtrr_django.domain.current_tenant import current_tenant, tenant
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.store import in_transaction
 from vtrr_django.engines.sql.transactions import has_partition_locks
-from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
+from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.queues.enqueue import lock_for_writing, store_now
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.validation import declared_shares
@@ -53,6 +54,27 @@ def send_task(fair: FairOptions, name: str, *positional: Any, **options: Any) ->
     with app.producer_or_acquire(given) as producer:
         holder = _Holder(producer, fair, name, options.get("args"), options.get("kwargs"))
         return type(app).send_task(app, name, producer=holder, **options)
+
+
+def keep_tenant_until_commit() -> None:
+    """Make ``delay_on_commit()`` use the tenant of its call, not that of the commit."""
+    for name in ("delay_on_commit", "apply_async_on_commit"):
+        if not hasattr(method := getattr(DjangoTask, name), "vtrr_keeps_tenant"):
+            setattr(DjangoTask, name, _keeping_tenant(method))
+
+
+def _keeping_tenant(method: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(method)
+    def send_on_commit(task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        callbacks = connections[DEFAULT_DB_ALIAS].run_on_commit
+        count, as_tenant = len(callbacks), tenant(current_tenant())
+        result = method(task, *args, **kwargs)
+        for index, (savepoints, callback, robust) in enumerate(callbacks[count:], count):
+            callbacks[index] = (savepoints, as_tenant(callback), robust)
+        return result
+
+    send_on_commit.vtrr_keeps_tenant = True  # type: ignore[attr-defined]
+    return send_on_commit
 
 
 @dataclass
@@ -80,10 +102,10 @@ class _Holder:
             try:
                 job = self._job(queue, key, body, options)
                 return _hold(queue, job, in_task=bool(self.fair.app.current_worker_task))
-            except (DataRejected, ValidationError) as error:
+            except ValidationError as error:
                 logger.warning(
                     "Task %s[%s] cannot be stored in queue %s, so it was sent to the broker and "
-                    "ignores its tenant's share, limit and pause. %s",
+                    "ignores its tenant's share, limit and pause (%s)",
                     self.name,
                     options["correlation_id"],
                     queue.name,
@@ -95,7 +117,7 @@ class _Holder:
         return self.producer.publish(body, **options)
 
     def _tenant(self, header: object) -> str:
-        key = current_tenant() or header
+        key = current_tenant() if header is None else header
         if key is None and self.fair.tenant is not None:
             key = self.fair.tenant(self.name, self.args or (), self.kwargs or {})
         return "" if key is None else checks.check_partition_key(key, "tenant", required=False)
@@ -121,7 +143,7 @@ class _Holder:
             due_at=eta
             and checks.check_due_at(maybe_make_aware(eta, self.fair.app.timezone), "eta"),
             parent_id=None if parent is None else parent.id,
-            delivery_count=message.started_count - 1,
+            delivery_count=message.retries,
         )
 
 
