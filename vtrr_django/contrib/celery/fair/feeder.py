@@ -80,7 +80,7 @@ class _Feed:
 
 
 class Feeder(BackgroundThread):
-    """Leases about as many jobs as the pool can run, so the fair choice is made at the end."""
+    """Leases about as many jobs as the pool can run, so that a new tenant waits for few."""
 
     def __init__(self, fair: FairOptions, wake_loop: Callable[[], object]) -> None:
         super().__init__("vtrr-feeder", DjangoHooks(), new_worker_id())

@@ -133,6 +133,8 @@ class _Holder:
         if priority and self.producer.connection.transport.driver_type == "redis":
             priority = -priority  # There, 0 is the highest.
         eta = maybe_iso8601(fields.get("eta"))
+        if eta is not None:
+            eta = checks.check_due_at(maybe_make_aware(eta, self.fair.app.timezone), "eta")
         parent = current_job()
         return NewJob(
             id=new_job_ids(1)[0],
@@ -140,8 +142,7 @@ class _Holder:
             payload=message.payload(args, kwargs, queue.config.max_payload_bytes),
             partition_key=key,
             priority=checks.check_priority(priority, "priority"),
-            due_at=eta
-            and checks.check_due_at(maybe_make_aware(eta, self.fair.app.timezone), "eta"),
+            due_at=eta,
             parent_id=None if parent is None else parent.id,
             delivery_count=message.retries,
         )

@@ -25,6 +25,7 @@ IDLE_SECONDS: Final = 2.0
 """How long :func:`call_apart` keeps an unused connection."""
 
 CALL_SECONDS: Final = 30.0
+"""How long :func:`call_apart` waits, in case its caller holds a lock that the call needs."""
 
 FORK_SECONDS: Final = 10.0
 """How long a fork waits for threads that are using the store."""
