@@ -10,8 +10,13 @@ from tests import services
 from tests.contract.stores import STORES
 from tests.contrib.celery.fair.project.plan import Plan
 from tests.contrib.celery.fair.site import Site
+from tests.contrib.celery.project import celery_app
 from vtrr_django import tenant
 from vtrr_django.contrib.celery.fair import threads
+
+# Collecting a module that imports a @shared_task finalizes the current app, which is this one.
+# Unless it is closed, the tasks of unrelated tests are then registered on it.
+celery_app.close()
 
 
 def broker_settings(broker, run, folder):
