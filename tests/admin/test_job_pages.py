@@ -104,7 +104,7 @@ def celery_payload(message):
 
 
 def test_only_the_task_id_of_a_celery_message_is_shown(queue, root):
-    message = {"body": "secret", "headers": {"id": "celery-id-7", "argsrepr": "secret"}}
+    message = {"body": "CANARY", "headers": {"id": "celery-id-7", "argsrepr": "CANARY"}}
     fill(queue, payload=celery_payload(json.dumps(message)))
     live = [queue.jobs(state).jobs[0] for state in ("ready", "leased")]
     rows = [model.objects.get() for model in (CompletedJob, FailedJob)]
@@ -114,7 +114,7 @@ def test_only_the_task_id_of_a_celery_message_is_shown(queue, root):
 
     assert all("celery-id-7" in values(page) for page in pages)
     assert [page.url for page in pages if "Retries used" not in page.text] == [urls[1]]
-    assert not any("secret" in root.get(url).text for url in all_urls(queue))
+    assert not any("CANARY" in root.get(url).text for url in all_urls(queue))
 
 
 def test_a_celery_message_without_a_readable_id_is_tolerated(queue, root):
