@@ -16,6 +16,7 @@ from vtrr_django.engines.sql.models import (
     QueueSample,
     QueueState,
     QueueTotals,
+    RateBucket,
     RuntimeAverage,
     WorkerSighting,
 )
@@ -34,6 +35,7 @@ __all__ = [
     "QueueSample",
     "QueueState",
     "QueueTotals",
+    "RateBucket",
     "RuntimeAverage",
     "WorkerSighting",
 ]

@@ -50,6 +50,9 @@ class _Partition:
     limit: int | None = None
     paused: bool = False
     candidate: bool = False
+    rate: tuple[float, int] | None = None
+    starts: list[float] = field(default_factory=list)
+    throttled_until: float = 0.0
 
 
 class FairQueue:
@@ -57,9 +60,18 @@ class FairQueue:
 
     Tests drive every engine and this class with the same operations and demand the same
     job each time. It knows no clock: what a lease, a delay or a runtime amounts to is told.
+    Only rates and throttles use ``now``. A rate is the seconds per job and the burst.
     """
 
-    def __init__(self, *, default_limit: int | None = None, measured: bool = False) -> None:
+    def __init__(
+        self,
+        *,
+        default_limit: int | None = None,
+        measured: bool = False,
+        default_rate: tuple[float, int] | None = None,
+    ) -> None:
+        self.default_rate = default_rate
+        self.now = self.throttled_until = 0.0
         self.default_limit = default_limit
         self.measured = measured
         self.paused = False
@@ -92,8 +104,10 @@ class FairQueue:
 
     def lease(self) -> str | None:
         """Lease the next job and return its id; None when nothing may run."""
-        if self.paused:
+        if self.paused or self.now < self.throttled_until:
             return None
+        for key in self._partitions:
+            self._update(key)
         heads = [
             (part.virtual_time, part.ready[0][1], key)
             for key, part in self._partitions.items()
@@ -105,6 +119,8 @@ class FairQueue:
         part, job = self._partitions[key], self._jobs[job_id]
         heapq.heappop(part.ready)
         part.leased.add(job_id)
+        if part.rate or self.default_rate:
+            part.starts.append(self.now)
         self.virtual_time = max(self.virtual_time, tag)
         cost = float(job.weight)
         if self.measured:
@@ -184,9 +200,23 @@ class FairQueue:
         self._partition(partition).limit = limit
         self._update(partition)
 
+    def set_rate(self, partition: str, rate: tuple[float, int] | None) -> None:
+        """Change a partition's rate (None: the queue's default)."""
+        self._partition(partition).rate = rate
+        self._update(partition)
+
+    def throttle(self, partition: str | None, seconds: float) -> None:
+        """Lease nothing from a partition, or from the queue, for a while."""
+        target = self if partition is None else self._partition(partition)
+        target.throttled_until = max(target.throttled_until, self.now + seconds)
+        if partition is not None:
+            self._update(partition)
+
     def pause_partition(self, partition: str, paused: bool) -> None:
         """Pause or resume one partition."""
         self._partition(partition).paused = paused
+        if not paused:
+            self._partition(partition).throttled_until = 0.0
         self._update(partition)
 
     # -- looking -------------------------------------------------------------------
@@ -224,10 +254,22 @@ class FairQueue:
         part = self._partition(key)
         limit = self.default_limit if part.limit is None else part.limit
         below = limit is None or len(part.leased) < limit
-        candidate = bool(part.ready) and not part.paused and below
+        candidate = bool(part.ready) and not part.paused and below and self._is_allowed(part)
         if candidate and not part.candidate:
             part.virtual_time = max(part.virtual_time, self.virtual_time)
         part.candidate = candidate
+
+    def _is_allowed(self, part: _Partition) -> bool:
+        """Apply the guarantee, not a token bucket: T seconds have burst + rate * T starts."""
+        if self.now < part.throttled_until:
+            return False
+        if (rate := part.rate or self.default_rate) is None:
+            return True
+        interval, burst = rate
+        return all(
+            count <= burst + (self.now - start) / interval
+            for count, start in enumerate(reversed(part.starts), 2)
+        )
 
     def _charge(self, job: _Job, runtime: float) -> None:
         part = self._partitions[job.partition]

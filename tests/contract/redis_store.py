@@ -51,6 +51,20 @@ if only == '' then
       earlier(string.sub(member, at + 1, at + 16)) .. string.sub(member, at + 17))
   end
   for _, group in ipairs(groups) do redis.call('ZINCRBY', KEYS[5], -back, group) end
+  local function before(time) return time == '' and '' or string.format('%d', time - back * 1e6) end
+  for _, name in ipairs(redis.call('HKEYS', KEYS[6])) do
+    local rates, empty_at, throttled_until =
+      string.match(redis.call('HGET', KEYS[6], name), '^(.*)|(%d*)|(%d*)$')
+    redis.call('HSET', KEYS[6], name,
+      rates .. '|' .. before(empty_at) .. '|' .. before(throttled_until))
+  end
+  for _, name in ipairs(redis.call('ZRANGE', KEYS[7], 0, -1)) do
+    redis.call('ZINCRBY', KEYS[7], -back * 1e6, name)
+  end
+  local throttled_until = redis.call('HGET', KEYS[8], 'throttled_until')
+  if throttled_until then
+    redis.call('HSET', KEYS[8], 'throttled_until', before(throttled_until))
+  end
 end
 return count
 """
@@ -115,6 +129,7 @@ class RedisStore(Store):
     def _set_back(self, queue: str, seconds: float, worker_id: str) -> int:
         client, keys = self._client(queue)
         names = [keys[key] for key in ("inflight", "scheduled", "lease_info", "due", "due_groups")]
+        names += [keys[key] for key in ("limits", "blocked", "state")]
         return int(client.eval(_SET_BACK, len(names), *names, seconds, worker_id))
 
     def advance(self, queue: str, seconds: float) -> None:

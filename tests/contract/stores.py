@@ -27,6 +27,7 @@ from vtrr_django.models import (
     FailedJob,
     Job,
     Partition,
+    QueueState,
 )
 
 _numbers = itertools.count(1)
@@ -127,6 +128,9 @@ class OrmStore(Store):
     def advance(self, queue: str, seconds: float) -> None:
         columns = ("scheduled_at", "created_at", "claimed_at", "lease_expires_at")
         self._set_back(self._rows(Job, queue), seconds, *columns)
+        times = ("empty_at", "throttled_until", "blocked_until")
+        self._set_back(self._rows(Partition, queue), seconds, *times)
+        self._set_back(self._rows(QueueState, queue), seconds, "throttled_until")
 
     def lapse(self, queue: str, worker_id: str) -> int:
         rows = self._rows(Job, queue).filter(claimed_by=worker_id)

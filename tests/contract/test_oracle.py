@@ -23,6 +23,7 @@ from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome
 from tests.contract.oracle import TRANSITIONS, FairQueue
 from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
+from vtrr_django.domain.rates import check_rate
 from vtrr_django.domain.states import State
 
 PARTITIONS = st.sampled_from(["", "a", "b", "A", "b "])
@@ -32,6 +33,10 @@ SHARES = st.sampled_from([1.0, 2.0, 0.5, 3.0, 1 / 3])
 RUNTIMES = st.sampled_from([0.0, 0.25, 1.0, 3.5, 100.0])
 MAX_TIMEOUTS = 3
 TICK = 20.0  # three ticks outlast a lease; one is less than a delay
+
+# Intervals are whole ticks, so the real time that a run takes doesn't add a token.
+RATES = {"3/m burst 4": (20.0, 4), "1/40s": (40.0, 1), "1/80s burst 2": (80.0, 2)}
+OWN_RATES = {"": "1/40s", "a": "1/80s burst 2", "A": "3/m burst 4"}
 
 
 @dataclass
@@ -49,13 +54,19 @@ class Machine(RuleBasedStateMachine):
 
     store: Store
     config: dict[str, Any]
+    own_rates: bool
 
     def __init__(self) -> None:
         super().__init__()
         measured = self.config.get("cost") == "runtime"
         self.measured = measured
         self.engine = self.store.engine(max_timeouts=MAX_TIMEOUTS, **self.config)
-        self.oracle = FairQueue(default_limit=self.config.get("partition_limit"), measured=measured)
+        rate = self.config.get("partition_rate")
+        self.oracle = FairQueue(
+            default_limit=self.config.get("partition_limit"),
+            measured=measured,
+            default_rate=rate and RATES[rate.text],
+        )
         self.clock = 0.0
         self.turn = 0
         self.jobs: dict[str, Live] = {}
@@ -99,6 +110,9 @@ class Machine(RuleBasedStateMachine):
     @initialize(idle=st.sampled_from([False, False, False, True]))
     def start(self, idle: bool) -> None:
         """Usually start with a busy queue, because a short run rarely gets there by chance."""
+        for key, rate in OWN_RATES.items() if self.own_rates else ():
+            self.engine.set_rate(key, check_rate(rate, "rate"))
+            self.oracle.set_rate(key, RATES[rate])
         if idle:
             return
         for key, weight, delay in (("a", 1, None), ("b", 2, None), ("", 7, None), ("A", 1, 25.0)):
@@ -240,6 +254,7 @@ class Machine(RuleBasedStateMachine):
     def tick(self) -> None:
         self.store.advance(self.engine.name, TICK)
         self.clock += TICK
+        self.oracle.now = self.clock
 
     @rule()
     def reclaim(self) -> None:
@@ -300,6 +315,15 @@ class Machine(RuleBasedStateMachine):
     def pause(self, paused: bool) -> None:
         (self.engine.pause if paused else self.engine.resume)()
         self.oracle.paused = paused
+        if not paused:
+            self.oracle.throttled_until = 0.0
+
+    # With measured cost, the tag depends on whether a charge comes before the throttle's end.
+    @precondition(lambda self: not self.measured)
+    @rule(key=st.none() | PARTITIONS, ticks=st.sampled_from([1, 1, 2, 4]))
+    def throttle(self, key: str | None, ticks: int) -> None:
+        self.engine.throttle(key, ticks * TICK)
+        self.oracle.throttle(key, ticks * TICK)
 
     @rule(limit=st.sampled_from([1, 7, 100]))
     def browse(self, limit: int) -> None:
@@ -342,13 +366,18 @@ CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
     "weights": dict,
     "limited": lambda: {"partition_limit": 2},
     "measured": lambda: {"cost": "runtime"},
+    "rates": lambda: {"partition_rate": check_rate("3/m burst 4", "rate"), "partition_limit": 3},
 }
 
 
 @one_sql_store
 @pytest.mark.parametrize("config", CONFIGS)
 def test_the_engine_and_the_oracle_lease_the_same_jobs(store, config):
-    machine = type("Machine", (Machine,), {"store": store, "config": CONFIGS[config]()})
+    machine = type(
+        "Machine",
+        (Machine,),
+        {"store": store, "config": CONFIGS[config](), "own_rates": config == "rates"},
+    )
     if settings().derandomize:
         machine = seed(config)(machine)  # Otherwise every configuration runs the same steps.
     run_state_machine_as_test(

@@ -11,6 +11,8 @@ from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, outcome
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
+from vtrr_django.domain.per_tenant import Plan
+from vtrr_django.domain.rates import check_rate
 from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
 from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
 from vtrr_django.engines.sql.store import Store
@@ -20,6 +22,7 @@ pytestmark = pytest.mark.stores(*SQL_STORES)
 
 TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, AVERAGE)
 FLOOD = 1500
+RATE = check_rate("1/h", "rate")
 
 
 def analyze(store):
@@ -118,6 +121,15 @@ def use(store, engine):
     engine.reclaim()
     measured = store.engine_named(engine.name, cost="runtime")
     assert all(ack_all(measured, take(measured, 3)))
+    limited = store.engine_named(engine.name, partition_rate={})
+    limited.on_unknown_plans = lambda keys: limited.declare(dict.fromkeys(keys, Plan(RATE)))
+    put(limited, "a", "a")
+    assert drain(limited, 2)
+    limited.throttle("a", 0.0)
+    Partition.objects.using(store.alias).filter(blocked_until__gt=0).update(blocked_until=1)
+    assert not take(limited)
+    assert limited.is_limited("a")
+    assert limited.waiting_share() == 0
 
 
 @pytest.mark.stores("sqlite", "postgres", slow=["mariadb"])

@@ -326,7 +326,7 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
 
     def lose(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
         after_commit = not connections[store.alias].in_atomic_block
-        if "SELECT partition_key, at_limit FROM" in sql and after_commit:
+        if "SELECT partition_key, at_limit " in sql and after_commit:
             raise OperationalError("the connection is gone")
         return execute(sql, params, many, context)
 

@@ -55,7 +55,7 @@ def check_limits(**kwargs: Any) -> list[CheckMessage]:
     for name, config in configured_queues():
         limit, maximum = config.partition_limit, config.max_concurrency - config.reserve
         # Without RESERVE, MAX_CONCURRENCY only limits the number of waiting Celery triggers.
-        if config.reserve and limit is not None and limit > maximum:
+        if config.reserve and isinstance(limit, int) and limit > maximum:
             messages.append(
                 checks.Warning(
                     f"No tenant can reach the concurrency limit of {limit}, because "

@@ -9,7 +9,7 @@ from typing import Any, Final
 from django.conf import settings
 from django.core.signals import setting_changed
 
-from vtrr_django.conf import parsers
+from vtrr_django.conf import parsers, rates
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.parsers import Parser
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
@@ -130,7 +130,10 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "MAX_TIMEOUTS": parsers.integer(1, optional=True),
     "RECLAIM_INTERVAL": parsers.seconds(0.1),
     "RECLAIM_QUEUE": parsers.text(optional=True),
-    "PARTITION_LIMIT": parsers.integer(1, MAX_INT32, optional=True),
+    "PARTITION_LIMIT": parsers.per_tenant(parsers.integer(1, MAX_INT32, optional=True), "limit"),
+    "PARTITION_RATE": parsers.per_tenant(parsers.rate, "rate"),
+    "PARTITION_BACKLOG": parsers.per_tenant(parsers.integer(0, MAX_INT32, optional=True), "limit"),
+    "RATE": rates.rate_or_name,
     "RESERVE": parsers.integer(0),
     "SHARES": parsers.shares,
     "COST": parsers.choice("weight", "runtime"),
@@ -157,6 +160,7 @@ _ENGINE_OPTIONS: Mapping[str, Parser] = {
 
 _TOP_KEYS: Mapping[str, Parser] = {
     **COMMON,
+    "RATES": rates.named_rates,
     "SECRET": parsers.secret,
     "ALLOW_LOOPBACK": parsers.boolean,
     "REDACT": parsers.function,
@@ -184,6 +188,8 @@ def parse(value: Any) -> Settings:
         name: _parse_queue(name, queue, common, errors)
         for name, queue in top.get("QUEUES", {DEFAULT_QUEUE: {}}).items()
     }
+    if "RATES" in top or "RATES" not in value:  # Otherwise every name would be reported too.
+        queues = rates.resolve(queues, top.get("RATES", {}), errors)
     errors.raise_if_any()
     return Settings(
         queues=queues,

@@ -7,6 +7,7 @@ ValidationError. Numbers, booleans and choices can be strings, as they are in th
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -14,7 +15,8 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
-from vtrr_django.domain.config import Shares
+from vtrr_django.domain.per_tenant import varies
+from vtrr_django.domain.rates import Rate, check_rate
 from vtrr_django.domain.retry import BACKOFFS, RetryPolicy
 from vtrr_django.domain.values import (
     MAX_INT32,
@@ -36,12 +38,15 @@ ENGINES: Final[Mapping[str, str]] = {
 
 _MOST_SECONDS = 10 * 365 * 24 * 3600
 
+_DOTTED_PATH = re.compile(r"[^\W\d]\w*(\.\w+)+")
+
 
 def _word(value: Any) -> str | None:
     return value.strip().lower() if isinstance(value, str) else None
 
 
-def _is_none(value: Any) -> bool:
+def is_none(value: Any) -> bool:
+    """Return whether a setting is None, or a word for it."""
     # An empty string is not None: it could also mean "use the default".
     return value is None or _word(value) in {"none", "null"}
 
@@ -74,7 +79,7 @@ def integer(
     bounds = f"of at least {minimum}" if maximum == math.inf else f"from {minimum} to {maximum:,}"
 
     def parse_integer(value: Any, path: str) -> int | None:
-        if optional and _is_none(value):
+        if optional and is_none(value):
             return None
         value = _number(value, path, int)
         whole = isinstance(value, int) and not isinstance(value, bool)
@@ -92,7 +97,7 @@ def seconds(minimum: float, *, optional: bool = False) -> Callable[[Any, str], f
     """Return a parser for a number of seconds or a timedelta."""
 
     def parse_seconds(value: Any, path: str) -> float | None:
-        if optional and _is_none(value):
+        if optional and is_none(value):
             return None
         given = as_seconds(_number(value, path, float))
         number = isinstance(given, (int, float)) and not isinstance(given, bool)
@@ -156,21 +161,44 @@ def mapping_or_callable(value: Any, path: str) -> Any:
     )
 
 
-def shares(value: Any, path: str) -> Shares | None:
+def shares(value: Any, path: str) -> Any:
     """Parse shares by tenant key, or a callable that returns them."""
-    value = mapping_or_callable(value, path)
+    return _by_tenant(mapping_or_callable(value, path), path, _share, "share")
+
+
+def _share(value: Any, path: str) -> float:
+    return check_share(_number(value, path, float), path)
+
+
+def per_tenant(parse: Parser, noun: str) -> Parser:
+    """Return a parser for one value, values by tenant key, or a callable that returns them."""
+
+    def parse_per_tenant(value: Any, path: str) -> Any:
+        if isinstance(value, str) and _DOTTED_PATH.fullmatch(value.strip()):
+            value = _import(value, path)
+        return _by_tenant(value, path, parse, noun) if varies(value) else parse(value, path)
+
+    return parse_per_tenant
+
+
+def _by_tenant(value: Any, path: str, parse: Parser, noun: str) -> Any:
     if value is None or callable(value):
-        return value  # type: ignore[no-any-return]
-    errors, parsed = Errors(), dict[str, float]()
-    for given_key, given_share in value.items():
+        return value
+    errors, parsed = Errors(), dict[str, Any]()
+    for given_key, given in value.items():
         where = f"{path}[{given_key!r}]"
         with errors.collect():
             key = check_partition_key(given_key, where, required=False)
-            share = check_share(_number(given_share, where, float), where)
-            if parsed.setdefault(key, share) != share:  # Such as 7 and "7".
-                errors.add(f"{where}: Tenant {key!r} already has a different share.")
+            one = parse(given, where)
+            if parsed.setdefault(key, one) != one:  # Such as 7 and "7".
+                errors.add(f"{where}: Tenant {key!r} already has a different {noun}.")
     errors.raise_if_any()
     return parsed
+
+
+def rate(value: Any, path: str) -> Rate | None:
+    """Parse a rate, or None."""
+    return None if is_none(value) else check_rate(value, path)
 
 
 def _delay(value: Any, path: str) -> float:
@@ -188,7 +216,7 @@ _RETRY_KEYS: Mapping[str, Parser] = {
 
 def retry(value: Any, path: str) -> RetryPolicy | None:
     """Parse a RetryPolicy, a dictionary of its arguments, or None."""
-    if _is_none(value):
+    if is_none(value):
         return None
     if isinstance(value, RetryPolicy):
         return value

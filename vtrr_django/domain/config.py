@@ -4,13 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
+from vtrr_django.domain.per_tenant import PerTenant, varies
+from vtrr_django.domain.rates import Rate
 from vtrr_django.domain.retry import RetryPolicy
 
 Shares = Mapping[str, float] | Callable[[str], float | None]
 
 DEFAULT_MAX_PAYLOAD_BYTES = 1024 * 1024
+
+
+class QueueRate(NamedTuple):
+    """A queue's ``RATE``, where its bucket is stored, and all the queues that use that bucket."""
+
+    rate: Rate
+    bucket: str
+    database: str
+    queues: tuple[str, ...]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -19,7 +30,8 @@ class QueueConfig:
 
     Each attribute is the lowercase name of a setting in ``docs/settings.md``. Durations are in
     seconds, and a limit of None means no limit. ``options`` has the settings that only the engine
-    reads, such as ``CACHE`` and ``URL``.
+    reads, such as ``CACHE`` and ``URL``. ``has_plans`` is whether ``PARTITION_RATE`` or
+    ``PARTITION_LIMIT`` depends on the tenant.
     """
 
     engine: str = "orm"
@@ -31,7 +43,10 @@ class QueueConfig:
     max_timeouts: int | None = 5
     reclaim_interval: float = 10.0
     reclaim_queue: str | None = None
-    partition_limit: int | None = None
+    partition_limit: PerTenant[int] = None
+    partition_rate: PerTenant[Rate] = None
+    partition_backlog: PerTenant[int] = None
+    rate: QueueRate | None = None
     reserve: int = 0
     shares: Shares | None = None
     cost: Literal["weight", "runtime"] = "weight"
@@ -50,6 +65,11 @@ class QueueConfig:
     health_max_ready: int | None = None
     health_max_wait: float | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
+    has_plans: bool = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        has_plans = varies(self.partition_rate) or varies(self.partition_limit)
+        object.__setattr__(self, "has_plans", has_plans)
 
     @property
     def place(self) -> tuple[str | None, ...]:
@@ -62,9 +82,12 @@ class QueueConfig:
         """The concurrency limit of a partition without its own, or None for no limit."""
         return self.effective_limit(None)
 
-    def effective_limit(self, own: int | None) -> int | None:
-        """Return the limit in force for a partition whose own limit is ``own``."""
-        limit, cap = self.partition_limit if own is None else own, self.partition_cap
+    def effective_limit(self, own: int | None, declared: int | None = None) -> int | None:
+        """Return the limit in force for a partition, given its own limit and that of its plan."""
+        default = self.partition_limit
+        if default is not None and not isinstance(default, int):
+            default = declared
+        limit, cap = default if own is None else own, self.partition_cap
         if cap is None:
             return limit
         return cap if limit is None else min(limit, cap)

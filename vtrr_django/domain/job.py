@@ -262,6 +262,9 @@ class PartitionStats:
 
     ``share`` and ``limit`` are the effective values, and a limit of None means no limit. ``lag`` is
     how far the tenant's ``virtual_time`` is ahead of the queue's. It is 0 if the tenant is next.
+
+    ``rate`` is the effective rate as text. ``available_at`` is when it and any throttle allow the
+    next job, which can be in the past. ``rate_limited`` is whether they are holding jobs back.
     """
 
     partition_key: str
@@ -275,11 +278,16 @@ class PartitionStats:
     virtual_time: float = 0.0
     lag: float = 0.0
     candidate: bool = False
+    rate: str | None = None
+    available_at: datetime | None = None
+    rate_limited: bool = False
 
     @property
     def may_run(self) -> bool:
-        """Whether the tenant is neither paused nor at its limit."""
-        return not self.paused and (self.limit is None or self.leased < self.limit)
+        """Whether the tenant is not paused, rate limited or at its concurrency limit."""
+        if self.paused or self.rate_limited:
+            return False
+        return self.limit is None or self.leased < self.limit
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -287,12 +295,14 @@ class Due:
     """Why a queue's jobs are waiting.
 
     Attributes:
-        held: Jobs are ready, but all their tenants are paused or at their limit.
+        held: Jobs are ready, but all their tenants are paused, at their limit or rate limited.
         overdue: A scheduled job is already due.
+        rate_limited: Jobs are ``held``, and some of them by a tenant's rate or throttle.
     """
 
     held: bool = False
     overdue: bool = False
+    rate_limited: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -317,7 +327,8 @@ class QueueStats:
     """The job counts of one queue. ``Queue.stats()`` converts them to the documented dict.
 
     ``outbox`` counts ended jobs that are not in the history yet, and ``outbox_since`` is when the
-    oldest one ended. Both are None for engines without an outbox.
+    oldest one ended. Both are None for engines without an outbox. ``available_at`` and
+    ``rate_limited`` are as in ``PartitionStats``, but for the whole queue.
     """
 
     paused: bool = False
@@ -333,6 +344,8 @@ class QueueStats:
     recent_runs: list[dict[str, Any]] = field(default_factory=list)
     outbox: int | None = None
     outbox_since: datetime | None = None
+    available_at: datetime | None = None
+    rate_limited: bool = False
 
     @property
     def outbox_seconds(self) -> float:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Final
+from typing import Final, NoReturn
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
@@ -27,7 +27,10 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.job_status import JobStatus, unfinished_status
 from vtrr_django.domain.listener import Listener
+from vtrr_django.domain.per_tenant import Plan
+from vtrr_django.domain.rates import Rate
 from vtrr_django.domain.states import State
+from vtrr_django.exceptions import ConfigurationError
 
 
 class Unset:
@@ -61,6 +64,9 @@ class Engine(ABC):
     counts_together: bool = False
     """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` batch their queries."""
 
+    limits_rates: bool = False
+    """Whether :meth:`set_rate`, :meth:`declare` and :meth:`throttle` are implemented."""
+
     on_reclaimed: Callable[[Sequence[Reclaimed]], None]
     """Called after the commit whenever expired leases are reclaimed."""
 
@@ -70,12 +76,21 @@ class Engine(ABC):
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
     """Looks up ``SHARES`` for new partitions. It omits failed lookups and never raises."""
 
+    on_unknown_plans: Callable[[Collection[str]], None]
+    """Called after the commit with waiting partitions that need :meth:`declare`."""
+
     def __init__(self, name: str, config: QueueConfig) -> None:
         self.name = name
         self.config = config
         self.on_reclaimed = lambda reclaimed: None
         self.on_left_undone = lambda error: None
         self.shares_of = lambda partition_keys: NO_SHARES
+        self.on_unknown_plans = lambda partition_keys: None
+        if not self.limits_rates and (config.partition_rate or config.has_plans):
+            self._unsupported("PARTITION_RATE or a PARTITION_LIMIT for each tenant")
+
+    def _unsupported(self, feature: str) -> NoReturn:
+        raise ConfigurationError(f"The ENGINE of queue {self.name!r} doesn't support {feature}.")
 
     @abstractmethod
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
@@ -104,7 +119,8 @@ class Engine(ABC):
 
         This first promotes a limited number of due jobs and reclaims expired leases. One
         partition's due jobs must not keep another's from being promoted. Each token starts with
-        ``domain.tokens.PREFIX``.
+        ``domain.tokens.PREFIX``. If a rate or throttle holds jobs back, attach the time until the
+        first of them may start with ``domain.waits.with_wait``.
         """
 
     @abstractmethod
@@ -168,7 +184,7 @@ class Engine(ABC):
     def resume(
         self, partition_key: str | None = None, *, shares: Mapping[str, float] = NO_SHARES
     ) -> None:
-        """Undo :meth:`pause`."""
+        """Undo :meth:`pause` and :meth:`throttle`."""
         self._set_paused(partition_key, False, shares)
 
     @abstractmethod
@@ -187,6 +203,18 @@ class Engine(ABC):
         shares: Mapping[str, float] = NO_SHARES,
     ) -> None:
         """Set a partition's share or concurrency limit. This also affects waiting jobs."""
+
+    def set_rate(self, partition_key: str, rate: Rate | None) -> None:
+        """Set a partition's own rate, or remove it. ``domain.limits`` has the rules."""
+        self._unsupported("rates for tenants")
+
+    def declare(self, plans: Mapping[str, Plan]) -> None:
+        """Store partitions' values of ``PARTITION_RATE`` and ``PARTITION_LIMIT``."""
+        self._unsupported("limits for each tenant")
+
+    def throttle(self, partition_key: str | None, seconds: float) -> None:
+        """Lease nothing from a partition, or the queue, for a while. A longer throttle remains."""
+        self._unsupported("throttle()")
 
     @abstractmethod
     def cancel(self, ids: Sequence[str]) -> list[str]:
@@ -253,6 +281,14 @@ class Engine(ABC):
         """Return the most jobs that a tenant may run at once, or None if it has no limit."""
         found = self.partitions(partition_key=partition_key)
         return found[0].limit if found else self.config.effective_limit(None)
+
+    def is_limited(self, partition_key: str) -> bool:
+        """Return whether a concurrency limit, a tenant's rate or a throttle applies to a tenant."""
+        return self.partition_limit(partition_key) is not None
+
+    def waiting_share(self) -> float:
+        """Return the sum of the shares of the partitions that can run a job, or an estimate."""
+        return sum(partition.share for partition in self.partitions() if partition.candidate)
 
     def waiting(self) -> int:
         """Return the number of ready jobs, or 0 if the queue is paused."""

@@ -14,6 +14,7 @@ from typing import TypeVar
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.propagation import Propagator
 from vtrr_django.domain.tokens import PREFIX
+from vtrr_django.domain.waits import Wait, wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
@@ -93,6 +94,7 @@ class LeaseTracker:
 
     Attributes:
         store_connections: Lends a job's thread the connections for :meth:`save_now`.
+        on_wait: Called by a lease if a rate limit or throttle is holding jobs back.
     """
 
     def __init__(
@@ -106,6 +108,7 @@ class LeaseTracker:
         self.hooks = hooks
         self._prefix = prefix
         self.store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
+        self.on_wait: Callable[[Wait], object] = lambda wait: None
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self._lock = threading.Lock()
@@ -183,6 +186,8 @@ class LeaseTracker:
         now = time.monotonic()
         leases = [Lease(job, self, now) for job in jobs]
         self.settle(finished, outcomes, results, leases)
+        if wait := wait_of(jobs):
+            self.on_wait(wait)
         return leases
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import cast
 from weakref import WeakSet
 
@@ -30,6 +31,8 @@ from vtrr_django.exceptions import (
 )
 from vtrr_django.queues import events
 from vtrr_django.queues.dispatch import Dispatcher, load_dispatcher
+from vtrr_django.queues.limiter import Limiter
+from vtrr_django.queues.plans import look_up_plans
 from vtrr_django.stats.recorder import Recorder
 from vtrr_django.tasks.registry import TaskRegistry
 from vtrr_django.tasks.task import Runnable
@@ -59,6 +62,7 @@ class BaseQueue(TaskRegistry):
         super().__init__(name)
         self._fixed_config = config
         self._engine: Engine | None = None
+        self._limiter: Limiter | None = None
         self._dispatcher: Dispatcher | None = None
         self._lock = threading.Lock()
         self.recorder = Recorder()
@@ -97,6 +101,16 @@ class BaseQueue(TaskRegistry):
                     engine = self._set_engine(_engine_class(config.engine)(self.name, config))
         return engine
 
+    @property
+    def limiter(self) -> Limiter | None:
+        """What applies the queue's ``RATE``, if it has one."""
+        engine, limiter = self.engine, self._limiter
+        if engine.config.rate is None:
+            return None
+        if limiter is None or limiter.engine is not engine:
+            limiter = self._limiter = Limiter(engine, engine.config.rate)
+        return limiter
+
     def open_listener(self, queues: Sequence[BaseQueue]) -> Listener | None:
         """Watch queues in this queue's store for new jobs, if possible. Workers call this."""
         engines = [queue.engine for queue in queues if queue.config.notify]
@@ -111,6 +125,7 @@ class BaseQueue(TaskRegistry):
         engine.on_reclaimed = self._on_reclaimed
         engine.on_left_undone = self._on_cleanup_failed
         engine.shares_of = self._declared_shares
+        engine.on_unknown_plans = partial(look_up_plans, engine)
         self._engine = engine
         return engine
 

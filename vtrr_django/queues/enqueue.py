@@ -11,15 +11,16 @@ from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.values import Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store, in_transaction, is_manual
-from vtrr_django.engines.sql.transactions import allow_on_commit
+from vtrr_django.engines.sql.transactions import after_commit, allow_on_commit
 from vtrr_django.execution.logs import job_label
 from vtrr_django.queues import events
 from vtrr_django.queues.atomic import require_database
 from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.dispatch import dispatch_on_commit
 from vtrr_django.queues.pending import PendingEnqueue
+from vtrr_django.queues.plans import Declared, read_declared
 from vtrr_django.tasks.task import Task
-from vtrr_django.tasks.validation import declared_shares, new_jobs
+from vtrr_django.tasks.validation import new_jobs
 
 
 def enqueue(
@@ -51,12 +52,12 @@ def store(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> l
     """Store jobs atomically and notify Celery. Return their ids, or those of their duplicates."""
     config, engine = queue.config, queue.engine
     _ = queue.dispatcher  # Fail before the first write if Celery is missing.
-    if callable(config.shares):  # It may query the database.
+    if callable(config.shares) or config.has_plans:  # A function may query the database.
         lock_for_writing(engine)
-    shares = declared_shares(config.shares, {job.partition_key for job in jobs})
+    declared = read_declared(config, {job.partition_key for job in jobs})
     if _must_wait(engine, config.enqueue_on_commit if on_commit is None else on_commit):
-        return _store_later(queue, engine, jobs, shares)
-    return store_now(queue, engine, jobs, shares)
+        return _store_later(queue, engine, jobs, declared)
+    return store_now(queue, engine, jobs, declared)
 
 
 def store_once(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:
@@ -94,10 +95,10 @@ def _must_wait(engine: Engine, on_commit: bool) -> bool:
 
 
 def _store_later(
-    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
+    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], declared: Declared
 ) -> list[str]:
     """Store after the commit of the default database's transaction; return the ids now."""
-    pending = PendingEnqueue(queue.name, jobs, lambda: store_now(queue, engine, jobs, shares))
+    pending = PendingEnqueue(queue.name, jobs, lambda: store_now(queue, engine, jobs, declared))
     ids = pending.ids(engine.duplicates(jobs))
     # Don't pass robust=True, because the caller must learn that the jobs were not stored.
     transaction.on_commit(pending)
@@ -105,10 +106,12 @@ def _store_later(
 
 
 def store_now(
-    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
+    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], declared: Declared
 ) -> list[str]:
-    """Like :func:`store`, but never wait for a commit. ``shares`` are the declared shares."""
-    ids = engine.enqueue(jobs, shares)
+    """Like :func:`store`, but never wait for a commit."""
+    if declared.plans:  # This locks tenants, so it must not join the caller's transaction.
+        after_commit(engine.transaction_alias, lambda: engine.declare(declared.plans))
+    ids = engine.enqueue(jobs, declared.shares)
     if any(job.msg_id is not None for job in jobs):
         _warn_of_conflicts(queue, jobs, ids)
         ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.

@@ -78,7 +78,8 @@ class InspectableQueue(BaseQueue):
 
         This doesn't query the history, so the fields for finished jobs are zero or empty.
         """
-        return self.engine.depth()
+        stats, limiter = self.engine.depth(), self.limiter
+        return stats if limiter is None else limiter.add_status(stats)
 
     def stats(self) -> dict[str, Any]:
         """Return the queue's counts and most recent runs and failures.

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
-from decimal import Decimal
 from functools import partial
 from typing import Any
 
@@ -23,21 +22,19 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.propagation import Propagator
 from vtrr_django.domain.values import Duration, Key, Timestamp
-from vtrr_django.engines.base import UNSET, Unset
-from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.exceptions import (
-    StoreUnavailable,
     ValidationError,
 )
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues import events, scope
 from vtrr_django.queues.atomic import Call
-from vtrr_django.queues.base import logger
+from vtrr_django.queues.controls import ControllableQueue
 from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store, store_once
-from vtrr_django.queues.inspect import InspectableQueue, checked_key
+from vtrr_django.queues.inspect import checked_key
+from vtrr_django.queues.plans import update_plans
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
-from vtrr_django.stats.unblocking import is_blocked, is_unblocked
+from vtrr_django.queues.throttles import repeat_throttles
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
 from vtrr_django.tasks.messages import message_item
 from vtrr_django.tasks.task import Task
@@ -47,11 +44,14 @@ from vtrr_django.worker.worker import Worker
 MAX_PER_LEASE = 1000
 MAX_PER_REQUEUE = 1_000_000
 
+MAX_PLAN_UPDATES = 1000
+"""The number of tenants with the most ready jobs whose plans are read again every minute."""
+
 BATCH = 500
 """The number of jobs that :meth:`Queue.put_each` stores at a time."""
 
 
-class Queue(InspectableQueue, FinishMixin):
+class Queue(ControllableQueue, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.
@@ -167,7 +167,10 @@ class Queue(InspectableQueue, FinishMixin):
         else:
             worker_id = checks.check_worker_id(worker_id, "worker_id")
         seconds = self._lease_seconds(lease_seconds)
-        jobs = self.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
+        if (limiter := self.limiter) is None:
+            jobs = self.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
+        else:
+            _, jobs = limiter.finish_and_lease([], n, worker_id=worker_id, lease_seconds=seconds)
         self.recorder.leased(jobs, worker_id, seconds)
         return jobs
 
@@ -217,9 +220,6 @@ class Queue(InspectableQueue, FinishMixin):
         for delay in sorted({outcome.delay for outcome in ended if outcome.delay}):
             self._after_commit(partial(dispatcher.wake, delay))
 
-    def _after_commit(self, call: Callable[[], object]) -> None:
-        after_commit(self.engine.transaction_alias, call)
-
     def finish_and_lease(
         self,
         outcomes: Sequence[Outcome],
@@ -230,7 +230,9 @@ class Queue(InspectableQueue, FinishMixin):
     ) -> tuple[list[bool], list[LeasedJob]]:
         """Save outcomes and lease up to ``n`` more jobs in one transaction. Workers call this."""
         seconds = self._lease_seconds(lease_seconds)
-        done, jobs = self.engine.finish_and_lease(
+        engine = self.engine
+        source = (engine.config.rate and self.limiter) or engine
+        done, jobs = source.finish_and_lease(
             outcomes, n, worker_id=worker_id, lease_seconds=seconds
         )
         names = self.recorder.finished(outcomes, done)
@@ -240,7 +242,10 @@ class Queue(InspectableQueue, FinishMixin):
 
     def call_in_scope(self, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
         """Run a job inside ``TENANT_SCOPE``, and in a transaction if needed. Workers call this."""
-        return scope.call_in_scope(self, lease, call, atomic=atomic)
+        try:
+            return scope.call_in_scope(self, lease, call, atomic=atomic)
+        finally:
+            repeat_throttles(lease.job)
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         """Send the ``job_started`` signal. Workers call this."""
@@ -292,10 +297,6 @@ class Queue(InspectableQueue, FinishMixin):
         self._dispatch_waiting()
         return reclaimed
 
-    def _dispatch_waiting(self) -> None:
-        if (dispatcher := self.dispatcher) is not None:
-            self._after_commit(dispatcher.dispatch_waiting)
-
     def archive(self) -> int:
         """Move finished jobs from Redis to the history tables and return their number.
 
@@ -340,71 +341,11 @@ class Queue(InspectableQueue, FinishMixin):
         if minute is not None:
             engine = self.engine
             writer.save_sample(minute, engine.depth(), engine.partitions(limit=TOP_BACKLOGS))
+            if engine.config.has_plans:  # Only one process gets each minute.
+                tenants = engine.partitions(limit=MAX_PLAN_UPDATES)
+                update_plans(engine, [one.partition_key for one in tenants if one.ready])
 
     # Administration
-
-    def pause(self, partition_key: Key | None = None) -> None:
-        """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
-        key = checked_key(partition_key)
-        lock_for_writing(self.engine)
-        self.engine.pause(key, shares=self._shares_of(key))
-
-    def resume(self, partition_key: Key | None = None) -> None:
-        """Resume the queue, or one tenant, after :meth:`pause`."""
-        key, _ = checked_key(partition_key), self.dispatcher
-        lock_for_writing(self.engine)
-        was_blocked = is_blocked(self.engine, key)
-        self.engine.resume(key, shares=self._shares_of(key))
-        self._after_resume(key, was_blocked=was_blocked)
-
-    def set_partition(
-        self,
-        partition_key: Key,
-        *,
-        share: float | Decimal | Unset | None = UNSET,
-        limit: int | Unset | None = UNSET,
-    ) -> None:
-        """Set a tenant's share or concurrency limit. The change also applies to waiting jobs.
-
-        Args:
-            partition_key: The tenant.
-            share: Its share relative to other tenants. None restores the ``SHARES`` setting.
-            limit: Its maximum number of running jobs. None restores ``PARTITION_LIMIT``.
-        """
-        if share is not None and not isinstance(share, Unset):
-            share = checks.check_share(share, "share")
-        if not isinstance(limit, Unset):
-            limit = checks.check_limit(limit, "limit")
-        key = checks.check_partition_key(partition_key, "partition_key", required=False)
-        _ = self.dispatcher
-        lock_for_writing(self.engine)
-        was_blocked = not isinstance(limit, Unset) and is_blocked(self.engine, key)
-        self.engine.set_partition(key, share=share, limit=limit, shares=self._shares_of(key))
-        self._after_resume(key, was_blocked=was_blocked)
-
-    def _after_resume(self, key: str | None, *, was_blocked: bool) -> None:
-        """Start the jobs that a change has unblocked."""
-        if was_blocked:
-            self._after_commit(partial(self._record_resume, key))
-        self._dispatch_waiting()
-
-    def _record_resume(self, key: str | None) -> None:
-        from vtrr_django.stats.writer import Writer  # as in measure()
-
-        try:
-            if is_unblocked(self.engine, key):
-                Writer(self.name, self._database()).record_resume()
-        except StoreUnavailable as error:
-            # The queue has resumed, but health checks may briefly report idle workers.
-            logger.warning(
-                "Jobs on queue %s were resumed, but the time could not be recorded for health "
-                "checks: %s",
-                self.name,
-                error,
-            )
-
-    def _shares_of(self, key: str | None) -> dict[str, float]:
-        return {} if key is None else self._declared_shares([key])
 
     def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
         """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""

@@ -15,8 +15,9 @@ from vtrr_django.domain.config import Shares
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payload import dump_payload, pack_context
+from vtrr_django.domain.per_tenant import read_setting
 from vtrr_django.domain.values import Key
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.task import Task
 
 _COMMON_KEYS = frozenset(("task", "partition_key", "args", "kwargs", "weight", "priority"))
@@ -162,22 +163,5 @@ def declared_shares(shares: Shares | None, keys: Iterable[str]) -> dict[str, flo
     """Return the tenants' shares according to the ``SHARES`` setting. The default is 1."""
     if shares is None:
         return {}
-    get_share = shares if callable(shares) else shares.get
-    found = {}
-    for key in keys:
-        try:
-            share = get_share(key)
-        except Exception as error:
-            # Omit the error's message, which may contain secrets and would appear in the admin.
-            raise ConfigurationError(
-                f"The SHARES function {_name(get_share)} raised {type(error).__name__} for tenant "
-                f"{key!r}. It must return a number or None."
-            ) from error
-        found[key] = 1.0 if share is None else checks.check_share(share, f"SHARES[{key!r}]")
-    return found
-
-
-def _name(get_share: object) -> str:
-    """Return the dotted path of a function, or of the class of another callable."""
-    named = get_share if hasattr(get_share, "__qualname__") else type(get_share)
-    return f"{named.__module__}.{named.__qualname__}"
+    found = read_setting("SHARES", shares, keys, checks.check_share)
+    return {key: 1.0 if share is None else share for key, share in found.items()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,7 @@ from vtrr_django.testing.isolation import SilentDispatcher, database_engine, war
 
 if TYPE_CHECKING:
     from vtrr_django.contrib.celery import VTRRQueue
+    from vtrr_django.engines.sql.engine import SQLEngine
 
 
 def run_jobs(
@@ -38,6 +40,7 @@ def run_jobs(
         queue: The queue to run jobs from, or its name.
         max_jobs: The maximum number of runs, in case jobs keep snoozing or enqueuing more jobs.
         skip_delays: Also run delayed, retried and snoozed jobs, in due order, without waiting.
+            Rate limits and throttles are skipped too.
 
     Raises:
         ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database.
@@ -67,8 +70,8 @@ def run_jobs(
         # Signals are sent after the lease, so a receiver may have enqueued a job since.
         leases = finish_and_lease(finished) or finish_and_lease([])
         finished = []
-        while not leases and skip_delays and engine is not None and engine.skip_delay():
-            leases = finish_and_lease([])
+        if skip_delays and engine is not None:
+            leases = leases or _lease_without_waiting(source, engine, finish_and_lease)
         if not leases:
             break
         [lease] = leases
@@ -78,6 +81,19 @@ def run_jobs(
             finished = [lease]
     finish_and_lease(finished, 0)
     return summarize([tracker])
+
+
+def _lease_without_waiting(
+    queue: Queue, engine: SQLEngine, finish_and_lease: Callable[[list[Lease]], list[Lease]]
+) -> list[Lease]:
+    """Skip rate limits and throttles, and then delays until there is a job."""
+    engine.skip_limits()
+    if queue.limiter is not None:
+        queue.limiter.skip_wait()
+    leases = finish_and_lease([])
+    while not leases and engine.skip_delay():
+        leases = finish_and_lease([])
+    return leases
 
 
 def _autocommit_for_receivers(queue: Queue) -> AbstractContextManager[None]:

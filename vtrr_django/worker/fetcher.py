@@ -6,7 +6,8 @@ the same call. When all queues are idle, one executor waits on a timer for the n
 others sleep, so adding executors doesn't add polls.
 
 If the store reports new jobs, the next poll is due immediately. Every idle worker gets that report,
-so a worker that keeps finding nothing responds to fewer of them.
+so a worker that keeps finding nothing responds to fewer of them. The same applies to the time at
+which a rate limit lets the next job start, which leases report.
 
 A burst ends after two rounds in which every queue was empty. A call sends its signals after it has
 leased, so the second round finds the jobs that receivers enqueued during the first.
@@ -20,7 +21,9 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 
+from vtrr_django.domain.waits import Wait
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import Outage
 
@@ -42,6 +45,7 @@ class PollState:
     """The polling state of one queue, guarded by the fetcher's lock.
 
     ``wake_at`` is separate from ``poll_at``, so that a call under way cannot postpone a wake-up.
+    Until ``closed_until``, the queue's rate or throttle lets no job start.
     """
 
     tracker: LeaseTracker
@@ -58,11 +62,16 @@ class PollState:
     wake_at: float = math.inf
     woken_at: float = 0.0
     wake_gap: float = 0.0
+    closed_until: float = 0.0
 
     @property
     def due_at(self) -> float:
         """When the next poll is due."""
         return min(self.poll_at, self.wake_at)
+
+    def wake_after(self, at: float) -> None:
+        """Poll at this time, or later if recent wake-ups found no jobs."""
+        self.wake_at = min(self.wake_at, max(at, self.woken_at + self.wake_gap))
 
 
 @dataclass(slots=True, eq=False)
@@ -128,6 +137,8 @@ class Fetcher:
         self._background_calls = 0
         self._alone = False
         self.stopping = False
+        for queue in self._queues:
+            queue.tracker.on_wait = partial(self._on_wait, queue)
 
     def next_turn(self, executor: ExecutorState) -> Turn | None:
         """Wait for a turn. Return None when the executor should exit.
@@ -205,8 +216,16 @@ class Fetcher:
         with self._changed:
             for queue in self._queues:
                 if queue.tracker.name in names and not queue.outage.failures:
-                    queue.wake_at = min(queue.wake_at, queue.woken_at + queue.wake_gap)
+                    queue.wake_after(queue.closed_until)
             self._changed.notify(len(names))
+
+    def _on_wait(self, queue: PollState, wait: Wait) -> None:
+        at = time.monotonic() + wait.seconds
+        with self._changed:
+            queue.closed_until = at if wait.whole_queue else 0.0
+            queue.wake_after(at)
+            if self._timer_at > queue.due_at:
+                self._changed.notify()  # An idle executor must set the timer.
 
     @contextmanager
     def background_call(self) -> Iterator[None]:

@@ -186,13 +186,14 @@ def _send(
 
 
 def _has_limit(attempt: Attempt) -> bool:
-    """Return whether the job's tenant has a concurrency limit, which its lease would use up."""
+    """Return whether a message would bypass a rate, or its lease use up a concurrency limit."""
     queue = attempt.task.vtrr_queue
-    if queue.config.effective_limit(None) is not None:
+    config = queue.config
+    if config.effective_limit(None) is not None or config.rate is not None:
         return True
     try:
         attempt.lease.tracker.hooks.before_store()
-        return queue.engine.partition_limit(attempt.job.partition_key) is not None
+        return bool(queue.engine.is_limited(attempt.job.partition_key))
     except StoreUnavailable:
         return False  # A retry message doesn't need the store. _extend_lease() logs the outage.
 

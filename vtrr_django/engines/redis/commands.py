@@ -9,6 +9,8 @@ from typing import Any, Final
 from redis import exceptions as errors
 
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.per_tenant import varies
+from vtrr_django.domain.rates import Rate
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
 from vtrr_django.engines.redis.codec import text
@@ -254,6 +256,9 @@ def _rules(config: QueueConfig) -> str:
     """Encode the queue's settings as ``ARGV[1]``. See ``clock.lua``."""
     outbox_size = config.completed_retention and max(config.completed_retention, MIN_OUTBOX_SIZE)
     measured = int(config.cost == "runtime")
-    limit, cap = config.partition_limit, config.partition_cap
-    rules = (limit, cap, measured, config.max_timeouts, outbox_size)
+    limit = "?" if varies(config.partition_limit) else config.partition_limit
+    rate: object = "?" if varies(config.partition_rate) else None
+    if isinstance(config.partition_rate, Rate):
+        rate = f"{config.partition_rate.interval},{config.partition_rate.burst}"
+    rules = (limit, config.partition_cap, measured, config.max_timeouts, outbox_size, rate)
     return " ".join("-" if rule is None else str(rule) for rule in rules)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from vtrr_django.domain.batches import batched
@@ -26,8 +28,11 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.listener import Listener
+from vtrr_django.domain.per_tenant import Plan
+from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.domain.states import State
 from vtrr_django.domain.tokens import new_token
+from vtrr_django.domain.waits import Wait, wait_of, with_wait
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.redis import codec, inspect
 from vtrr_django.engines.redis.browse import Browser
@@ -37,6 +42,7 @@ from vtrr_django.engines.redis.enqueue import Enqueuer
 from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
+from vtrr_django.engines.redis.rates import encode_rate
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, count_progress
@@ -56,6 +62,8 @@ _PURGE_PASSES = 40
 
 class RedisEngine(Engine):
     """One queue in Redis, with its history in the database. ``client`` overrides CACHE and URL."""
+
+    limits_rates = True
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
@@ -95,6 +103,11 @@ class RedisEngine(Engine):
             outcomes, min(n, _LEASES_PER_SCRIPT), worker_id, lease_seconds
         )
         done += accepted
+        if not jobs and (wait := wait_of(jobs)) and not wait.seconds:  # New plans may allow jobs.
+            with self._report_errors():
+                jobs = self._run_lease_script(
+                    [], min(n, _LEASES_PER_SCRIPT), worker_id, lease_seconds
+                )[1]
         while len(jobs) < n and len(jobs) % _LEASES_PER_SCRIPT == 0 and jobs:
             try:
                 more = self._run_lease_script(
@@ -104,7 +117,7 @@ class RedisEngine(Engine):
                 break
             if not more:
                 break
-            jobs += more
+            jobs = with_wait([*jobs, *more], wait_of(more))
         return done, jobs
 
     def _run_lease_script(
@@ -114,7 +127,7 @@ class RedisEngine(Engine):
             return [], []
         args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
         token = new_token() + "-" if n else ""
-        done, now, leased, reclaimed = self.commands.run(
+        done, now, leased, reclaimed, *limited = self.commands.run(
             "lease", len(outcomes), n, lease_seconds, token, worker_id, _RECLAIMS_PER_SCRIPT, *args
         )
         if reclaimed:
@@ -125,7 +138,22 @@ class RedisEngine(Engine):
             jobs, failures = codec.decode_leased(self.name, leased, expires)
             if failures:
                 self.finish(failures)
+        if limited:
+            again_at, throttled, unknown = limited
+            wait = min(int(again_at) - int(now), MAX_WAIT) / SECOND
+            jobs = with_wait(jobs, Wait(wait, whole_queue=codec.text(throttled) == "1"))
+            if unknown:
+                with self._report_errors():
+                    self.on_unknown_plans(list(map(codec.text, unknown)))
         return [flag == "1" for flag in codec.text(done)], jobs
+
+    @contextmanager
+    def _report_errors(self) -> Iterator[None]:
+        """Report an outage instead of raising it, so that the caller gets the earlier results."""
+        try:
+            yield
+        except StoreUnavailable as error:
+            self.on_left_undone(error)
 
     @classmethod
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
@@ -221,6 +249,23 @@ class RedisEngine(Engine):
             "set_partition", partition_key, _setting(share), _setting(limit), "", declared
         )
 
+    def set_rate(self, partition_key: str, rate: Rate | None) -> None:
+        self.commands.run("set_limits", "rate", partition_key, encode_rate(rate), "")
+
+    def declare(self, plans: Mapping[str, Plan]) -> None:
+        for keys in batched(list(plans), _CHUNK):
+            rows = [
+                (key, encode_rate(plans[key].rate, "-"), plans[key].limit or "") for key in keys
+            ]
+            self.commands.run("set_limits", "plan", *chain.from_iterable(rows))
+
+    def throttle(self, partition_key: str | None, seconds: float) -> None:
+        length = round(seconds * SECOND)
+        if partition_key is None:
+            self.commands.run("throttle", length)
+        else:
+            self.commands.run("set_limits", "throttle", partition_key, length, "")
+
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
         with count_progress(lambda: len(removed)):
@@ -300,6 +345,12 @@ class RedisEngine(Engine):
 
     def replication_problem(self) -> str:
         return self.commands.replication_problem()
+
+    def is_limited(self, partition_key: str) -> bool:
+        return inspect.is_limited(self.commands, self.config, partition_key)
+
+    def waiting_share(self) -> float:
+        return float(self.commands.run("waiting_share"))
 
     def waiting(self) -> int:
         depth = inspect.depth(self.commands)  # Celery calls this often, so it skips _adopt().

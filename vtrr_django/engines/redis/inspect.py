@@ -10,19 +10,22 @@ from datetime import datetime
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.limits import SLACK, availability
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
+from vtrr_django.engines.redis.rates import decode_limits
 from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
 
 _SCAN_COUNT = 1000
 _PARTITIONS_PER_SCRIPT = 250
-_VALUES_PER_PARTITION = 10
+_VALUES_PER_PARTITION = 11
 
 
 def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
     """Count live jobs. With ``count_ended``, count the outbox as completed and failed jobs."""
     values = map(text, commands.run("stats"))
-    paused, ready, scheduled, leased, waiting, since, now, completed, failed, *entry_ids = values
+    paused, ready, scheduled, leased, waiting, since, now, throttled_until, *outbox = values
+    completed, failed, *entry_ids = outbox
     milliseconds = [int(entry_id.partition("-")[0]) for entry_id in entry_ids if entry_id]
     stats = QueueStats(
         paused=paused == "1",
@@ -34,6 +37,7 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
         now=from_microseconds(int(now)),
         outbox=int(completed) + int(failed),
         outbox_since=from_microseconds(min(milliseconds) * 1000) if milliseconds else None,
+        **availability(int(throttled_until or 0), int(now)),
     )
     return replace(stats, completed=int(completed), failed=int(failed)) if count_ended else stats
 
@@ -41,11 +45,23 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
 def due(commands: Commands, depth: QueueStats) -> Due:
     """See :meth:`Engine.due`."""
     keys = commands.keys
-    now = 0 if depth.now is None else to_microseconds(depth.now) / 1_000_000
-    candidates, overdue = commands.read(
-        ("ZCARD", keys["queue"]), ("ZCOUNT", keys["scheduled"], "-inf", repr(now))
+    now = 0 if depth.now is None else to_microseconds(depth.now)
+    candidates, overdue, blocked, unblocked = commands.read(
+        ("ZCARD", keys["queue"]),
+        ("ZCOUNT", keys["scheduled"], "-inf", repr(now / 1_000_000)),
+        ("ZCARD", keys["blocked"]),
+        ("ZCOUNT", keys["blocked"], "-inf", now - SLACK),
     )
-    return Due(held=depth.ready > 0 and not candidates, overdue=overdue > 0)
+    held = depth.ready > 0 and not candidates and not unblocked
+    return Due(held=held, overdue=overdue > 0, rate_limited=held and blocked > 0)
+
+
+def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> bool:
+    """See :meth:`Engine.is_limited`."""
+    *row, _, now = map(text, commands.run("partition_stats", partition_key))
+    throttled_until = read_hash(commands, "state", "throttled_until").get("throttled_until", 0)
+    limits = decode_limits(row[-1], row[5])
+    return int(throttled_until) > int(now) or limits.is_limited(config, int(now))
 
 
 def read_hash(commands: Commands, name: str, field: str | None = None) -> dict[str, str]:
@@ -68,36 +84,44 @@ def partitions(
     """See :meth:`Engine.partitions`. ``lib/partitions.lua`` describes the records."""
     records = read_hash(commands, "partition", partition_key)
     settings = read_hash(commands, "settings", partition_key)
+    limits = read_hash(commands, "limits", partition_key)
+    now = int(commands.run("stats")[6]) if limits else 0
     keys = [
-        key for key in records if _has_jobs(records[key]) or _is_configured(settings.get(key, ""))
+        key
+        for key in records
+        if _has_jobs(records[key])
+        or _is_configured(settings.get(key, ""))
+        or (key in limits and decode_limits(limits[key]).is_configured(now))
     ]
     keys = heapq.nsmallest(limit, keys, key=lambda key: _rank(key, records[key]))
     stats = []
     for batch in batched(keys, _PARTITIONS_PER_SCRIPT):
-        *values, current = map(text, commands.run("partition_stats", *batch))
+        *values, current, time = map(text, commands.run("partition_stats", *batch))
         for key, row in zip(batch, batched(values, _VALUES_PER_PARTITION), strict=True):
-            stats.append(_partition_stats(config, key, row, float(current)))
+            stats.append(_partition_stats(config, key, row, float(current), int(time)))
     return stats
 
 
 def _partition_stats(
-    config: QueueConfig, key: str, row: Sequence[str], current: float
+    config: QueueConfig, key: str, row: Sequence[str], current: float, now: int
 ) -> PartitionStats:
-    leased, ready, scheduled, share, declared, limit, paused, head, at, since = row
+    leased, ready, scheduled, share, declared, limit, paused, head, at, since, limits = row
     virtual_time = float(at)
-    return PartitionStats(
+    stats = PartitionStats(
         partition_key=key,
         ready=int(ready),
         scheduled=int(scheduled),
         leased=int(leased),
         share=float(declared if share == "-" else share),
-        limit=config.effective_limit(None if limit == "-" else int(limit)),
         paused=paused == "1",
         oldest_ready_at=_timestamp(since),
         virtual_time=virtual_time,
         lag=max(0.0, virtual_time - current),
-        candidate=head != "",
+        **decode_limits(limits, limit).describe(config, now),
     )
+    # A partition stays in `blocked` until the next lease.
+    is_candidate = bool(head or (stats.ready and stats.available_at)) and stats.may_run
+    return replace(stats, candidate=is_candidate)
 
 
 def _timestamp(microseconds: str) -> datetime | None:

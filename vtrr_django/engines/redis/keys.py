@@ -24,6 +24,8 @@ KEYS: Final = {
     "due_groups": "zset",
     "partition": "hash",
     "settings": "hash",
+    "limits": "hash",
+    "blocked": "zset",
     "details": "hash",
     "lease_info": "hash",
     "attempts": "hash",

@@ -23,10 +23,16 @@ from vtrr_django.engines.sql.store import Store
 MAX_ARRIVALS = MAX_KEYS
 """The number of marked jobs that one lease handles."""
 
+MAX_UNBLOCKED = 100
+"""The number of partitions whose rate one lease checks again."""
+
+_PAUSED = -1
+
 _UP_TO_DATE = Lookup(
     PARTITION,
     "partition_key",
-    "at_limit OR paused OR (eligible AND head_precedence <= marked.precedence)",
+    "CASE WHEN at_limit OR paused OR (eligible AND head_precedence <= marked.precedence) "
+    "THEN 1 ELSE 0 END",
 )
 
 
@@ -35,11 +41,15 @@ class Arrivals:
     """The state of a queue just before a lease.
 
     Attributes:
+        paused: Whether the queue is paused or throttled.
         has_due, has_expired: Whether a scheduled job is due, and whether a lease has expired.
         jobs: The partition key of each marked job, by its ``seq``.
         outdated: Their partitions that are inactive, or whose next job has changed.
         missing: Their partitions that have no row.
         can_wait: Whether the marked jobs were left out, because none of them can be leased yet.
+        unblocked: The partitions whose rate may let a job start again.
+        throttled_for: The microseconds until the queue's throttle ends, or 0.
+        blocked_for: The same for the first partition that a rate blocks, or None if there is none.
     """
 
     paused: bool = False
@@ -49,6 +59,9 @@ class Arrivals:
     outdated: set[str] = field(default_factory=set)
     missing: set[str] = field(default_factory=set)
     can_wait: bool = False
+    unblocked: set[str] = field(default_factory=set)
+    throttled_for: int = 0
+    blocked_for: int | None = None
 
 
 class _Statements(NamedTuple):
@@ -59,9 +72,21 @@ class _Statements(NamedTuple):
     arrivals: str
 
 
+def _blocked(dialect: Dialect) -> str:
+    # A release without rates leaves blocked_until set when it pauses a partition.
+    return (
+        f"FROM {PARTITION}{dialect.using('vtrr_partition_blocked')} WHERE queue = %s "
+        "AND blocked_until > 0 AND NOT paused ORDER BY blocked_until LIMIT"
+    )
+
+
 @cache
 def _statements(dialect: Dialect, limit: int) -> _Statements:
-    paused = f"(SELECT paused FROM {QUEUE} WHERE queue = %s)"
+    closed = (
+        f"(SELECT CASE WHEN paused THEN {_PAUSED} ELSE throttled_until END FROM {QUEUE} "
+        "WHERE queue = %s)"
+    )
+    blocked = f"(SELECT blocked_until {_blocked(dialect)} 1)"
     # PostgreSQL takes twice as long to plan these with MIN().
     due = (
         f"(SELECT scheduled_at FROM {JOB}{dialect.using('vtrr_job_due')} "
@@ -71,7 +96,7 @@ def _statements(dialect: Dialect, limit: int) -> _Statements:
         f"(SELECT lease_expires_at FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
         f"AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1)"
     )
-    columns = (paused, due, expires, dialect.clock)  # The arguments of _queue_state().
+    columns = (closed, due, expires, blocked, dialect.clock)  # The arguments of _queue_state().
     state = ", ".join(columns)
     marked = (
         f"FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
@@ -94,7 +119,7 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
     """
     dialect = store.dialect
     statements = _statements(dialect, MAX_ARRIVALS)
-    params = [queue, queue, queue, *dialect.clock_params()]
+    params = [queue, queue, queue, queue, *dialect.clock_params()]
     if unless_behind:
         # A new job's tag is at least the queue's virtual time, and the older id wins a tie.
         [(*values, can_wait)] = store.read(
@@ -119,12 +144,27 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
     return arrivals
 
 
-def _queue_state(paused: object, due: int | None, expires: int | None, now: int) -> Arrivals:
+def _queue_state(
+    closed: int | None, due: int | None, expires: int | None, blocked: int | None, now: int
+) -> Arrivals:
     return Arrivals(
-        paused=bool(paused),
+        paused=closed == _PAUSED or (closed or 0) > now,
         has_due=due is not None and due <= now,
         has_expired=expires is not None and expires <= now,
+        throttled_for=max(0, (closed or 0) - now),
+        blocked_for=None if blocked is None else blocked - now,
     )
+
+
+def read_unblocked(store: Store, queue: str) -> tuple[set[str], int | None]:
+    """Return partitions whose ``blocked_until`` has passed, and the microseconds until the next."""
+    dialect = store.dialect
+    rows = store.read(
+        f"SELECT partition_key, blocked_until - {dialect.clock} {_blocked(dialect)} %s",
+        [*dialect.clock_params(), queue, MAX_UNBLOCKED + 1],
+    )
+    due = {key for key, wait in rows[:MAX_UNBLOCKED] if wait <= 0}
+    return due, min((wait for key, wait in rows if key not in due), default=None)
 
 
 def clear_marks(cursor: Cursor, seqs: Collection[int]) -> None:

@@ -27,10 +27,13 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.listener import Listener
+from vtrr_django.domain.per_tenant import Plan
+from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.domain.states import State
+from vtrr_django.domain.waits import Wait, with_wait
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.sql import inspect
-from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals
+from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals, read_unblocked
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.cursor import Cursor
@@ -39,7 +42,7 @@ from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
-from vtrr_django.engines.sql.models import JOB, QUEUE, SCHEDULED
+from vtrr_django.engines.sql.models import JOB, PARTITION, QUEUE, SCHEDULED
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.engines.sql.partitions import Partitions
@@ -52,6 +55,9 @@ _RECLAIMS_PER_LEASE = 200
 
 _CONCURRENT_LEASES = 100
 """An allowance for the partitions that other workers lease from at the same time."""
+
+_UNBLOCKED_IN_LEASE = 10
+"""With more unblocked partitions than this, activating them in a separate transaction is faster."""
 
 _EMPTY_ROUNDS = 20
 """How often a lease is retried after finding only empty partitions."""
@@ -66,13 +72,16 @@ class SQLEngine(Engine):
     """One queue in one database."""
 
     counts_together = True
+    limits_rates = True
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
         self.store = Store(config.database)
         self.transaction_alias = config.database
         self._notifier = Notifier(name, self.store, enabled=config.notify)
-        self._partitions = Partitions(name, config, self.store, self._notifier, self._shares_of)
+        self._partitions = Partitions(
+            name, config, self.store, self._notifier, self._shares_of, self._on_unknown_plans
+        )
         self._history = History(name, config, self.store)
         self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
         self._leaser = Leaser(name, config)
@@ -83,6 +92,9 @@ class SQLEngine(Engine):
 
     def _shares_of(self, keys: Collection[str]) -> Mapping[str, float]:
         return self.shares_of(keys)  # The queue assigns it after creating the engine.
+
+    def _on_unknown_plans(self, keys: Collection[str]) -> None:
+        self.on_unknown_plans(keys)
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         return self._enqueuer.enqueue(jobs, shares)
@@ -114,7 +126,7 @@ class SQLEngine(Engine):
             return finished, self._leaser.lease(cursor, n, worker_id, lease_seconds, arrivals)
 
         if not outcomes and not leasing:
-            return [], []
+            return [], _with_wait([], arrivals, {})
         try:
             finished, leased = self.store.transact(work)
         except SwappedTokens:
@@ -126,13 +138,13 @@ class SQLEngine(Engine):
         with self._report_errors(any(finished.done) or bool(leased.jobs)):
             stranded = self._partitions.stranded(leased.deactivated)
             stale = self._partitions.stale(leased.activated, leased.period)
-            self._partitions.refresh([*finished.returned, *stranded, *stale])
+            self._partitions.refresh([*finished.returned, *stranded, *stale, *leased.unknown_plans])
             self._partitions.after_finish(
                 finished.freed - leased.still_active, still_busy=bool(leased.jobs)
             )
             if leasing and not leased.jobs:
                 leased.jobs = self._retry_lease(leased, arrivals, n, worker_id, lease_seconds)
-        return finished.done, leased.jobs
+        return finished.done, _with_wait(leased.jobs, arrivals, leased.waits)
 
     def finish_in_transaction(self, outcome: Outcome) -> bool:
         """Complete a job in the caller's transaction. Call :meth:`after_commit` once it commits."""
@@ -161,18 +173,23 @@ class SQLEngine(Engine):
         self, leased: LeaseResult, arrivals: Arrivals, n: int, worker_id: str, lease_seconds: float
     ) -> list[LeasedJob]:
         """Retry an empty lease with the next partitions, and once more after a sweep."""
-        swept = False
+        # A rate makes most leases empty, and a sweep would read every blocked partition each time.
+        # In a test's transaction, it is the only way to activate partitions.
+        waits, swept = leased.waits, False
+        may_sweep = self.store.in_transaction or not (waits or arrivals.blocked_for is not None)
         for _ in range(_EMPTY_ROUNDS):
-            if not leased.deactivated:
+            if not (leased.deactivated or leased.waits):
                 # Another worker may have activated the partitions that were outdated.
-                if swept or not (self._reclaimer.sweep() or arrivals.outdated):
+                if swept or not ((may_sweep and self._reclaimer.sweep()) or arrivals.outdated):
                     break
                 swept = True
             leased = self.store.transact(
                 lambda cursor: self._leaser.lease(cursor, n, worker_id, lease_seconds, Arrivals())
             )
+            waits |= leased.waits
             with self._report_errors(bool(leased.jobs)):
-                self._partitions.refresh(self._partitions.stranded(leased.deactivated))
+                stranded = self._partitions.stranded(leased.deactivated)
+                self._partitions.refresh([*stranded, *leased.unknown_plans])
             if leased.jobs:
                 return leased.jobs
         return []
@@ -195,6 +212,12 @@ class SQLEngine(Engine):
                 self._reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
         if not self.store.dialect.serial and self.store.in_transaction:
             arrivals.jobs.clear()  # Unmarking would lock the jobs until the caller commits.
+        if arrivals.blocked_for is not None and arrivals.blocked_for <= 0 and not arrivals.paused:
+            arrivals.unblocked, arrivals.blocked_for = read_unblocked(self.store, self.name)
+            if len(arrivals.unblocked) > n + _UNBLOCKED_IN_LEASE:
+                self._partitions.refresh(arrivals.unblocked)
+            else:
+                arrivals.outdated |= arrivals.unblocked
         if arrivals.has_due:
             self._reclaimer.promote(_RECLAIMS_PER_LEASE)
         if arrivals.has_expired:
@@ -249,6 +272,15 @@ class SQLEngine(Engine):
         )
         return True
 
+    def skip_limits(self) -> None:
+        """End all throttles and fill the tenants' token buckets, for tests."""
+        self._configure(None, "throttled_until = NULL", [])
+        self.store.write(
+            f"UPDATE {PARTITION} SET empty_at = NULL, throttled_until = NULL, "
+            "blocked_until = blocked_until - %s WHERE queue = %s",
+            [MAX_WAIT, self.name],
+        )
+
     def _reclaim(self, work: Callable[[Cursor], list[Reclaimed]]) -> list[Reclaimed]:
         reclaimed = self.store.transact(work)
         if reclaimed:
@@ -267,17 +299,36 @@ class SQLEngine(Engine):
     def _set_paused(
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]
     ) -> None:
-        if partition_key is not None:
-            self._partitions.configure(partition_key, {"paused": paused}, shares)
+        assignments = "paused = %s" if paused else "paused = %s, throttled_until = NULL"
+        self._configure(partition_key, assignments, [paused], shares)
+        if partition_key is None and not paused:
+            self._notifier.send()
+
+    def throttle(self, partition_key: str | None, seconds: float) -> None:
+        self.store.lock_for_writing()
+        until = self.store.now() + round(seconds * SECOND)
+        assignment = (
+            "throttled_until = CASE WHEN throttled_until > %s THEN throttled_until ELSE %s END"
+        )
+        self._configure(partition_key, assignment, [until, until])
+
+    def _configure(
+        self,
+        key: str | None,
+        assignments: str,
+        values: Sequence[object],
+        shares: Mapping[str, float] = NO_SHARES,
+    ) -> None:
+        """Update a partition's row, or the queue's if the key is None."""
+        if key is not None:
+            self._partitions.configure([key], assignments, values, shares)
             return
 
         def work(cursor: Cursor) -> None:
             current_period(cursor, self.name)
-            cursor.run(f"UPDATE {QUEUE} SET paused = %s WHERE queue = %s", [paused, self.name])
+            cursor.run(f"UPDATE {QUEUE} SET {assignments} WHERE queue = %s", [*values, self.name])
 
         self.store.transact(work)
-        if not paused:
-            self._notifier.send()
 
     def set_partition(
         self,
@@ -292,7 +343,14 @@ class SQLEngine(Engine):
             values["share"] = share
         if not isinstance(limit, Unset):
             values["in_flight_limit"] = limit
-        self._partitions.configure(partition_key, values, shares)
+        assignments = ", ".join(f"{column} = %s" for column in values)
+        self._configure(partition_key, assignments, list(values.values()), shares)
+
+    def set_rate(self, partition_key: str, rate: Rate | None) -> None:
+        self._configure(partition_key, "rate = %s", [rate and rate.text])
+
+    def declare(self, plans: Mapping[str, Plan]) -> None:
+        self._partitions.declare(plans)
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: dict[str, str] = {}
@@ -384,7 +442,14 @@ class SQLEngine(Engine):
         return [dues[engine.name] for engine in engines]
 
     def partition_limit(self, partition_key: str) -> int | None:
-        return self.config.effective_limit(self._partitions.get(partition_key).in_flight_limit)
+        return self._partitions.get(partition_key).effective_limit(self.config)
+
+    def is_limited(self, partition_key: str) -> bool:
+        until, now = inspect.throttle(self.store, self.name)
+        return until > now or self._partitions.get(partition_key).is_limited(self.config, now)
+
+    def waiting_share(self) -> float:
+        return inspect.waiting_share(self.store, self.name)
 
     def partitions(
         self, *, partition_key: str | None = None, limit: int = 1000
@@ -423,3 +488,16 @@ class SQLEngine(Engine):
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
         return self._history.failed_job_ids(partition_key)
+
+
+def _with_wait(jobs: list[LeasedJob], arrivals: Arrivals, waits: dict[str, int]) -> list[LeasedJob]:
+    """Add the time until a rate or throttle lets the next job start, if there is one."""
+    if arrivals.paused:
+        wait = Wait(min(arrivals.throttled_for, MAX_WAIT) / SECOND, whole_queue=True)
+        return with_wait(jobs, wait if arrivals.throttled_for else None)
+    known = list(waits.values())
+    if arrivals.blocked_for is not None:
+        known.append(arrivals.blocked_for)
+    if not jobs and not arrivals.unblocked.issubset(waits):
+        known.append(0)  # Another worker had locked them, so their next time is unknown.
+    return with_wait(jobs, Wait(min(known) / SECOND)) if known else jobs

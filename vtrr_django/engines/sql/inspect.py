@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import Any
 
@@ -12,6 +13,8 @@ from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.limits import SLACK, availability
+from vtrr_django.domain.per_tenant import varies
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.cursor import MAX_KEYS, placeholders
 from vtrr_django.engines.sql.fields import from_microseconds
@@ -29,7 +32,9 @@ from vtrr_django.engines.sql.partition_rows import PARTITION_COLUMNS, PartitionR
 from vtrr_django.engines.sql.store import Store
 
 _QUEUES_PER_QUERY = 25
-"""This is small because each result row has two columns for every queue in the query."""
+"""This is small because each result row has three columns for every queue in the query."""
+
+_MAX_SHARES = 10_000
 
 
 def depths(store: Store, names: Sequence[str]) -> list[QueueStats]:
@@ -41,6 +46,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
     clock = store.dialect.clock
     queues = ", ".join(
         f"(SELECT paused FROM {QUEUE} WHERE queue = %s) AS paused_{n}, "
+        f"(SELECT throttled_until FROM {QUEUE} WHERE queue = %s) AS throttled_{n}, "
         f"(SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = %s) AS oldest_{n}"
         for n in range(len(names))
     )
@@ -51,14 +57,14 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
         "GROUP BY queue, state, partition_key) by_partition GROUP BY queue, state) parts ON 1 = 1",
         [
             *store.dialect.clock_params(),
-            *(value for name in names for value in (name, name, READY)),
+            *(value for name in names for value in (name, name, name, READY)),
             *names,
         ],
     )
     # Without live jobs there is one row, in which all of a queue's columns are NULL.
     counts = {(row[0], row[1]): (int(row[2]), int(row[3])) for row in rows if row[0] is not None}
     _, _, _, _, now, *columns = rows[0]
-    for name, paused, oldest in zip(names, columns[::2], columns[1::2], strict=True):
+    for name, (paused, throttled, oldest) in zip(names, batched(columns, 3), strict=True):
         ready, waiting = counts.get((name, READY), (0, 0))
         yield QueueStats(
             paused=bool(paused),
@@ -68,6 +74,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
             partitions_waiting=waiting,
             oldest_ready_at=None if oldest is None else from_microseconds(oldest),
             now=from_microseconds(int(now)),
+            **availability(throttled, int(now)),
         )
 
 
@@ -80,14 +87,14 @@ def dues(
     for a runnable job instead would scan all jobs when there is none.
     """
     waiting = {name: config for name, config in configs.items() if depths[name].ready}
-    held = _count_blocked(store, waiting) if waiting else {}
+    counts = _count_blocked(store, waiting) if waiting else {}
     overdue = _overdue_queues(store, [name for name in configs if depths[name].scheduled])
-    return {
-        name: Due(
-            held=0 < depths[name].partitions_waiting <= held.get(name, 0), overdue=name in overdue
-        )
-        for name in configs
-    }
+    found = {}
+    for name in configs:
+        blocked, by_rate = counts.get(name, (0, 0))
+        held = 0 < depths[name].partitions_waiting <= blocked
+        found[name] = Due(held=held, overdue=name in overdue, rate_limited=held and by_rate > 0)
+    return found
 
 
 def _overdue_queues(store: Store, names: Sequence[str]) -> set[str]:
@@ -109,8 +116,8 @@ def _overdue_queues(store: Store, names: Sequence[str]) -> set[str]:
     }
 
 
-def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str, int]:
-    """Count each queue's partitions that have ready jobs but are paused or at their limit.
+def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str, tuple[int, int]]:
+    """Count each queue's partitions that cannot run their ready jobs, and those rate limited.
 
     The query is grouped because PostgreSQL takes seconds to compile one expression per queue.
     """
@@ -121,8 +128,13 @@ def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str
     limits = " ".join(
         f"WHEN p.queue IN {placeholders(queues)} THEN {limit}" for limit, queues in by_limit.items()
     )
+    by_rate, clock = (
+        f"p.blocked_until > {store.dialect.clock} - {SLACK}",
+        store.dialect.clock_params(),
+    )
     rows = store.read(
-        f"SELECT p.queue, COUNT(CASE WHEN p.paused OR leased.jobs >= CASE {limits} END THEN ("
+        f"SELECT p.queue, COUNT(CASE WHEN {by_rate} THEN 1 END), COUNT(CASE WHEN {by_rate} "
+        f"OR p.paused OR leased.jobs >= CASE {limits} END THEN ("
         f"SELECT 1 FROM {JOB}{store.dialect.using('vtrr_job_line')} WHERE queue = p.queue "
         f"AND state = %s AND partition_key = p.partition_key ORDER BY {JOB_ORDER} LIMIT 1"
         f") END) FROM {PARTITION} p LEFT JOIN ("
@@ -131,6 +143,7 @@ def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str
         ") leased ON leased.queue = p.queue AND leased.partition_key = p.partition_key "
         f"WHERE p.queue IN {placeholders(names)} GROUP BY p.queue",
         [
+            *clock * 2,
             *(name for queues in by_limit.values() for name in queues),
             READY,
             *names,
@@ -138,12 +151,14 @@ def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str
             *names,
         ],
     )
-    return dict(rows)
+    return {queue: (blocked, limited) for queue, limited, blocked in rows}
 
 
 def _limit_sql(config: QueueConfig) -> str:
     """Return the SQL equivalent of ``QueueConfig.effective_limit``."""
     own, default, cap = "p.in_flight_limit", config.effective_limit(None), config.partition_cap
+    if varies(config.partition_limit):
+        own = f"COALESCE({own}, p.declared_limit)"
     if default is None:
         return own
     capped = own if cap is None else f"CASE WHEN {own} > {cap:d} THEN {cap:d} ELSE {own} END"
@@ -154,7 +169,7 @@ def partitions(
     store: Store, queue: str, config: QueueConfig, partition_key: str | None, limit: int
 ) -> list[PartitionStats]:
     """See :meth:`Engine.partitions`."""
-    period, current = _virtual_time(store, queue)
+    period, current, now = _virtual_time(store, queue)
     jobs = Job.objects.using(store.alias).filter(queue=queue)
     if partition_key is not None:
         jobs = jobs.filter(partition_key=partition_key)
@@ -166,53 +181,69 @@ def partitions(
         ordered = _counts(jobs).order_by("-ready", "partition_key")
         counts = {row.pop("partition_key"): row for row in ordered[:limit]}
     if partition_key is None:
-        rows = _partition_rows(store, queue, list(counts), configured=limit)
+        rows = _partition_rows(store, queue, list(counts), configured=limit, now=now)
     else:
         rows = _partition_rows(store, queue, [partition_key])
-    idle = sorted(key for key, row in rows.items() if key not in counts and _is_configured(row))
+    idle = sorted(
+        key for key, row in rows.items() if key not in counts and _is_configured(row, now)
+    )
     stats = []
     for key in [*counts, *idle][:limit]:
         row = rows.get(key) or PartitionRow()
         virtual_time = row.virtual_time if row.period == period else 0.0
-        count, most = counts.get(key, {}), config.effective_limit(row.in_flight_limit)
+        tenant = PartitionStats(
+            partition_key=key,
+            share=row.effective_share,
+            paused=bool(row.paused),
+            **row.describe(config, now),
+            **counts.get(key, {}),
+        )
         # The row's own flag is outdated until a lease has seen the newest jobs.
-        has_room = most is None or count.get("leased", 0) < most
-        can_run = bool(count.get("ready")) and has_room and not row.paused
+        can_run = bool(tenant.ready) and tenant.may_run
         if can_run and not row.eligible:
             virtual_time = max(virtual_time, current)
-        stats.append(
-            PartitionStats(
-                partition_key=key,
-                share=row.effective_share,
-                limit=most,
-                paused=bool(row.paused),
-                virtual_time=virtual_time,
-                lag=max(0.0, virtual_time - current),
-                candidate=can_run,
-                **count,
-            )
-        )
+        lag = max(0.0, virtual_time - current)
+        stats.append(replace(tenant, virtual_time=virtual_time, lag=lag, candidate=can_run))
     return stats
 
 
-def _is_configured(row: PartitionRow) -> bool:
-    return row.share is not None or row.in_flight_limit is not None or row.paused
+def _is_configured(row: PartitionRow, now: int) -> bool:
+    return bool(row.share or row.paused or row.is_configured(now))
 
 
-def _virtual_time(store: Store, queue: str) -> tuple[int, float]:
-    """Return the busy period and the queue's virtual time, without creating the queue's row."""
-    rows = store.read(
-        f"SELECT period, (SELECT leased_tag FROM {PARTITION} WHERE queue = state.queue "
-        f"AND period = state.period ORDER BY leased_tag DESC LIMIT 1) FROM {QUEUE} state "
-        "WHERE queue = %s",
-        [queue],
+def _virtual_time(store: Store, queue: str) -> tuple[int, float, int]:
+    """Return the busy period, the virtual time and the time, without creating the queue's row."""
+    period = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
+    [(number, tag, now)] = store.read(
+        f"SELECT {period}, (SELECT leased_tag FROM {PARTITION} WHERE queue = %s "
+        f"AND period = {period} ORDER BY leased_tag DESC LIMIT 1), {store.dialect.clock}",
+        [queue, queue, queue, *store.dialect.clock_params()],
     )
-    period, tag = rows[0] if rows else (1, None)
-    return period, max(FIRST_TAG, tag or 0.0)
+    return number or 1, max(FIRST_TAG, tag or 0.0), int(now)
+
+
+def throttle(store: Store, queue: str) -> tuple[int, int]:
+    """Return when the queue's throttle ends or ended, and the time."""
+    [(until, now)] = store.read(
+        f"SELECT (SELECT throttled_until FROM {QUEUE} WHERE queue = %s), {store.dialect.clock}",
+        [queue, *store.dialect.clock_params()],
+    )
+    return until or 0, int(now)
+
+
+def waiting_share(store: Store, queue: str) -> float:
+    """See :meth:`Engine.waiting_share`."""
+    [(total,)] = store.read(
+        f"SELECT SUM(share) FROM (SELECT COALESCE(share, declared_share) AS share FROM {PARTITION}"
+        f"{store.dialect.using('vtrr_partition_next')} WHERE queue = %s AND eligible = %s "
+        f"ORDER BY virtual_time LIMIT {_MAX_SHARES}) waiting",
+        [queue, True],
+    )
+    return float(total or 0.0)
 
 
 def _partition_rows(
-    store: Store, queue: str, keys: Sequence[str], configured: int | None = None
+    store: Store, queue: str, keys: Sequence[str], configured: int | None = None, now: int = 0
 ) -> dict[str, PartitionRow]:
     """Read the given partitions, plus up to ``configured`` partitions that have settings."""
     select = f"SELECT {PARTITION_COLUMNS} FROM {PARTITION} WHERE queue = %s"
@@ -223,7 +254,8 @@ def _partition_rows(
     if configured is not None:
         selects.append(
             f"SELECT * FROM ({select} "
-            "AND (share IS NOT NULL OR in_flight_limit IS NOT NULL OR paused) "
+            "AND (share IS NOT NULL OR in_flight_limit IS NOT NULL OR paused "
+            f"OR rate IS NOT NULL OR throttled_until > {now:d}) "
             "ORDER BY partition_key LIMIT %s) configured"
         )
         params += [queue, configured]

@@ -37,7 +37,10 @@ _job_order = attrgetter("precedence", "scheduled_at", "seq")
 
 @dataclass(slots=True)
 class LeaseResult:
-    """The jobs that one transaction leased, and the keys of the partitions it locked."""
+    """The jobs that one transaction leased, and the keys of the partitions it locked.
+
+    ``waits`` has the microseconds for which a rate or throttle blocks each of those partitions.
+    """
 
     jobs: list[LeasedJob] = field(default_factory=list)
     period: int = 0
@@ -45,6 +48,8 @@ class LeaseResult:
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
     still_active: set[str] = field(default_factory=set)
+    unknown_plans: list[str] = field(default_factory=list)
+    waits: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass
@@ -65,9 +70,13 @@ class Leaser:
             self._apply_limits(cursor, candidates)
             result.has_limits = any(one.capacity < math.inf for one in candidates)
             now = self._fetch_jobs(cursor, candidates, n // len(candidates) + 1)
+            for candidate in candidates:
+                if candidate.is_timed(self.config):
+                    tokens = candidate.tokens(self.config, now)
+                    candidate.capacity = min(candidate.capacity, tokens)
             picks = self._pick(cursor, candidates, n)
             result.jobs = self._mark_leased(cursor, picks, now, worker_id, lease_seconds)
-            self._save_partitions(cursor, candidates, period, result)
+            self._save_partitions(cursor, candidates, now, result)
         if arrivals.jobs:
             skipped = arrivals.outdated - {candidate.partition_key for candidate in candidates}
             handled = {seq for seq, key in arrivals.jobs.items() if key not in skipped}
@@ -78,7 +87,7 @@ class Leaser:
         """Set each partition's capacity. Its lock keeps other workers from leasing meanwhile."""
         limited = {}
         for candidate in candidates:
-            if (limit := self.config.effective_limit(candidate.in_flight_limit)) is not None:
+            if (limit := candidate.effective_limit(self.config)) is not None:
                 candidate.capacity = limit
                 limited[candidate.partition_key] = candidate
         for key, count in leased_counts(cursor, self.name, list(limited)).items():
@@ -196,19 +205,27 @@ class Leaser:
         )
 
     def _save_partitions(
-        self, cursor: Cursor, candidates: Sequence[Candidate], period: int, result: LeaseResult
+        self, cursor: Cursor, candidates: Sequence[Candidate], now: int, result: LeaseResult
     ) -> None:
         updates = []
         for candidate in candidates:
             jobs, full = candidate.jobs, candidate.taken >= candidate.capacity
+            blocked = None
+            if candidate.is_timed(self.config):
+                candidate.spend(self.config, now, candidate.taken)
+                if jobs and (blocked := candidate.blocked_until(self.config, now)) is not None:
+                    result.waits[candidate.partition_key] = blocked - now
+                    if candidate.needs_plan(self.config, now):
+                        result.unknown_plans.append(candidate.partition_key)
             if jobs and not full:
                 result.still_active.add(candidate.partition_key)
                 if not candidate.eligible:
                     result.activated.append(candidate.partition_key)
                 if not (candidate.taken or candidate.outdated):
                     continue
-            elif candidate.eligible or full:  # Otherwise no enqueue has relied on its flags.
+            elif blocked is None and (candidate.eligible or full):
+                # Otherwise it will be checked again anyway, or no enqueue has relied on its flags.
                 result.deactivated.append(candidate.partition_key)
             head = (jobs[0].id, jobs[0].precedence) if jobs else None
-            updates.append(candidate.update(head, full, period))
+            updates.append(candidate.update(head, full, result.period, blocked))
         save_partitions(cursor, updates)

@@ -8,19 +8,21 @@ from django.db import models
 from django.utils.translation import gettext_lazy
 
 from vtrr_django.domain import values
+from vtrr_django.domain.rates import MAX_RATE_LENGTH
 from vtrr_django.domain.signature import NONCE_LENGTH
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.fields import ExactTextField, InstantField, KeyField
 
 
 class QueueState(models.Model):
-    """A queue's pause flag and current busy period."""
+    """A queue's pause flag, throttle and current busy period."""
 
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH, primary_key=True)
     paused = models.BooleanField(default=False)
     period = models.BigIntegerField(
         default=1, help_text="The current busy period. A new period resets all virtual times."
     )
+    throttled_until = InstantField(null=True, blank=True)
 
     class Meta:
         verbose_name = gettext_lazy("queue")
@@ -53,6 +55,14 @@ class Partition(models.Model):
     at_limit = models.BooleanField(default=False)
     head_id = KeyField(max_length=values.MAX_ID_LENGTH, default="", blank=True)
     head_precedence = models.SmallIntegerField(default=0)
+    rate = KeyField(max_length=MAX_RATE_LENGTH, null=True, blank=True)
+    declared_rate = KeyField(
+        max_length=MAX_RATE_LENGTH, null=True, blank=True, help_text="From PARTITION_RATE."
+    )
+    declared_limit = models.IntegerField(null=True, blank=True, help_text="From PARTITION_LIMIT.")
+    empty_at = InstantField(null=True, blank=True, help_text="The rate's token bucket.")
+    throttled_until = InstantField(null=True, blank=True)
+    blocked_until = InstantField(null=True, blank=True, help_text="When to check its rate again.")
 
     class Meta:
         constraints: ClassVar = [
@@ -63,10 +73,24 @@ class Partition(models.Model):
                 fields=["queue", "eligible", "virtual_time", "head_id"], name="vtrr_partition_next"
             ),
             models.Index(fields=["queue", "period", "leased_tag"], name="vtrr_partition_tag"),
+            models.Index(fields=["queue", "blocked_until"], name="vtrr_partition_blocked"),
         ]
 
     def __str__(self) -> str:
         return f"{self.queue}: {self.partition_key or '(none)'}"
+
+
+class RateBucket(models.Model):
+    """The token bucket of a queue's ``RATE``, on either engine. Several queues can share one."""
+
+    name = KeyField(max_length=len("queue:") + values.MAX_QUEUE_NAME_LENGTH, primary_key=True)
+    state = ExactTextField(help_text="JSON.")
+
+    class Meta:
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return str(self.name)
 
 
 class RuntimeAverage(models.Model):
@@ -377,6 +401,7 @@ COMPLETED = CompletedJob._meta.db_table
 FAILED = FailedJob._meta.db_table
 RESULT = JobResult._meta.db_table
 AVERAGE = RuntimeAverage._meta.db_table
+BUCKET = RateBucket._meta.db_table
 
 SCHEDULED, READY, LEASED = State.SCHEDULED.value, State.READY.value, State.LEASED.value
 

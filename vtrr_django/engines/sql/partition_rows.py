@@ -9,6 +9,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.domain.limits import Limits
 from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
 from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs
@@ -31,18 +32,19 @@ class PartitionUpdate(NamedTuple):
     virtual_time: float
     leased_tag: float
     period: int
+    empty_at: int | None
+    blocked_until: int | None
     id: int  # It is last, because it is the parameter of the WHERE clause.
 
 
 @dataclass(slots=True)
-class PartitionRow:
+class PartitionRow(Limits):
     """A row of the partition table. The defaults are those of a new partition."""
 
     id: int = 0
     partition_key: str = ""
     share: float | None = None
     declared_share: float = 1.0
-    in_flight_limit: int | None = None
     period: int = 0
     virtual_time: float = 0.0
     leased_tag: float = 0.0
@@ -53,9 +55,15 @@ class PartitionRow:
     def effective_share(self) -> float:
         return self.declared_share if self.share is None else self.share
 
-    def update(self, head: tuple[str, int] | None, full: bool, period: int) -> PartitionUpdate:
-        """Return what :func:`save_partitions` saves, given the next job's id and precedence."""
+    def update(
+        self, head: tuple[str, int] | None, full: bool, period: int, blocked: int | None = None
+    ) -> PartitionUpdate:
+        """Return what :func:`save_partitions` saves, given the next job's id and precedence.
+
+        ``blocked`` is the result of :meth:`blocked_until`.
+        """
         head_id, head_precedence = head or ("", 0)
+        full = full or blocked is not None
         return PartitionUpdate(
             eligible=head is not None and not full,
             at_limit=head is not None and full,
@@ -64,6 +72,8 @@ class PartitionRow:
             virtual_time=self.virtual_time,
             leased_tag=self.leased_tag,
             period=period,
+            empty_at=self.empty_at,
+            blocked_until=None if head is None else blocked,
             id=self.id,
         )
 

@@ -1,7 +1,8 @@
 """Partition rows: their settings, their eligibility for leasing, and the queue's busy period.
 
-A partition is eligible if it has a ready job, is not paused and is below its limit. The flag only
-changes under the row's lock. Rows selected by key are locked in key order to avoid deadlocks.
+A partition is eligible if it has a ready job, is not paused, is below its limit and its rate lets
+a job start. The flag only changes under the row's lock. Rows selected by key are locked in key
+order to avoid deadlocks. If a rate is the reason, a lease checks it again at ``blocked_until``.
 
 An enqueue only inserts its job, and a later transaction activates the partition. In between, a
 worker may find the partition empty and deactivate it. No job is stranded, because both sides check
@@ -14,11 +15,16 @@ ignored, so incrementing the number in the queue's row resets all partitions.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.per_tenant import Plan
+from vtrr_django.domain.rates import MAX_REFILL, MAX_WAIT, Rate
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import Lookup
@@ -50,13 +56,19 @@ from vtrr_django.exceptions import count_progress
 _REFRESH_BATCH = 100
 """The number of partitions refreshed in one transaction. It limits how long locks are held."""
 
-_INACTIVE = Lookup(PARTITION, "partition_key", "partition_key, at_limit", " AND NOT eligible")
+_INACTIVE = Lookup(
+    PARTITION,
+    "partition_key",
+    "partition_key, at_limit AND blocked_until IS NULL",
+    " AND NOT eligible",
+)
 _FLAGS = Lookup(
     PARTITION,
     "partition_key",
-    "partition_key, eligible, paused, in_flight_limit, "
-    f"period < (SELECT period FROM {QUEUE} WHERE queue = %s)",
+    "partition_key, eligible, paused OR (at_limit AND blocked_until IS NOT NULL), "
+    f"in_flight_limit, declared_limit, period < (SELECT period FROM {QUEUE} WHERE queue = %s)",
 )
+_PLANS = Lookup(PARTITION, "partition_key", "partition_key, declared_rate, declared_limit")
 
 
 @dataclass(slots=True)
@@ -67,6 +79,8 @@ class _Changes:
     created: list[str] = field(default_factory=list)
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
+    blocked: list[str] = field(default_factory=list)
+    unknown_plans: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -78,6 +92,7 @@ class Partitions:
     store: Store
     notifier: Notifier
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
+    on_unknown_plans: Callable[[Collection[str]], None]
     seen_limit: bool = False
     """Whether this process has met a concurrency limit. Until then, leases save a query."""
 
@@ -97,6 +112,8 @@ class Partitions:
                 partial(self._refresh_locked, keys=batch, shares=shares), durable=False
             )
             pending += self._recheck(changes)
+            if changes.unknown_plans:
+                self.on_unknown_plans(changes.unknown_plans)
             # The enqueuing process died before creating these rows, or they were just pruned.
             # SHARES may be project code, so it is called after the commit.
             if unknown := [key for key in changes.created if key not in shares]:
@@ -104,26 +121,40 @@ class Partitions:
                 pending += [key for key in unknown if shares.get(key, 1.0) != 1.0]
 
     def configure(
-        self, key: str, values: Mapping[str, object], shares: Mapping[str, float]
+        self,
+        keys: Sequence[str],
+        assignments: str,
+        values: Sequence[Any],
+        shares: Mapping[str, float],
     ) -> None:
-        """Update a partition's settings and eligibility in one transaction."""
+        """Update partitions' settings and eligibility in one transaction."""
 
         def work(cursor: Cursor) -> _Changes:
-            [row], _ = self._lock(cursor, [key], shares)
-            if not row.id:
-                save_or_create(cursor, self.name, [row], [row.update(None, False, 0)])
-                [row] = lock_partitions(cursor, self.name, [key])
-            if values:
-                assignments = ", ".join(f"{column} = %s" for column in values)
-                cursor.run(
-                    f"UPDATE {PARTITION} SET {assignments} WHERE id = %s",
-                    [*values.values(), row.id],
-                )
-            return self._refresh_locked(cursor, [key], {})
+            rows, changes = self._lock(cursor, keys, shares)
+            if changes.created:
+                new = [row for row in rows if not row.id]
+                save_or_create(cursor, self.name, new, [row.update(None, False, 0) for row in new])
+                rows = lock_partitions(cursor, self.name, keys)
+            if assignments:
+                sql = f"UPDATE {PARTITION} SET {assignments} WHERE id = %s"
+                cursor.run_each(sql, [[*values, row.id] for row in rows])
+            return self._refresh_locked(cursor, keys, {})
 
         changes = self.store.transact(work)
         with count_progress(lambda: 1):
             self.refresh(self._recheck(changes))
+
+    def declare(self, plans: Mapping[str, Plan]) -> None:
+        """See :meth:`Engine.declare`. Usually nothing has changed, and nothing is locked."""
+        rows = self.store.call(lambda cursor: _PLANS.rows(cursor, self.name, plans))
+        stored = {key: (rate, limit) for key, rate, limit in rows}
+        changed = defaultdict(list)
+        for key, plan in plans.items():
+            if stored.get(key) != (values := (str(plan.rate or ""), plan.limit)):
+                changed[values].append(key)
+        for values, keys in changed.items():
+            for batch in batched(keys, _REFRESH_BATCH):
+                self.configure(batch, "declared_rate = %s, declared_limit = %s", values, {})
 
     def before_lease(self, cursor: Cursor, freed: set[str], returned: set[str]) -> None:
         """Activate partitions that this transaction brought below their limit or gave jobs."""
@@ -149,10 +180,13 @@ class Partitions:
         limits = {
             row.partition_key: limit
             for row in rows
-            if (limit := self.config.effective_limit(row.in_flight_limit)) is not None
+            if (limit := row.effective_limit(self.config)) is not None
         }
         self.seen_limit |= bool(limits)
         leased = leased_counts(cursor, self.name, [key for key in limits if key in heads])
+        blocked = self._blocked(
+            cursor, [row for row in rows if row.partition_key in heads], changes
+        )
         current: float | None = None
         updates = []
         for row in rows:
@@ -160,17 +194,32 @@ class Partitions:
             if stale:
                 row.virtual_time = row.leased_tag = 0.0
             full = key in limits and leased.get(key, 0) >= limits[key]
-            eligible = key in heads and not full
+            eligible = key in heads and not full and key not in blocked
             if eligible and (stale or not row.eligible):
                 changes.activated.append(key)
                 current = current or current_virtual_time(cursor, self.name, changes.period)
                 row.virtual_time = max(row.virtual_time, current)  # The next job's start tag.
-            elif not eligible and (row.eligible or full):
+            elif not eligible and key not in blocked and (row.eligible or full):
                 # A job may have finished since the count, without seeing at_limit set.
                 changes.deactivated.append(key)
-            updates.append(row.update(heads.get(key), full, changes.period))
+            updates.append(row.update(heads.get(key), full, changes.period, blocked.get(key)))
         save_or_create(cursor, self.name, rows, updates)
         return changes
+
+    def _blocked(
+        self, cursor: Cursor, rows: list[PartitionRow], changes: _Changes
+    ) -> dict[str, int]:
+        """Return until when a rate or throttle blocks partitions that have ready jobs."""
+        timed = [row for row in rows if row.is_timed(self.config)]
+        now, blocked = cursor.now() if timed else 0, {}
+        for row in timed:
+            if (until := row.blocked_until(self.config, now)) is not None:
+                blocked[row.partition_key] = until
+                if row.needs_plan(self.config, now):
+                    changes.unknown_plans.append(row.partition_key)
+                elif until < now + MAX_WAIT:
+                    changes.blocked.append(row.partition_key)
+        return blocked
 
     def _lock(
         self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
@@ -203,7 +252,7 @@ class Partitions:
         """After the commit, return the partitions that concurrent transactions made outdated."""
         # A lease in a test's transaction must not leave on_commit() callbacks. Enqueues get here
         # after their commit, and polling covers the rest.
-        if changes.activated and not self.store.in_transaction:
+        if (changes.activated or changes.blocked) and not self.store.in_transaction:
             self.notifier.send()
         return self.stranded(changes.deactivated) + self.stale(changes.activated, changes.period)
 
@@ -228,12 +277,12 @@ class Partitions:
 
         def work(cursor: Cursor) -> list[str]:
             outdated, limits = set(keys), {}
-            for key, eligible, paused, own, stale in _FLAGS.rows(
+            for key, eligible, held, *own, stale in _FLAGS.rows(
                 cursor, self.name, keys, [self.name]
             ):
-                if paused or (eligible and not stale):
+                if held or (eligible and not stale):
                     outdated.remove(key)
-                elif not eligible and (limit := self.config.effective_limit(own)) is not None:
+                elif not eligible and (limit := self.config.effective_limit(*own)) is not None:
                     limits[key] = limit
             leased = leased_counts(cursor, self.name, limits)
             return sorted(outdated - {key for key in leased if leased[key] >= limits[key]})
@@ -284,9 +333,12 @@ class Partitions:
         """Delete partitions that are equivalent to new ones, with their averages. Return how many.
 
         Partitions with scheduled jobs are kept, because promoting a job doesn't look up its share.
+        So are those whose token bucket may not be full yet.
         """
         period = current_period(cursor, self.name)
         current = current_virtual_time(cursor, self.name, period)
+        rate, now = self.config.partition_rate, cursor.now()
+        refill = rate.refill if isinstance(rate, Rate) else MAX_REFILL if rate else 0
         no_jobs = " AND ".join(
             f"(SELECT 1 FROM {JOB}{cursor.dialect.using('vtrr_job_line')} WHERE queue = p.queue "
             f"AND state = {state} AND partition_key = p.partition_key "
@@ -297,7 +349,9 @@ class Partitions:
             f"SELECT id, partition_key FROM {PARTITION} p"
             f"{cursor.dialect.using('vtrr_partition_next')} "
             "WHERE queue = %s AND eligible = %s AND paused = %s "
-            "AND share IS NULL AND in_flight_limit IS NULL "
+            "AND share IS NULL AND in_flight_limit IS NULL AND rate IS NULL "
+            f"AND COALESCE(throttled_until, 0) <= {now:d} "
+            f"AND COALESCE(empty_at, 0) <= {now - refill:d} "
             # Strictly behind, because the row with the largest tag holds the queue's virtual time.
             f"AND (period < %s OR (virtual_time < %s AND leased_tag < %s)) AND {no_jobs} "
             f"ORDER BY virtual_time LIMIT %s{cursor.dialect.lock_skip}",

@@ -32,8 +32,8 @@ from vtrr_django.engines.sql.store import in_transaction
 from vtrr_django.engines.sql.transactions import has_partition_locks
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.queues.enqueue import lock_for_writing, store_now
+from vtrr_django.queues.plans import read_declared
 from vtrr_django.queues.queue import Queue
-from vtrr_django.tasks.validation import declared_shares
 
 RETRY_SECONDS: Final = 0.2
 """The pause before trying the store again. Only a task tries more than twice."""
@@ -151,17 +151,17 @@ class _Holder:
 def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
     """Store a job now, whatever happens to the caller's transaction, as a broker would."""
     engine = queue.engine
-    shares = partial(declared_shares, queue.config.shares, [job.partition_key])
+    read = partial(read_declared, queue.config, [job.partition_key])
     if _must_join_transaction(engine.transaction_alias):
         if job.delivery_count:  # The exception from retry() is about to roll it back.
             raise ValidationError(
                 "retry", "It was requested in a transaction that has locked the queue."
             )
         lock_for_writing(engine)
-        store_now(queue, engine, [job], shares())
+        store_now(queue, engine, [job], read())
         return
-    # SHARES may need rows that only the caller's connection can see.
-    declared = call_apart(shares) if _in_event_loop() else shares()
+    # A function in the settings may need rows that only the caller's connection can see.
+    declared = call_apart(read) if _in_event_loop() else read()
     # A task waits longer, because an error would lose its retry or the rest of its chain.
     deadline = time.monotonic() + (queue.config.lease_seconds if in_task else 0.0)
     while True:

@@ -4,15 +4,16 @@
 -- that must keep working therefore start with a write that deletes.
 --
 -- NEEDS    scheduler
--- USES     expiry
--- KEYS     scheduled inflight
+-- USES     expiry rates
+-- KEYS     scheduled inflight state blocked
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
 --          6 worker id, 7 batch size to promote and to reclaim, 8... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
---          scheduler.lua), 4 the reclaimed jobs (see expiry.lua)
+--          scheduler.lua), 4 the reclaimed jobs (see expiry.lua). If a rate or throttle holds jobs
+--          back: 5 when to lease again, 6 "1" for the queue's throttle, 7 keys with unknown plans
 
 local done = finish_all(8, tonumber(ARGV[2]))
-local reclaimed, leased = {}, {}
+local reclaimed, leased, again_at, throttled, unknown = {}, {}, nil, false, {}
 if ARGV[3] ~= '0' then
   local timestamp = text(now / 1e6)
   if #call('ZRANGEBYSCORE', key.scheduled, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
@@ -21,7 +22,26 @@ if ARGV[3] ~= '0' then
   if #call('ZRANGEBYSCORE', key.inflight, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
     reclaimed = expiry().reclaim(tonumber(ARGV[7]))
   end
-  leased = lease(tonumber(ARGV[3]), ARGV[6], tonumber(ARGV[4]), ARGV[5])
+  local state = call('HMGET', key.state, 'paused', 'throttled_until')
+  local paused, throttled_until = state[1], state[2]
+  throttled = (tonumber(throttled_until or '') or 0) > now
+  if throttled then
+    again_at = tonumber(throttled_until)
+  elseif not paused then
+    again_at = next_unblock()
+    for _, name in ipairs(again_at and again_at <= now and due_partitions() or {}) do
+      call('ZREM', key.blocked, name)
+      refresh(partition_of(name))
+    end
+    leased = lease(tonumber(ARGV[3]), ARGV[6], tonumber(ARGV[4]), ARGV[5])
+    if again_at or newly_blocked then again_at = next_unblock() end
+    for _, name in ipairs(has_plans and again_at and due_partitions() or {}) do
+      local part = touched[name]
+      if part and rates().blocked_until(part) == now then unknown[#unknown + 1] = name end
+    end
+    newly_blocked = false -- The caller learns how long to wait.
+  end
 end
 save()
-return { done, text(now), leased, reclaimed }
+if not again_at then return { done, text(now), leased, reclaimed } end
+return { done, text(now), leased, reclaimed, text(again_at), throttled and '1' or '0', unknown }

@@ -9,6 +9,6 @@ call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. 
 if ARGV[2] == '1' then
   call('HSET', key.state, 'paused', text(now))
 else
-  call('HDEL', key.state, 'paused')
+  call('HDEL', key.state, 'paused', 'throttled_until')
   redis.pcall('PUBLISH', key.queue, '') -- Wake the idle workers, as in partitions.lua.
 end

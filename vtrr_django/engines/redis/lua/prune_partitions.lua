@@ -2,7 +2,8 @@
 -- partitions whose next job is missing from `queue`.
 --
 -- NEEDS    partitions
--- KEYS     queue partition partition_virtual_time settings average
+-- USES     rates
+-- KEYS     queue partition partition_virtual_time settings average limits
 -- ARGV     2... partition keys
 -- RETURNS  the number deleted
 
@@ -12,11 +13,13 @@ for index = 2, #ARGV do
   local part = partition_of(name)
   local idle = part.leased + part.ready + part.scheduled == 0
   local plain = part.share == '-' and part.limit == '-' and part.paused == '0'
+    and not (part.limits and rates().in_use(part))
   if idle and plain and virtual_time_of(part) <= current_virtual_time() then
     call('HDEL', key.partition, name)
     call('HDEL', key.settings, name)
     call('HDEL', key.partition_virtual_time, name)
     call('HDEL', key.average, name)
+    call('HDEL', key.limits, name)
     count = count + 1
     touched[name] = nil
   elseif part.head ~= '' and not call('ZSCORE', key.queue, part.head) then

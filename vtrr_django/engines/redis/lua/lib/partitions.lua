@@ -1,8 +1,9 @@
 -- Shared: partitions' settings, eligibility and virtual times, and the busy period.
 --
 -- NEEDS    ready
+-- USES     rates
 -- KEYS     queue current_virtual_time partition_virtual_time partition settings waiting inflight
---          line backlog state
+--          line backlog state limits
 --
 -- partition  hash: key -> "leased ready scheduled packed first_packed head". `packed` counts the
 --            ready jobs in blocks, and `first_packed` is the first one's position or "-". `head` is
@@ -21,6 +22,9 @@ local any_settings
 -- the idle workers. Otherwise they have been woken already.
 local was_empty
 
+-- Whether a partition has started to wait for its rate. Idle workers must then learn how long.
+local newly_blocked
+
 local function partition_of(name)
   local part = touched[name]
   if part then return part end
@@ -34,11 +38,13 @@ local function partition_of(name)
     part.scheduled, part.packed = tonumber(scheduled), tonumber(packed)
     part.first_packed, part.head = first_packed, head
   end
-  if any_settings == nil then any_settings = call('HLEN', key.settings) > 0 end
+  if any_settings == nil then any_settings = call('EXISTS', key.settings, key.limits) > 0 end
   local settings = any_settings and call('HGET', key.settings, name)
   local share, declared, limit, paused =
     string.match(settings or '', '^(%S+) (%S+) (%S+) (%d)$')
   if paused then part.share, part.declared, part.limit, part.paused = share, declared, limit, paused end
+  local limits = any_settings and call('HGET', key.limits, name)
+  if limits or has_plans or rule_rate ~= '-' then rates().load(part, limits) end
   touched[name] = part
   return part
 end
@@ -55,7 +61,7 @@ local function share_of(part)
 end
 
 local function has_room(part)
-  local limit = tonumber(part.limit) or rule_limit
+  local limit = tonumber(part.limit) or (limit_varies and part.limits.declared_limit) or rule_limit
   if rule_cap then limit = limit and math.min(limit, rule_cap) or rule_cap end
   return not limit or part.leased < limit
 end
@@ -68,8 +74,12 @@ local function refresh(part, first)
     first = first or first_ready(part, 1)[1]
     if not first then part.ready = 0 end -- The count was corrupt.
   end
-  local id = ''
-  if first and part.paused == '0' and has_room(part) then id = id_of(first, #part.name) end
+  local id, may_run = '', first and part.paused == '0'
+  if part.limits then
+    local blocked, is_new = rates().block(part, may_run)
+    may_run, newly_blocked = may_run and not blocked, newly_blocked or is_new
+  end
+  if may_run and has_room(part) then id = id_of(first, #part.name) end
   if id == part.head and id ~= '' then return end
   part.first = first or false -- save() uses this to update `waiting`.
   if id == part.head then return end
@@ -139,5 +149,7 @@ local function save()
   call_with_pairs('ZADD', key.waiting, waiting)
   if sequence then call('HSET', key.state, 'sequence', text(sequence)) end
   -- An ACL may forbid PUBLISH. Workers then find the jobs by polling.
-  if was_empty and call('EXISTS', key.queue) == 1 then redis.pcall('PUBLISH', key.queue, '') end
+  if newly_blocked or (was_empty and call('EXISTS', key.queue) == 1) then
+    redis.pcall('PUBLISH', key.queue, '')
+  end
 end

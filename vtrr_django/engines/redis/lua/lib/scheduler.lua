@@ -1,11 +1,11 @@
 -- Shared: choose and lease jobs in fair order.
 --
 -- NEEDS    finish
--- USES     legacy cost
+-- USES     legacy cost rates
 -- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
---          timeouts state attempts
+--          timeouts attempts blocked
 
-local ADOPTIONS = 500
+local ADOPTIONS, UNBLOCKED = 500, 100
 
 -- Remove a partition's next job from the ready jobs, and advance the virtual times.
 local function take(job, part, tag)
@@ -21,7 +21,18 @@ local function take(job, part, tag)
     job.cost = cost().first_charge(job)
   end
   part.virtual_time, part.time_changed = tag + job.cost / share_of(part), true
+  if part.limits then rates().spend(part) end
   refresh(part, first[2])
+end
+
+-- Return when a blocked partition must next be checked, or nil.
+local function next_unblock()
+  return tonumber(call('ZRANGE', key.blocked, 0, 0, 'WITHSCORES')[2] or '')
+end
+
+-- Return a batch of the partitions that are due to be checked.
+local function due_partitions()
+  return call('ZRANGEBYSCORE', key.blocked, '-inf', text(now), 'LIMIT', 0, UNBLOCKED)
 end
 
 -- Store the leases and return the jobs' tasks.
@@ -51,7 +62,6 @@ end
 -- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details, attempts ("" where
 -- there are none), token.
 local function lease(n, worker, seconds, token)
-  if call('HEXISTS', key.state, 'paused') == 1 then return {} end
   local jobs, adoptions, adopted = {}, 0, nil
   local before = current_virtual_time()
   while #jobs < n and adoptions < ADOPTIONS do
@@ -59,7 +69,11 @@ local function lease(n, worker, seconds, token)
     if #front == 0 then break end
     local job = read_meta(front[1])
     local part = job and partition_of(job.name)
-    if part and part.head == job.id then
+    if part and part.head == job.id and part.limits and rates().blocked_until(part) then
+      call('ZREM', key.queue, job.id) -- A process with other settings made it eligible.
+      refresh(part)
+      adoptions = adoptions + 1
+    elseif part and part.head == job.id then
       take(job, part, tonumber(front[2]))
       jobs[#jobs + 1] = job
     else

@@ -1,0 +1,57 @@
+"""Parse ``RATES`` and ``RATE``, and find the queues that share each rate."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from vtrr_django.conf import parsers
+from vtrr_django.conf.errors import Errors, did_you_mean
+from vtrr_django.domain.config import QueueConfig, QueueRate
+from vtrr_django.domain.rates import Rate
+from vtrr_django.domain.values import check_queue_name
+from vtrr_django.exceptions import ConfigurationError
+
+
+def named_rates(value: Any, path: str) -> dict[str, Rate | None]:
+    """Parse rates by name."""
+    if not isinstance(value, Mapping):
+        raise ConfigurationError(
+            f"{path}: Must be a dictionary such as {{'ocr-api': '5/s'}}, not {value!r}."
+        )
+    errors, parsed = Errors(), {}
+    for name, given in value.items():
+        where = f"{path}[{name!r}]"
+        with errors.collect():
+            parsed[check_queue_name(name, where)] = parsers.rate(given, where)
+    errors.raise_if_any()
+    return parsed
+
+
+def rate_or_name(value: Any, path: str) -> Any:
+    """Accept any ``RATE`` for now. :func:`resolve` parses it once the names are known."""
+    return value
+
+
+def resolve(
+    queues: Mapping[str, QueueConfig], named: Mapping[str, Rate | None], errors: Errors
+) -> dict[str, QueueConfig]:
+    """Replace each queue's ``RATE`` with a ``QueueRate``."""
+    given: dict[str, Any] = {name: config.rate for name, config in queues.items()}
+    resolved = dict(queues)
+    for name, value in given.items():
+        path, rate = f"VTRR['QUEUES'][{name!r}]['RATE']", None
+        bucket, sharing = f"queue:{name}", [name]
+        if isinstance(value, str) and value in named:
+            rate, bucket = named[value], f"rate:{value}"
+            sharing = sorted(other for other in given if given[other] == value)
+        elif isinstance(value, str) and value[:1].isalpha() and not parsers.is_none(value):
+            errors.add(f"{path}: {value!r} is not in VTRR['RATES'].{did_you_mean(value, named)}")
+        else:
+            with errors.collect():
+                rate = parsers.rate(value, path)
+        database = queues[sharing[0]].database
+        shared = None if rate is None else QueueRate(rate, bucket, database, tuple(sharing))
+        resolved[name] = replace(queues[name], rate=shared)
+    return resolved

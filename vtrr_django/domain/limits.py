@@ -1,0 +1,96 @@
+"""What an engine stores about one tenant's limits, and when they let its next job start.
+
+``lua/lib/rates.lua`` repeats these rules. Times are microseconds since the epoch.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate, stored_rate
+
+SLACK = SECOND // 4
+"""The time that workers get to use a token. Until then, its jobs still count as rate limited."""
+
+
+@dataclass(slots=True)
+class Limits:
+    """An operator's limits, the tenant's plan, and its token bucket.
+
+    Attributes:
+        declared_rate: The plan's rate. It is "" if there is none, and None if the plan is unknown.
+    """
+
+    in_flight_limit: int | None = None
+    declared_limit: int | None = None
+    rate: str | None = None
+    declared_rate: str | None = None
+    empty_at: int | None = None
+    throttled_until: int | None = None
+
+    def effective_limit(self, config: QueueConfig) -> int | None:
+        return config.effective_limit(self.in_flight_limit, self.declared_limit)
+
+    def effective_rate(self, config: QueueConfig) -> Rate | None:
+        default = stored_rate(self.declared_rate) if config.has_plans else None
+        if isinstance(config.partition_rate, Rate | None):
+            default = config.partition_rate
+        return stored_rate(self.rate) or default
+
+    def is_configured(self, now: int) -> bool:
+        """Return whether the tenant has a limit or throttle that doesn't come from the settings."""
+        return bool(self.in_flight_limit or self.rate) or (self.throttled_until or 0) > now
+
+    def is_timed(self, config: QueueConfig) -> bool:
+        """Return whether the time can decide if a job may start. Otherwise, skip the rest."""
+        return bool(self.rate or self.throttled_until or config.partition_rate or config.has_plans)
+
+    def is_limited(self, config: QueueConfig, now: int) -> bool:
+        """Return whether any limit applies to the tenant."""
+        has_limit = self.effective_limit(config) or self.effective_rate(config)
+        return bool(has_limit) or self.blocked_until(config, now) is not None
+
+    def available_at(self, config: QueueConfig) -> int:
+        """Return when the rate and the throttle let the next job start. That can be in the past."""
+        rate = self.effective_rate(config)
+        return max(self.throttled_until or 0, rate.available_at(self.empty_at) if rate else 0)
+
+    def needs_plan(self, config: QueueConfig, now: int) -> bool:
+        """Return whether the tenant's jobs are waiting for a worker to look up its plan."""
+        return config.has_plans and self.declared_rate is None and self.available_at(config) <= now
+
+    def blocked_until(self, config: QueueConfig, now: int) -> int | None:
+        """Return None if a job may start, or else when to check again."""
+        if (available_at := self.available_at(config)) > now:
+            return min(available_at, now + MAX_WAIT)
+        return now if self.needs_plan(config, now) else None
+
+    def tokens(self, config: QueueConfig, now: int) -> float:
+        """Return the number of jobs that may start now, apart from the concurrency limit."""
+        if self.blocked_until(config, now) is not None:
+            return 0
+        rate = self.effective_rate(config)
+        return math.inf if rate is None else rate.tokens(self.empty_at, now)
+
+    def spend(self, config: QueueConfig, now: int, count: int) -> None:
+        """Record that ``count`` jobs were leased."""
+        if count and (rate := self.effective_rate(config)):
+            self.empty_at = rate.spend(self.empty_at, now, count)
+
+    def describe(self, config: QueueConfig, now: int) -> dict[str, Any]:
+        """Return the fields of ``PartitionStats`` that are about limits."""
+        rate = self.effective_rate(config)
+        limits = {"limit": self.effective_limit(config), "rate": rate and rate.text}
+        return limits | availability(self.available_at(config), now)
+
+
+def availability(available_at: int | None, now: int) -> dict[str, Any]:
+    """Return the ``available_at`` and ``rate_limited`` of a queue's or tenant's statistics."""
+    if not available_at:
+        return {}
+    at = datetime.fromtimestamp(available_at / SECOND, UTC)
+    return {"available_at": at, "rate_limited": now < available_at + SLACK}

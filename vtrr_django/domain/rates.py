@@ -1,0 +1,117 @@
+"""Rates, and the token bucket that enforces them. The Redis engine repeats the formulas in Lua.
+
+A bucket is one timestamp, ``empty_at``. It has gained a token for every interval since then, up to
+the burst. The timestamp doesn't depend on the rate, so a new rate applies immediately. It is None
+if the bucket was never used. Times are microseconds since the epoch.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import lru_cache
+from typing import Final
+
+from vtrr_django.domain.values import describe
+from vtrr_django.exceptions import ValidationError
+
+SECOND: Final = 1_000_000
+
+MAX_WAIT: Final = 60 * SECOND
+"""A longer wait is checked again after this time, because the settings may have changed."""
+
+MAX_REFILL: Final = 31 * 24 * 3600 * SECOND
+"""The longest time that a bucket may need to fill."""
+
+MAX_RATE_LENGTH: Final = 64
+
+_UNITS: Final = {
+    "ms": (SECOND // 1000, "millisecond milliseconds"),
+    "s": (SECOND, "sec secs second seconds"),
+    "m": (60 * SECOND, "min mins minute minutes"),
+    "h": (3600 * SECOND, "hr hrs hour hours"),
+    "d": (24 * 3600 * SECOND, "day days"),
+    "w": (7 * 24 * 3600 * SECOND, "week weeks"),
+}
+_SHORT_UNITS: Final = {
+    name: short for short, (_, names) in _UNITS.items() for name in (short, *names.split())
+}
+_INTEGER = r"(?:[1-9][0-9]{0,2}(?:[,_][0-9]{3}){1,2}|[0-9]{1,9})"
+_NUMBER = rf"{_INTEGER}(?:\.[0-9]{{1,6}})?"
+_RATE = re.compile(
+    rf"(?P<count>{_NUMBER}) ?(?:jobs? ?)?(?:/|per) ?(?P<periods>{_NUMBER})? ?(?P<unit>[a-z]+)"
+    rf"(?:[ ,;]+burst ?[=:]? ?(?P<burst>{_INTEGER}))?"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Rate:
+    """At most ``burst`` jobs at once, and then one per ``interval``. ``text`` is its short form."""
+
+    text: str
+    interval: int
+    burst: int
+
+    def __str__(self) -> str:
+        return self.text
+
+    @property
+    def refill(self) -> int:
+        """The time that an empty bucket needs to fill."""
+        return self.burst * self.interval
+
+    def tokens(self, empty_at: int | None, now: int) -> int:
+        """Return the number of jobs that may start now."""
+        return max(0, (now - self.spend(empty_at, now, 0)) // self.interval)
+
+    def spend(self, empty_at: int | None, now: int, count: int) -> int:
+        """Return the bucket after ``count`` jobs have started."""
+        return max(empty_at or 0, now - self.refill) + count * self.interval
+
+    def available_at(self, empty_at: int | None) -> int:
+        """Return when the next job may start. That can be in the past."""
+        return 0 if empty_at is None else empty_at + self.interval
+
+
+def check_rate(value: object, path: str) -> Rate | None:
+    """Return a rate that is given as text, such as "100/m" or "10 per 5 seconds, burst 1"."""
+    if value is None or isinstance(value, Rate):
+        return value
+    match = _RATE.fullmatch(" ".join(value.lower().split())) if isinstance(value, str) else None
+    if match is None or match["unit"] not in _SHORT_UNITS:
+        raise ValidationError(
+            path,
+            'Must be a rate such as "5/s", "100 per minute", "10/5s" or "100/m burst 20", not '
+            f"{describe(value)}. The units are ms, s, m, h, d and w.",
+        )
+    count, periods, burst = (
+        re.sub("[,_]", "", match[name] or "") for name in ("count", "periods", "burst")
+    )
+    if any(number and not float(number) for number in (count, periods, burst)):
+        raise ValidationError(
+            path,
+            f"Must not contain 0, as {describe(value)} does. Use None for no limit, or pause the "
+            "tenant or queue to stop its jobs.",
+        )
+    unit = _SHORT_UNITS[match["unit"]]
+    interval = Fraction(periods or 1) * _UNITS[unit][0] / Fraction(count)
+    text = f"{count}/{'' if periods == '1' else periods}{unit}" + (burst and f" burst {burst}")
+    rate = Rate(text, math.ceil(interval), int(burst or math.ceil(SECOND / interval)))
+    if interval < 1 or rate.refill > MAX_REFILL:
+        raise ValidationError(
+            path,
+            f"{describe(value)} is out of range. A rate must be at most 1,000,000 per second, and "
+            "must allow its burst within 31 days.",
+        )
+    return rate
+
+
+@lru_cache(maxsize=1024)
+def stored_rate(text: str | None) -> Rate | None:
+    """Parse a rate from a store. A corrupt one counts as missing, so it blocks no other tenant."""
+    try:
+        return check_rate(text or None, "rate")
+    except ValidationError:
+        return None

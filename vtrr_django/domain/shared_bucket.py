@@ -1,0 +1,101 @@
+"""The token bucket of a ``RATE``, which the workers of one or more queues share.
+
+A worker reserves tokens, leases that many jobs, and then settles. Tokens are only spent at that
+point, so a slow lease cannot bring jobs closer together than the rate allows.
+
+Queues that are waiting for tokens take turns by the same rule as tenants (see ``fairness``). A
+queue's share is the sum of its waiting tenants' shares. Times are microseconds since the epoch.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate
+
+RESERVATION: Final = 5 * SECOND
+"""After this time, a reservation's worker is assumed to have died, and its tokens are spent."""
+
+_RETRY: Final = SECOND // 10
+"""The longest wait for another worker that has reserved the tokens, or whose turn it is."""
+
+_MIN_HOLD, _MAX_HOLD = SECOND // 4, SECOND
+"""How long a token is kept for the queue whose turn it is, which depends on the burst."""
+
+_CREDIT: Final = 5
+"""The number of missed turns that a queue can make up for, such as while its workers were busy."""
+
+
+@dataclass
+class SharedBucket:
+    """The stored state. Its fields must remain JSON.
+
+    Attributes:
+        reserved: The number of tokens and the expiry of each reservation.
+        tags: The virtual time of each queue that shares the rate with others.
+        waiting: Until when each queue that was denied a token keeps its turn.
+    """
+
+    empty_at: int | None = None
+    reserved: dict[str, tuple[int, int]] = field(default_factory=dict)
+    virtual_time: float = 0.0
+    tags: dict[str, float] = field(default_factory=dict)
+    waiting: dict[str, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Reservation:
+    """One lease's request for tokens. ``share`` is None if no other queue has the rate."""
+
+    id: str
+    queue: str
+    rate: Rate
+    wanted: int
+    share: float | None
+
+    def reserve(self, bucket: SharedBucket, now: int) -> tuple[int, int]:
+        """Return the number of reserved tokens and, if there are none, how long to wait."""
+        for other, (count, expires) in list(bucket.reserved.items()):
+            if expires <= now:
+                del bucket.reserved[other]
+                bucket.empty_at = self.rate.spend(bucket.empty_at, now, count)
+        count = min(self.wanted, self._free(bucket, now))
+        if self.share is not None and not self._take_turn(bucket, now, self.share, count > 0):
+            count = 0
+        if count <= 0:
+            return 0, self._wait(bucket, now)
+        bucket.reserved[self.id] = count, now + RESERVATION
+        return count, 0
+
+    def settle(self, bucket: SharedBucket, now: int, used: int) -> int | None:
+        """Spend ``used`` tokens and return the rest. If none are left, return how long to wait."""
+        bucket.reserved.pop(self.id, None)
+        if not used:
+            return None
+        bucket.empty_at = self.rate.spend(bucket.empty_at, now, used)
+        if self.share is not None:
+            bucket.tags[self.queue] = bucket.tags.get(self.queue, 0.0) + used / self.share
+        return None if self._free(bucket, now) > 0 else self._wait(bucket, now)
+
+    def _free(self, bucket: SharedBucket, now: int) -> int:
+        reserved = sum(count for count, _ in bucket.reserved.values())
+        return self.rate.tokens(bucket.empty_at, now) - reserved
+
+    def _wait(self, bucket: SharedBucket, now: int) -> int:
+        wait = self.rate.available_at(bucket.empty_at) - now
+        return min(wait, MAX_WAIT) if wait > 0 else min(self.rate.interval, _RETRY)
+
+    def _take_turn(self, bucket: SharedBucket, now: int, share: float, has_tokens: bool) -> bool:
+        """Return whether the queue may have tokens now. Otherwise, record that it is waiting."""
+        waiting = {queue: until for queue, until in bucket.waiting.items() if until > now}
+        waiting.pop(self.queue, None)
+        bucket.waiting, tags = waiting, bucket.tags
+        tag = max(tags.get(self.queue, 0.0), bucket.virtual_time - _CREDIT / share)
+        tags[self.queue] = tag
+        if has_tokens and all(tag <= tags[queue] for queue in waiting):
+            bucket.virtual_time = max(bucket.virtual_time, tag)
+            return True
+        hold = min(max(self.rate.refill, _MIN_HOLD), _MAX_HOLD)
+        waiting[self.queue] = max(now, self.rate.available_at(bucket.empty_at)) + hold
+        return False

@@ -1,0 +1,33 @@
+"""Encode and decode rates and limits for ``lib/rates.lua``, which describes the formats."""
+
+from __future__ import annotations
+
+import re
+
+from vtrr_django.domain.limits import Limits
+from vtrr_django.domain.rates import Rate
+
+_RATE = r"(?:\d+,\d+,([^|]*)|-)?"
+_RECORD = re.compile(rf"{_RATE}\|({_RATE})\|(\d+)?\|(\d+)?\|(\d+)?")
+
+
+def encode_rate(rate: Rate | None, missing: str = "") -> str:
+    """Encode a partition's own or declared rate."""
+    return missing if rate is None else f"{rate.interval},{rate.burst},{rate.text}"
+
+
+def decode_limits(record: str, limit: str = "-") -> Limits:
+    """Decode a ``limits`` record and the limit from ``settings``. Corrupt values are missing."""
+    own = None if limit == "-" else int(limit)
+    if (match := _RECORD.fullmatch(record)) is None:
+        return Limits(in_flight_limit=own)
+    rate, has_plan, declared_rate, *numbers = match.groups()
+    declared_limit, empty_at, throttled_until = (int(one) if one else None for one in numbers)
+    return Limits(
+        in_flight_limit=own,
+        declared_limit=declared_limit,
+        rate=rate,
+        declared_rate=(declared_rate or "") if has_plan else None,
+        empty_at=empty_at,
+        throttled_until=throttled_until,
+    )

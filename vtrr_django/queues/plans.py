@@ -1,0 +1,72 @@
+"""Give the engine the tenants' values of settings that are mappings or functions.
+
+An enqueue reads them for its tenants. If an engine meets a tenant whose plan it doesn't know, such
+as one whose jobs are older than the setting, it leases none of them until it has been given one.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.per_tenant import Plan, read_setting
+from vtrr_django.domain.rates import check_rate
+from vtrr_django.domain.values import check_limit
+from vtrr_django.engines.base import Engine
+from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.tasks.validation import declared_shares
+
+logger = logging.getLogger("vtrr_django.queue")
+
+RETRY_SECONDS = 10.0
+"""How long a tenant's jobs wait if its plan is unknown and cannot be read."""
+
+
+class Declared(NamedTuple):
+    """The settings of an enqueue's tenants."""
+
+    shares: Mapping[str, float]
+    plans: Mapping[str, Plan]
+
+
+def read_declared(config: QueueConfig, keys: Collection[str]) -> Declared:
+    """Read the settings that are stored with an enqueue. This may call the project's functions."""
+    plans = read_plans(config, keys) if config.has_plans else {}
+    return Declared(declared_shares(config.shares, keys), plans)
+
+
+def read_plans(config: QueueConfig, keys: Collection[str]) -> dict[str, Plan]:
+    """Return the tenants' rates and concurrency limits according to the settings."""
+    rates = read_setting("PARTITION_RATE", config.partition_rate, keys, check_rate, "a rate")
+    limits = read_setting("PARTITION_LIMIT", config.partition_limit, keys, check_limit)
+    return {key: Plan(rates[key], limits[key]) for key in keys}
+
+
+def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:
+    """Store the tenants' current plans. Log and return those that could not be read."""
+    plans: dict[str, Plan] = {}
+    errors: dict[str, Exception] = {}
+    for key in keys:
+        try:
+            plans |= read_plans(engine.config, [key])
+        except (ConfigurationError, ValidationError) as error:
+            errors[key] = error
+    if first := next(iter(errors.values()), None):
+        logger.error(
+            "Could not read the limits of %d of the tenants of queue %s. They keep their previous "
+            "limits. If they have none, their jobs wait until this is fixed. Error: %s",
+            len(errors),
+            engine.name,
+            first,
+            exc_info=first,
+        )
+    engine.declare(plans)
+    return list(errors)
+
+
+def look_up_plans(engine: Engine, keys: Collection[str]) -> None:
+    """Handle ``Engine.on_unknown_plans``."""
+    for key in update_plans(engine, keys):
+        engine.throttle(key, RETRY_SECONDS)
