@@ -13,7 +13,7 @@ from typing import NoReturn
 
 import django
 
-from benchmarks import chart, databases, neighbors, operations, pages, workers
+from benchmarks import chart, databases, neighbors, operations, pages, rates, workers
 from benchmarks.databases import SQL_STORES, STORES
 from benchmarks.harness import Bench
 from benchmarks.results import BenchmarkFailed, Result, table
@@ -24,6 +24,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "waits": (workers.waits, list(workers.PEERS)),
     "slots": (workers.slots, STORES),
     "neighbors": (neighbors.measure, STORES),
+    "rates": (rates.measure, STORES),
     "processes": (workers.processes, STORES),
     "memory": (workers.memory, STORES),
     "work": (workers.work, STORES),
@@ -99,7 +100,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--only",
         default="",
-        help="use only pages or neighbors with this in their names; "
+        help="use only pages, rates or neighbors with this in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument("--chart", type=Path, help="write the waits benchmark to this SVG file")

@@ -38,6 +38,7 @@ class Library:
         queues: The settings of vtrr-django's queues, without the store.
         is_peer: Whether it runs in the peers' virtual environment.
         has_broker: Whether it needs Redis as Celery's broker, whatever the store.
+        settings: The rest of ``VTRR``.
     """
 
     name: str
@@ -45,6 +46,7 @@ class Library:
     queues: Mapping[str, dict[str, Any]] = field(default_factory=lambda: {"default": {}})
     is_peer: bool = False
     has_broker: bool = False
+    settings: Mapping[str, Any] = field(default_factory=dict)
 
 
 class Deployment:
@@ -60,6 +62,7 @@ class Deployment:
             "module": library.module,
             "databases": {name: stack.enter_context(databases.create(store)) for name in aliases},
             "queues": {name: engine | queue for name, queue in library.queues.items()},
+            "settings": library.settings,
             "redis": redis_url,
             "logs": str(self.logs),
         }

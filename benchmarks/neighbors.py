@@ -21,6 +21,8 @@ SMALL_JOBS, PAUSE, JOB_SECONDS = 50, 0.1, 0.001
 
 RATE_SECONDS = 3
 
+LIMITED_TENANTS, LIMITED_RATE, LIMITED_SECONDS = 1000, "1/m", 2
+
 
 class Run:
     """One neighbor's database and processes."""
@@ -126,6 +128,20 @@ def _many_tenants(run: Run) -> Iterator[Result]:
     yield compare(what, rate, rates[run.flood], f"for {TENANTS} tenants", rates[TENANTS])
 
 
+def _rate_limited(run: Run) -> Iterator[Result]:
+    """Measure while the tenants get their next jobs, after each has started its first."""
+    tenants = run.bench.size(LIMITED_TENANTS)
+    with run.deployment.worker():
+        run.wait_for_worker()
+        run.call("flood_limited", tenants=tenants, each=FLOOD // LIMITED_TENANTS, rate=LIMITED_RATE)
+        time.sleep(LIMITED_SECONDS)
+        run.start_small_tenant()
+        yield run.waits(f"beside {tenants:,} tenants at {LIMITED_RATE} with backlogs")
+    run.call("flood_limited", tenants=tenants, each=2, rate="1/h")
+    statements = run.call("statements_of_empty_poll")
+    yield Result(f"empty poll beside {tenants:,} rate-limited tenants", f"{statements} statements")
+
+
 NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
     "alone": _alone,
     "flood": _flood,
@@ -133,6 +149,7 @@ NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
     "retries": _beside("a retry storm", "flood_broken", 10_000),
     "payloads": _beside("1 MB payloads", "flood_uploads", 600),
     "tenants": _many_tenants,
+    "rate-limited": _rate_limited,
 }
 
 

@@ -55,6 +55,12 @@ def timed(tenant: str, sent_at: float, seconds: float) -> None:
     time.sleep(seconds)
 
 
+def call_service(tenant: str, seconds: float) -> None:
+    """Report the time in a file for the tenant, and then sleep."""
+    report(time.time(), tenant)
+    time.sleep(seconds)
+
+
 def compute(steps: int) -> None:
     """Keep a core busy, then report the time."""
     sum(number * number for number in range(steps))

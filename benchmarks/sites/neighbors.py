@@ -7,8 +7,10 @@ import time
 from typing import Any
 
 from django.db import connection, transaction
+from django.test.utils import CaptureQueriesContext
 
 from benchmarks.sites import jobs, vtrr
+from benchmarks.sites.stores import redis_client
 from benchmarks.sites.vtrr import clear, no_op, queue, send_timed
 from vtrr_django.models import Job, Partition
 
@@ -85,6 +87,28 @@ def flood_broken(n: int) -> None:
 def flood_uploads(n: int) -> None:
     for _ in range(n):
         upload.enqueue("x" * 1_000_000, partition_key="large")
+
+
+def flood_limited(tenants: int, each: int, rate: str) -> None:
+    for tenant in range(tenants):
+        queue.set_partition(f"tenant {tenant}", rate=rate)
+        no_op.queue(f"tenant {tenant}", [{}] * each)
+
+
+def statements_of_empty_poll() -> int:
+    """Use up the tenants' tokens, and count the SQL statements or Redis commands of a lease."""
+    while leased := queue.lease(1000):
+        for job in leased:
+            queue.ack(job)
+    if queue.config.engine != "redis":
+        with CaptureQueriesContext(connection) as queries:
+            queue.lease()
+        return len(queries)
+    client = redis_client()
+    client.config_resetstat()
+    queue.lease()
+    calls = client.info("commandstats")
+    return sum(one["calls"] for name, one in calls.items() if "config" not in name)
 
 
 def failed_jobs() -> int:

@@ -10,7 +10,7 @@ from tests.services import install_mysql_driver
 _config = json.loads(os.environ["VTRR_BENCH"])
 
 MODULE, REDIS_URL, LOGS = _config["module"], _config["redis"], _config["logs"]
-VTRR = {"QUEUES": _config["queues"]}
+VTRR = {"QUEUES": _config["queues"], **_config["settings"]}
 DATABASES = _config["databases"]
 if DATABASES["default"]["ENGINE"].endswith("mysql"):
     install_mysql_driver()

@@ -15,6 +15,7 @@ from tests.clock import Clock
 from tests.worker.fakes import MemorySource, logged, running, wait_until
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.domain.waits import Wait
 from vtrr_django.engines.redis.listener import subscribe
 from vtrr_django.engines.sql import notify
 from vtrr_django.execution import listening
@@ -285,3 +286,24 @@ def test_wakeups_that_find_nothing_are_spaced_out(turns, monkeypatch):
         made.succeeded(turn, found)
         gaps.append(turn.queue.wake_gap)
     assert gaps == [0.005, 0.01, 0.015, 0]
+
+
+@pytest.mark.stores("postgres", "redis")
+@pytest.mark.parametrize("setting", ["RATE", "PARTITION_RATE", None])
+def test_a_worker_wakes_when_a_rate_or_throttle_lets_a_job_start(make_queue, setting):
+    queue = make_queue(RECLAIM_INTERVAL=HOUR, **({setting: "20/s burst 1"} if setting else {}))
+    with idle_worker(queue) as (ran, _):
+        queue.throttle(0.1, None if setting == "RATE" else "")
+        queue.put_all([{"task": "Note", "args": [{}]}] * 3)
+        wait_until(lambda: len(ran) == 3)
+
+
+def test_new_jobs_dont_wake_a_worker_while_the_whole_queue_must_wait(monkeypatch):
+    monkeypatch.setattr(fetcher, "time", clock := Clock())
+    tracker = LeaseTracker(MemorySource(), "w", NoHooks())
+    options = {"poll_interval": HOUR, "backoff_interval": HOUR, "max_empty": 1}
+    turns = fetcher.Fetcher([tracker], burst=False, max_jobs=None, **options)
+    for whole_queue in (True, False):
+        tracker.on_wait(Wait(30, whole_queue))
+        turns.on_jobs([tracker.name])
+        assert (turns._queues[0].wake_at > clock.now) == whole_queue

@@ -35,6 +35,7 @@ class SharedBucket:
         reserved: The number of tokens and the expiry of each reservation.
         tags: The virtual time of each queue that shares the rate with others.
         waiting: Until when each queue that was denied a token keeps its turn.
+        wakeup_at: When a Celery trigger arrives for jobs that any of a queue's limits holds back.
     """
 
     empty_at: int | None = None
@@ -42,6 +43,7 @@ class SharedBucket:
     virtual_time: float = 0.0
     tags: dict[str, float] = field(default_factory=dict)
     waiting: dict[str, int] = field(default_factory=dict)
+    wakeup_at: int = 0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -19,6 +19,9 @@ KIND: Final = "vtrr_kind"
 TRIGGER: Final = "trigger"
 CALL: Final = "call"
 
+WAKEUP: Final = "vtrr_wakeup"
+"""The header of a trigger for jobs that a rate limit held back. It identifies the trigger."""
+
 OLD_START: Final = "is_start"
 """The keyword argument of some of vtrr-queue's triggers."""
 

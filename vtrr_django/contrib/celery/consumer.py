@@ -19,6 +19,7 @@ from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.contrib.celery.pool import SoftTimeLimitExceeded, is_prefork
 from vtrr_django.contrib.celery.runner import CeleryRunner
 from vtrr_django.contrib.celery.shared import SharedRunner
+from vtrr_django.contrib.celery.wakeups import Wakeups
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
@@ -68,6 +69,7 @@ class Consumer:
     def __init__(self, queue: Queue) -> None:
         worker_id, hooks = new_worker_id(), _CeleryHooks()
         self.tracker = LeaseTracker(queue, worker_id, hooks)
+        self.tracker.on_wait = Wakeups(queue).on_wait
         watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
         self.runner, self.shared_runner = CeleryRunner(watchdog()), SharedRunner(watchdog())
         self.renewer = LeaseRenewer(self.tracker)

@@ -16,6 +16,7 @@ from vtrr_django.contrib.celery.broker import (
     KIND,
     RETRY_POLICY,
     TRIGGER,
+    WAKEUP,
     acquire_producer,
     count_triggers,
     logger,
@@ -128,14 +129,24 @@ class TriggerSender(ABC):
             return False
         return True
 
-    def send_later(self, pause: float) -> bool:
+    def send_later(self, pause: float, wakeup: int | None = None) -> bool:
         """Send a trigger that arrives in ``pause`` seconds. Return False if that failed."""
         try:
-            self._apply(self.task(), None, countdown=pause)
+            self._apply(self.task(), None, wakeup, countdown=pause)
         except Exception as error:  # noqa: BLE001 - the caller sends it again
             self._log_error(error)
             return False
         return True
+
+    def pass_on_wakeup(self) -> None:
+        """Send a trigger for other jobs that may start now, unless enough are waiting."""
+        try:
+            task = self.task()
+            with acquire_producer(task.app) as producer:
+                if self._capacity(producer, task.app) > 0:
+                    self._apply(task, producer, wakeup=1)
+        except Exception as error:  # noqa: BLE001 - the running trigger still sends its successor
+            self._log_error(error)
 
     def send_after_crash(self) -> bool:
         """Send a trigger that arrives when an abandoned lease has expired, and reclaims it."""
@@ -185,11 +196,11 @@ class TriggerSender(ABC):
         # Celery applies one time limit to all the jobs that a trigger runs.
         return {} if hard is None or not drain else {"time_limit": hard + drain + 1}
 
-    def _apply(self, task: Any, producer: Any, **options: Any) -> None:
+    def _apply(self, task: Any, producer: Any, wakeup: int | None = None, **options: Any) -> None:
         options |= self._options(task)
         task.apply_async(
             queue=self._queue.config.celery_queue,
-            headers={KIND: TRIGGER},
+            headers={KIND: TRIGGER} if wakeup is None else {KIND: TRIGGER, WAKEUP: wakeup},
             producer=producer,
             retry=True,
             retry_policy=RETRY_POLICY,

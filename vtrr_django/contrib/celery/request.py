@@ -8,7 +8,7 @@ from billiard.exceptions import Terminated, WorkerLostError
 from celery.app.task import Context
 from celery.worker.request import Request
 
-from vtrr_django.contrib.celery.broker import KIND, RETRIED, TRIGGER
+from vtrr_django.contrib.celery.broker import KIND, RETRIED, TRIGGER, WAKEUP
 from vtrr_django.contrib.celery.calls import is_call
 from vtrr_django.contrib.celery.internals import exception_of, skip_timers
 from vtrr_django.domain.beat_tasks import shared_trigger
@@ -16,7 +16,7 @@ from vtrr_django.domain.beat_tasks import shared_trigger
 NO_LIMIT: Final = 10**9
 """A time limit that is never reached. None would select the worker's default."""
 
-_KEPT_FIELDS = {*vars(Context), "lang", "task", "argsrepr", "kwargsrepr", "compression"}
+_KEPT_FIELDS = {*vars(Context), "lang", "task", "argsrepr", "kwargsrepr", "compression", WAKEUP}
 _KEPT_FIELDS -= {"headers", "stamped_headers", "stamps"}
 
 

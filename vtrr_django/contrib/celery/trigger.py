@@ -20,6 +20,7 @@ from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Slot, gate
 from vtrr_django.contrib.celery.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.runner import RUNNING, TASK, Attempt
 from vtrr_django.contrib.celery.shared import call_hooks, switch_task
+from vtrr_django.contrib.celery.wakeups import wakeup_of
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
@@ -106,7 +107,10 @@ class _Trigger:
             self._pass_on(retried)
             return None
         if retried is None:
-            return self._lease()
+            is_wakeup, lease = wakeup_of(self._task.request) is not None, self._lease()
+            if is_wakeup and lease is not None:  # This job may take long.
+                self._sender.pass_on_wakeup()
+            return lease
         self._drain_until = 0.0  # Other jobs must not see this message's headers.
         return resume_lease(self._task, self._tracker, retried)
 

@@ -340,6 +340,16 @@ class Tenants(Worker):
         site.queue.resume(key)
         assert outcome(paused) == "paused"
 
+    def test_a_retry_waits_for_its_tenants_rate(self, site, key):
+        site.queue.set_partition(key, rate="1/h")
+        limited = work.delay("limited", RETRY, [])
+        until(lambda: site.queue.partitions(key)[0].ready and site.starts(), "the retry to wait")
+        with tenant(f"{key}-other"):
+            assert outcome(work.delay("other")) == "other"
+        assert site.labels() == ["limited"]
+        site.queue.set_partition(key, rate=None)
+        assert outcome(limited) == "limited"
+
 
 class Concurrency(Worker):
     def test_a_tenants_limit(self, site, key):

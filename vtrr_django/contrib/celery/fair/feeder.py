@@ -18,6 +18,7 @@ from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
+from vtrr_django.domain.waits import Wait
 from vtrr_django.execution.leases import Lease, LeaseTracker, drain
 from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.execution.logs import label, logger
@@ -28,6 +29,9 @@ from vtrr_django.maintenance import MaintenanceThread
 from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
 
 POLL_SECONDS: Final = 0.25
+
+MIN_WAIT_SECONDS: Final = 0.01
+"""The shortest pause after a rate limit has held jobs back."""
 
 BATCH_SECONDS: Final = 0.1
 """About this much work is leased ahead, so that short tasks don't wait for the store."""
@@ -44,6 +48,7 @@ class _Feed:
         self.tracker = tracker = LeaseTracker(queue, feeder.worker_id, feeder.hooks)
         self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
         self._feeder = feeder
+        tracker.on_wait = self._on_wait
         maintenance = MaintenanceThread(tracker)
         self.steps = maintenance.add_queue(tracker, queue.reclaim)
         self.threads: list[BackgroundThread | ListenerThread] = []
@@ -59,6 +64,9 @@ class _Feed:
     def _on_jobs(self, names: Collection[str]) -> None:
         self.poll_at = 0.0
         self._feeder.wake()
+
+    def _on_wait(self, wait: Wait) -> None:
+        self.poll_at = min(self.poll_at, time.monotonic() + max(wait.seconds, MIN_WAIT_SECONDS))
 
     def call(self, count: int) -> list[Lease]:
         """Save the pending outcomes, and lease up to ``count`` jobs."""
@@ -110,7 +118,8 @@ class Feeder(BackgroundThread):
         for feed in feeds:
             if feed.tracker.has_pending or (wanted > 0 and feed in consumed and not feed.poll_at):
                 return max(now, feed.paused_until)
-        return now + POLL_SECONDS
+        polls = [max(feed.poll_at, feed.paused_until) for feed in consumed if wanted > 0]
+        return min([now + POLL_SECONDS, *polls])
 
     def finalize(self) -> None:
         with self.guard:
