@@ -66,6 +66,7 @@ def test_untrusted_text_is_escaped_on_every_page(queue, root, small_batches, tex
         FAILED + query,
         queue_url(queue, q=text),
         queue_url(queue, "purge", key=text),
+        queue_url(queue, "erase", key=text),
         queue_url(queue, "jobs", "ready", partition=text, after=text),
         job_url(queue, live),
         history_url(rows[0]),

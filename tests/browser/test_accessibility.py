@@ -49,7 +49,7 @@ def test_untrusted_names_are_text_and_fit_on_a_phone(boss, queue):
 
     for url in [
         *all_urls(queue),
-        *(urls.queue(queue.name, page, key=LONG_NAME) for page in ("partition", "purge")),
+        *(urls.queue(queue.name, page, key=LONG_NAME) for page in ("partition", "purge", "erase")),
         urls.queue(queue.name, "jobs", "ready", partition=LONG_NAME),
         urls.job(queue.name, widest),
         *(f"{urls.FAILED}{queue.name}:{widest}/{page}/" for page in ("change", "history")),

@@ -64,6 +64,19 @@ def test_search_and_settings_forms(boss, queue):
     assert boss.texts(".vtrr-name a") == ["acme"]
 
 
+def test_erasing_a_tenant(boss, queue):
+    fail(queue, "a&b +c")
+    _, kept = put(queue, "a&b +c", "a")
+    boss.open(urls.queue(queue.name, "partition", key="a&b +c"))
+
+    boss.follow("a[href*='/erase/']")
+    boss.follow("button.vtrr-danger")
+
+    assert boss.texts("#partitions tbody th a") == ["a"]
+    assert [job.id for job in queue.jobs().jobs] == [kept]
+    assert not FailedJob.objects.exists()
+
+
 def test_commas_in_numbers_reach_the_server(boss, queue):
     """Chromium drops a comma that is typed into <input type="number">."""
     queue.set_partition("acme", limit=4)

@@ -7,9 +7,10 @@ connections, keys or querysets.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, NoReturn
 
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
     Due,
@@ -223,6 +224,19 @@ class Engine(ABC):
     @abstractmethod
     def purge(self, partition_key: str | None = None) -> int:
         """Remove all ready and scheduled jobs (of one partition); return how many."""
+
+    def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
+        """Delete a partition's finished jobs, and then its records unless it has live jobs.
+
+        Work in short batches, and yield after each with the number of "completed", "failed" or
+        "results" that it deleted. The default only deletes failed jobs and resets the settings.
+        """
+        for ids in batched(self.failed_job_ids(partition_key), 200):
+            yield {"failed": len(self.discard(ids))}
+        found = self.partitions(partition_key=partition_key)
+        if not any(one.ready or one.scheduled or one.leased for one in found):
+            self.set_partition(partition_key, share=None, limit=None)
+            self.resume(partition_key)
 
     @abstractmethod
     def requeue(

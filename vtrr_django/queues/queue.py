@@ -14,6 +14,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import batched, enumerate_limited
 from vtrr_django.domain.current_tenant import CURRENT
+from vtrr_django.domain.erasure import Erasure
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import (
     LeasedJob,
@@ -354,6 +355,25 @@ class Queue(ControllableQueue, FinishMixin):
     def purge(self, partition_key: Key | None = None) -> int:
         """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
         return self.engine.purge(checked_key(partition_key))
+
+    def erase(self, partition_key: Key, *, timeout: Duration | None = None) -> Erasure:
+        """Permanently delete a tenant's jobs, history, results, statistics and settings.
+
+        If some of its jobs are running, the tenant stays paused so that no others start. Call this
+        again until the result's ``done`` is true.
+
+        Args:
+            partition_key: The tenant. It must not be None or "".
+            timeout: Stop after the first batch that ends this many seconds from now.
+
+        Raises:
+            ValidationError: An argument is invalid, or a job tried to erase its own tenant.
+            TransactionManagementError: A transaction is open on the queue's database.
+            StoreUnavailable: The database or Redis is unavailable. Call this again later.
+        """
+        from vtrr_django.queues.erase import erase  # It imports models.
+
+        return erase(self.engine, partition_key, timeout, self.measure)
 
     def requeue(
         self,

@@ -17,6 +17,7 @@ from vtrr_django.admin.links import Links, admin_url
 from vtrr_django.admin.permissions import ReadOnlyMixin
 from vtrr_django.admin.queues.actions import ActionView
 from vtrr_django.admin.queues.base import configured_queue
+from vtrr_django.admin.queues.erase import EraseView
 from vtrr_django.admin.queues.job_detail import JobDetailView
 from vtrr_django.admin.queues.job_list import JobListView
 from vtrr_django.admin.queues.purge import PurgeView
@@ -63,6 +64,7 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/jobs/<slug:state>/", JobListView, "jobs"),
             url("<slug:name>/job/<str:quoted_id>/", JobDetailView, "job"),
             url("<slug:name>/purge/", PurgeView, "purge"),
+            url("<slug:name>/erase/", EraseView, "erase"),
             url("<slug:name>/do/<slug:verb>/", ActionView, "do"),
             url("<slug:object_id>/history/", self.history_view, "history"),
             url("<slug:quoted_name>/change/", self.change_redirect, "change"),

@@ -39,6 +39,7 @@ from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.enqueue import Enqueuer
+from vtrr_django.engines.redis.erase import erase_tenant
 from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
@@ -288,6 +289,9 @@ class RedisEngine(Engine):
                 if count == before:
                     break
         return count
+
+    def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
+        return erase_tenant(self.commands, self._outbox, self.store, partition_key)
 
     def _purge_scheduled(self, scope: tuple[str, str]) -> Iterator[int]:
         offset = 0

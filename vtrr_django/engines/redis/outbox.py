@@ -72,6 +72,16 @@ class Outbox:
             self.expire_ids()
         return moved
 
+    def drain(self) -> Iterator[None]:
+        """Archive every job that has already ended, and yield between the batches."""
+        lengths = self._commands.read(*(("XLEN", key) for key in self._streams.values()))
+        for number in range(math.ceil(max(lengths) / ARCHIVE_BATCH)):
+            if number:
+                yield
+            self.archive(1)
+        # Another process may have read the same entries, and not yet committed their rows.
+        self._store.transact(self._lock)
+
     def _lock(self, cursor: Cursor) -> None:
         """Lock the queue's row, which serializes archiving, requeuing and discarding."""
         current_period(cursor, self._commands.queue, cursor.dialect.lock_wait)

@@ -38,6 +38,7 @@ from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.enqueue import Enqueuer
+from vtrr_django.engines.sql.erase import erase_history, erase_partition
 from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import History, requeue_in_batches
@@ -375,6 +376,10 @@ class SQLEngine(Engine):
                     time.sleep(_PURGE_PAUSE)
             self._update_partitions(keys)
         return count
+
+    def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
+        yield from erase_history(self.store, self.name, partition_key)
+        erase_partition(self.store, self.name, partition_key)
 
     def _remove(self, ids: Sequence[str] | None, partition_key: str | None) -> dict[str, str]:
         return self.store.transact(

@@ -1,0 +1,133 @@
+"""No table and no Redis key holds a tenant's data after ``erase()``.
+
+If you add a model or a Redis key, make ``use_everything()`` fill it, and ``erase()`` empty it. If
+it never holds a tenant's data, list it below instead.
+"""
+
+import json
+
+from django.apps import apps
+from django.contrib.auth.models import User
+
+from tests.admin.helpers import log_in, run
+from tests.contract.jobs import end, job, put
+from tests.contract.stores import every_store
+from vtrr_django.engines.redis.codec import text
+from vtrr_django.engines.redis.keys import KEYS
+
+TENANT, NEIGHBOR = "erased-tenant", "its-neighbor"
+
+WITHOUT_TENANT_DATA = {
+    "ImportedJob",  # Ids and hashes. They keep a repeated import from restoring erased jobs.
+    "Nonce",
+    "QueueState",
+    "QueueTotals",
+    "WorkerSighting",
+    "current_virtual_time",
+    "state",
+}
+REPLACED_BY_REDIS = {"Job", "Partition", "RuntimeAverage"}
+
+_READ = {
+    "string": ("GET",),
+    "hash": ("HGETALL",),
+    "zset": ("ZRANGE", 0, -1),
+    "stream": ("XRANGE", "-", "+"),
+    "set": ("SMEMBERS",),
+    "list": ("LRANGE", 0, -1),
+}
+
+
+def dump(store, queue):
+    """Return the rows of every model and the items of every Redis key, as text."""
+    found = {
+        model.__name__: list(model.objects.using(store.history_alias).values_list())
+        for model in apps.get_app_config("vtrr_django").get_models()
+    }
+    if store.name == "redis":
+        commands = queue.engine.commands
+        found |= {name: [] for name in KEYS}
+        for key in commands.client.scan_iter(f"vtrr:{queue.name}:*", count=1000):
+            command, *args = _READ[text(commands.call("TYPE", key))]
+            value = commands.call(command, key, *args)
+            items = value.items() if isinstance(value, dict) else value
+            found[text(key).split(":", 2)[2]] = [key, *([value] if command == "GET" else items)]
+    return {name: list(map(repr, items)) for name, items in found.items()}
+
+
+def holding(key, dumped):
+    """Return the rows or items that contain a tenant's key, by model or Redis key."""
+    found = {name: {item for item in items if key in item} for name, items in dumped.items()}
+    return {name: items for name, items in found.items() if items}
+
+
+def use_everything(store, queue, key, admin):
+    """Put the key in every id, argument and error. Return a running job."""
+    engine, payload = queue.engine, json.dumps({"args": [key], "kwargs": {}})
+
+    def add(name, **fields):
+        ids = {"id": f"{key}-{name}", "msg_id": f"{key}-{name}", "parent_id": key}
+        put(engine, key, **ids, given_id=True, payload=payload, **fields)
+
+    def finish_jobs(prefix):
+        for name in ("completed", "result", "failed"):
+            add(prefix + name)
+        for leased in queue.lease(3):
+            assert queue.retry(leased, reason=ValueError(key))
+        completed, with_result, failed = queue.lease(3)
+        assert queue.ack(completed)
+        assert end(engine, with_result, result=json.dumps(key))
+        assert queue.fail(failed, ValueError(key))
+
+    queue.set_partition(key, share=2, limit=50)
+    finish_jobs("archived-")
+    queue.archive()
+    for name in ("partition", "q"):
+        run(admin, "copy", f"?queue={queue.name}&{name}={key}")
+    queue.purge(key)
+    finish_jobs("recent-")
+    add("running")
+    queue.lease(1, "dead")
+    store.lapse(queue.name, "dead")
+    [running] = queue.lease(1)
+    add("scheduled", delay=3600, priority=5)
+    add("ready")
+    put(engine, *[key] * 250, payload=payload)
+    return running
+
+
+def interrupt_bulk_enqueue(queue, key, monkeypatch):
+    """Leave a committed enqueue in ``staged``, as if its process had died."""
+    bulk = queue.engine._enqueuer.bulk
+    with monkeypatch.context() as patch:
+        patch.setattr(bulk, "_store_batch", lambda *args: None)
+        bulk.store([[job(key)], [job(key)]], {}, packable=True)
+
+
+@every_store
+def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, settings):
+    settings.ROOT_URLCONF = "tests.admin.urls"
+    queue = make_queue(COST="runtime", SHARES={TENANT: 3})
+    admin = log_in(User.objects.create_superuser("root"))
+    use_everything(store, queue, NEIGHBOR, admin)
+    queue.pause(NEIGHBOR)
+    queue.archive()
+    running = use_everything(store, queue, TENANT, admin)
+    queue.measure("worker")
+    if store.name == "redis":
+        interrupt_bulk_enqueue(queue, TENANT, monkeypatch)
+
+    before = dump(store, queue)
+    unused = WITHOUT_TENANT_DATA | (REPLACED_BY_REDIS if store.name == "redis" else set())
+    assert set(holding(TENANT, before)) == set(before) - unused
+
+    assert queue.erase(TENANT).running == (running.id,)
+    assert queue.retry(running, reason=ValueError(TENANT))
+    assert queue.erase(TENANT).done
+    queue.measure("worker")
+
+    after = dump(store, queue)
+    assert holding(TENANT, after) == {}
+    expected, kept = holding(NEIGHBOR, before), holding(NEIGHBOR, after)
+    assert kept.pop("QueueSample") != expected.pop("QueueSample")  # Tenants share its rows.
+    assert kept == expected

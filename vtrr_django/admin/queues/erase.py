@@ -1,0 +1,83 @@
+"""Confirm and erase a tenant."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from django.contrib import messages
+from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin.markup import number
+from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
+from vtrr_django.admin.queues.actions import BaseActionView
+from vtrr_django.domain.erasure import Erasure
+from vtrr_django.domain.values import check_partition_key
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.models import QueueState
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+
+ERASE_SECONDS: Final = 5.0
+
+
+class EraseView(BaseActionView):
+    """Erase a tenant for ``ERASE_SECONDS``, and return to the confirmation if anything is left."""
+
+    def has_permission(self) -> bool:
+        permitted = all(has_perm(self.request, name) for name in (PURGE, REQUEUE, STEER))
+        return super().has_permission() and permitted
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        key = _checked(request.GET.get("key"))
+        self.names.load([key])
+        context = {
+            "title": gettext("Erase tenant"),
+            "key": key,
+            "key_name": self.names.html(key),
+            "cancel_url": self.links.tenant(self.queue.name, key),
+        }
+        return self.render("erase.html", context)
+
+    def post(self, request: HttpRequest) -> HttpResponse:
+        key = _checked(self.key)
+        url = self.links.url(QueueState, "erase", self.queue.name, key=key)
+        try:
+            erasure = self.queue.erase(key, timeout=ERASE_SECONDS)
+        except OUTAGE_ERRORS as error:
+            text = gettext("An error interrupted the erasure.")
+            self.notify(f"{text} {error}", messages.ERROR)
+        else:
+            text = _describe(erasure)
+            self.notify(text, messages.SUCCESS if erasure.done else messages.WARNING)
+            if erasure.done:
+                url = self.links.queue(self.queue.name)
+        # The entry outlives the tenant, so it has the key but no display name, job ID or error.
+        logged = gettext("Tenant {name}: {message}").format(name=key, message=text)
+        self.model_admin.log_change(request, QueueState(queue=self.queue.name), logged)
+        return HttpResponseRedirect(url)
+
+
+def _checked(key: str | None) -> str:
+    try:
+        return check_partition_key(key, "key", required=True)
+    except ValidationError as error:
+        raise Http404(str(error)) from error
+
+
+def _describe(erasure: Erasure) -> str:
+    if erasure.done:
+        state = gettext("Erased.")
+    elif n := len(erasure.running):
+        state = ngettext(
+            "Partly erased, and paused. Erase it again when its %s running job has finished.",
+            "Partly erased, and paused. Erase it again when its %s running jobs have finished.",
+            n,
+        ) % number(n)
+    else:
+        state = gettext("Partly erased. Erase it again to continue.")
+    deleted = gettext("Deleted jobs: {waiting} waiting, {completed} completed, {failed} failed.")
+    return f"{state} " + deleted.format(
+        waiting=number(erasure.waiting),
+        completed=number(erasure.completed),
+        failed=number(erasure.failed),
+    )

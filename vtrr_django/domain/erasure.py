@@ -1,0 +1,24 @@
+"""The result of erasing a tenant."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Erasure:
+    """What one call of ``Queue.erase()`` deleted.
+
+    Attributes:
+        done: Whether the tenant is gone. Otherwise, call ``erase()`` again.
+        waiting, completed, failed: The numbers of deleted jobs.
+        results: The number of deleted return values.
+        running: The ids of the tenant's jobs that are still running.
+    """
+
+    done: bool
+    waiting: int = 0
+    completed: int = 0
+    failed: int = 0
+    results: int = 0
+    running: tuple[str, ...] = ()

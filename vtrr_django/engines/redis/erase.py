@@ -1,0 +1,25 @@
+"""Delete a tenant's finished jobs and its records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from vtrr_django.engines.redis.commands import Commands
+from vtrr_django.engines.redis.outbox import Outbox
+from vtrr_django.engines.sql.cursor import Row
+from vtrr_django.engines.sql.erase import erase_history
+from vtrr_django.engines.sql.store import Store
+
+
+def erase_tenant(
+    commands: Commands, outbox: Outbox, store: Store, key: str
+) -> Iterator[dict[str, int]]:
+    """See :meth:`Engine.erase`."""
+
+    def release_ids(jobs: list[Row]) -> None:
+        commands.run("erase_ids", *(value or "" for job in jobs for value in job))
+
+    for _ in outbox.drain():
+        yield {}
+    yield from erase_history(store, commands.queue, key, release_ids)
+    commands.run("erase_partition", key)

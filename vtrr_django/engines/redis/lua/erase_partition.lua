@@ -1,0 +1,20 @@
+-- Delete a partition's records, including its pause, unless it has live jobs.
+--
+-- NEEDS    partitions
+-- KEYS     partition settings partition_virtual_time average due due_groups
+-- ARGV     2 partition key
+
+local name = ARGV[2]
+local part = partition_of(name)
+if part.leased + part.ready + part.scheduled > 0 then return end
+
+call('HDEL', key.partition, name)
+call('HDEL', key.settings, name)
+call('HDEL', key.partition_virtual_time, name)
+call('HDEL', key.average, name)
+
+-- Older workers leave entries behind. See delays.lua.
+call('ZREMRANGEBYLEX', key.due, range_of(name))
+for precedence = 0, 200 do
+  call('ZREM', key.due_groups, name .. NUL .. string.format('%02x', precedence))
+end

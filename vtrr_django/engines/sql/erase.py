@@ -1,0 +1,119 @@
+"""Delete a tenant's finished jobs and its partition.
+
+Rows are found without locks and deleted by primary key, so other tenants' rows are never locked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any
+
+from django.db.models import Model
+
+from vtrr_django.domain.states import State
+from vtrr_django.engines.sql.cursor import Cursor, Row
+from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.models import (
+    AVERAGE,
+    COMPLETED,
+    FAILED,
+    PARTITION,
+    RESULT,
+    Job,
+    JobResult,
+)
+from vtrr_django.engines.sql.partition_rows import (
+    PartitionRow,
+    current_period,
+    current_virtual_time,
+    lock_partitions,
+    save_or_create,
+)
+from vtrr_django.engines.sql.store import Store
+
+BATCH_SIZE = 200
+
+SCAN_SIZE = 10_000
+"""The number of rows that one query reads from a table without an index on the tenant."""
+
+
+def erase_history(
+    store: Store, queue: str, key: str, release_ids: Callable[[list[Row]], object] | None = None
+) -> Iterator[dict[str, int]]:
+    """Delete finished jobs and results, and yield the count of each batch.
+
+    ``release_ids`` is called with a batch's ids and msg_ids before its rows are deleted.
+    """
+    for name, table, batches in (
+        ("completed", COMPLETED, _by_index(store, COMPLETED, queue, key)),
+        ("failed", FAILED, _by_index(store, FAILED, queue, key)),
+        ("results", RESULT, scan(store, JobResult, queue, key, "id", "msg_id")),
+    ):
+        for rows in batches:
+            if release_ids is not None:
+                release_ids([row[1:] for row in rows])
+            yield {name: delete_rows(store, table, "seq", [row[0] for row in rows])}
+
+
+def _by_index(store: Store, table: str, queue: str, key: str) -> Iterator[list[Row]]:
+    """Yield a tenant's first rows until the caller has deleted them all."""
+    lookup = Lookup(table, "partition_key", "seq, id, msg_id")
+    sql, params = lookup.statement(store.dialect, queue, [key])
+    while rows := store.read(f"{sql} LIMIT %s", [*params, BATCH_SIZE]):
+        yield rows
+
+
+def scan(
+    store: Store, model: type[Model], queue: str, key: str, *columns: str
+) -> Iterator[list[Row]]:
+    """Yield batches of a tenant's primary keys and ``columns``, without using another index."""
+    table = model._default_manager.using(store.alias).order_by("pk")
+    pks, after = table.values_list("pk", flat=True), 0
+    last = store.with_retries(pks.last) or 0
+    while (start := store.with_retries(pks.filter(pk__gt=after, pk__lte=last).first)) is not None:
+        end = start + SCAN_SIZE
+        # A condition on the queue could select an index that has all of the queue's rows.
+        window = table.filter(pk__range=(start, end), partition_key=key)
+        rows: list[Row] = store.with_retries(
+            partial(list, window.values_list("queue", "pk", *columns)[:BATCH_SIZE])
+        )
+        after = rows[-1][1] if len(rows) == BATCH_SIZE else end
+        if ours := [row[1:] for row in rows if row[0] == queue]:
+            yield ours
+
+
+def delete_rows(store: Store, table: str, column: str, values: Sequence[Any]) -> int:
+    """Delete rows by their primary key in one transaction, and return how many."""
+    return store.transact(lambda cursor: cursor.delete(table, column, values))
+
+
+def erase_partition(store: Store, queue: str, key: str) -> None:
+    """Delete a partition and its averages, unless it has live jobs."""
+    jobs = Job.objects.using(store.alias).filter(
+        queue=queue, state__in=list(State), partition_key=key
+    )
+
+    def work(cursor: Cursor) -> None:
+        rows = lock_partitions(cursor, queue, [key])
+        if jobs.exists():
+            return
+        for row in rows:
+            _keep_virtual_time(cursor, queue, row)
+        averages = Lookup(AVERAGE, "partition_key", "id").rows(cursor, queue, [key])
+        cursor.delete(AVERAGE, "id", [pk for (pk,) in averages])
+        cursor.delete(PARTITION, "id", [row.id for row in rows])
+
+    store.transact(work)
+
+
+def _keep_virtual_time(cursor: Cursor, queue: str, row: PartitionRow) -> None:
+    """If a row holds the queue's virtual time, copy that to a row that belongs to no tenant.
+
+    Otherwise the time would go back, and new tenants would overtake the waiting ones. The copy's
+    key is not a valid tenant key, and it is pruned like any idle partition.
+    """
+    period = current_period(cursor, queue)
+    if row.period == period and row.leased_tag >= current_virtual_time(cursor, queue, period):
+        copy = PartitionRow(partition_key=f"\x1f{row.id}", leased_tag=row.leased_tag)
+        save_or_create(cursor, queue, [copy], [copy.update(None, False, period)])

@@ -1,0 +1,125 @@
+"""Erase a tenant: pause it, delete its data in batches, and remove the pause if no job is left.
+
+Each step finds its own work, so a call that was interrupted is completed by the next one.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+
+from django.db.transaction import TransactionManagementError
+from django.http import QueryDict
+
+from vtrr_django.domain import values as checks
+from vtrr_django.domain.current_job import current_job
+from vtrr_django.domain.erasure import Erasure
+from vtrr_django.domain.states import State
+from vtrr_django.domain.values import Duration, Key
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.erase import BATCH_SIZE
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.exceptions import ValidationError, count_progress
+from vtrr_django.models import BulkAction
+from vtrr_django.stats.erase import erase_attempts, erase_samples
+
+_PASSES = 3
+"""How often one call starts over because the tenant's jobs finished or arrived meanwhile."""
+
+_MAX_PAUSE = 0.25
+
+
+def erase(
+    engine: Engine, partition_key: Key, timeout: Duration | None, measure: Callable[[], None]
+) -> Erasure:
+    """See :meth:`Queue.erase`. ``measure`` saves this process's statistics."""
+    key = checks.check_partition_key(partition_key, "partition_key", required=True)
+    deadline = math.inf
+    if timeout is not None:
+        deadline = time.monotonic() + checks.check_seconds(timeout, "timeout", 0, checks.MAX_DELAY)
+    store = Store(engine.config.database)
+    _check_caller(store, engine.name, key)
+    deleted: Counter[str] = Counter()
+    with count_progress(lambda: deleted.total() - deleted["results"]):
+        for _ in range(_PASSES):
+            engine.pause(key)
+            engine.reclaim()  # Jobs of dead workers are not running.
+            was_running = _running(engine, key)
+            finished = _run(_batches(engine, store, key, measure), store, deleted, deadline)
+            if finished and not was_running and not engine.partitions(partition_key=key):
+                return Erasure(done=True, **deleted)
+            if (running := _running(engine, key)) or not finished:
+                break
+    return Erasure(done=False, running=running, **deleted)
+
+
+def _check_caller(store: Store, queue: str, key: str) -> None:
+    job = current_job()
+    if job is not None and (job.queue, job.partition_key) == (queue, key):
+        raise ValidationError(
+            "partition_key",
+            "A job cannot erase its own tenant, because the job itself would remain. Enqueue it "
+            'with another partition_key, such as "system".',
+        )
+    blocks = store.connection.atomic_blocks
+    in_test_case = bool(blocks) and getattr(blocks[-1], "_from_testcase", False)
+    if store.in_transaction and not in_test_case:
+        raise TransactionManagementError(
+            f"erase() cannot run inside a transaction on database {store.alias!r}, because its "
+            "locks would stop other tenants' jobs. Call it with transaction.on_commit()."
+        )
+
+
+def _run(
+    batches: Iterator[Mapping[str, int]], store: Store, deleted: Counter[str], deadline: float
+) -> bool:
+    """Run batches and add up their counts. Return False if the deadline stopped them."""
+    started = time.monotonic()
+    for counts in batches:
+        deleted.update(counts)
+        if (now := time.monotonic()) >= deadline:
+            return False
+        if store.dialect.serial:  # SQLite's other writers only poll for the lock.
+            time.sleep(min(now - started, _MAX_PAUSE))
+        started = time.monotonic()
+    return True
+
+
+def _batches(
+    engine: Engine, store: Store, key: str, measure: Callable[[], None]
+) -> Iterator[Mapping[str, int]]:
+    for state in (State.SCHEDULED, State.READY):  # In this order, because jobs become due.
+        for ids in _job_ids(engine, state, key):
+            yield {"waiting": len(engine.cancel(ids))}
+    yield from engine.erase(key)
+    measure()  # Otherwise a later call would save the tenant's key again.
+    yield from erase_samples(store, engine.name, key)
+    yield from erase_attempts(store, engine)
+    store.with_retries(lambda: _erase_bulk_actions(store, engine.name, key))
+
+
+def _running(engine: Engine, key: str) -> tuple[str, ...]:
+    return tuple(sorted({job_id for ids in _job_ids(engine, State.LEASED, key) for job_id in ids}))
+
+
+def _job_ids(engine: Engine, state: State, key: str) -> Iterator[list[str]]:
+    after = None
+    while True:
+        page = engine.jobs(state, partition_key=key, after=after, limit=BATCH_SIZE)
+        if page.jobs:
+            yield [job.id for job in page.jobs]
+        if (after := page.next) is None:
+            return
+
+
+def _erase_bulk_actions(store: Store, queue: str, key: str) -> None:
+    """Delete the admin's actions on lists that were filtered by the tenant or searched for it."""
+    actions = BulkAction.objects.using(store.alias)
+    for pk, list_query in actions.values_list("pk", "list_query"):
+        query = QueryDict(list_query)
+        term = query.get("q", "")
+        named = key in (query.get("partition"), term, term.strip())
+        if named and query.get("queue", queue) == queue:
+            actions.filter(pk=pk).delete()
