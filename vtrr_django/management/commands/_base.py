@@ -67,6 +67,18 @@ class QueueCommand(BaseCommand):
         if options["verbosity"] >= 1:
             self.stderr.write(text, self.style.WARNING)
 
+    def confirm(self, verb: str, warning: str) -> None:
+        """Print a warning, and raise CommandError unless the user answers yes."""
+        self.stdout.write(warning)
+        try:
+            answer = input("Type 'yes' to continue, or 'no' to cancel: ")
+        except EOFError:
+            raise CommandError(
+                f"Could not read a confirmation. Use --no-input to {verb} without one."
+            ) from None
+        if answer.strip().lower() != "yes":
+            raise CommandError(f"{verb.capitalize()} cancelled.")
+
     def warn_if_unknown(self, queue: Queue, key: str | None, options: dict[str, Any]) -> None:
         """Warn if a tenant key seems to be mistyped. Call this before changing the tenant."""
         if key is None:
@@ -166,6 +178,17 @@ def add_partition_argument(parser: CommandParser, *, required: bool = False) -> 
         required=required,
         help='The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
         + (" Required." if required else " Default: the whole queue."),
+    )
+
+
+def add_noinput_argument(parser: CommandParser) -> None:
+    """Add ``--noinput``."""
+    parser.add_argument(
+        "--noinput",
+        "--no-input",
+        action="store_false",
+        dest="interactive",
+        help="Do not prompt for confirmation.",
     )
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.core.management.base import CommandError, CommandParser
+from django.core.management.base import CommandParser
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import (
     QueueCommand,
+    add_noinput_argument,
     add_partition_argument,
     add_queue_argument,
     count_waiting,
@@ -29,13 +30,7 @@ class Command(QueueCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         add_queue_argument(parser)
         add_partition_argument(parser)
-        parser.add_argument(
-            "--noinput",
-            "--no-input",
-            action="store_false",
-            dest="interactive",
-            help="Do not prompt for confirmation.",
-        )
+        add_noinput_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         queue, key = select_queue(options["queue"]), options["partition"]
@@ -45,23 +40,13 @@ class Command(QueueCommand):
             if not ready + scheduled:
                 self.info(f"There are no waiting jobs for {describe_scope(key, queue)}.", options)
                 return
-            self._confirm(
+            self.confirm(
+                "purge",
                 f"This will permanently delete {pluralize(ready + scheduled, 'job')} ({ready:,} "
                 f"ready, {scheduled:,} scheduled) from {describe_scope(key, queue)}, plus any that "
-                "are enqueued in the meantime."
+                "are enqueued in the meantime.",
             )
         removed = queue.purge(key)
         self.info(
             f"Deleted {pluralize(removed, 'job')} from {describe_scope(key, queue)}.", options
         )
-
-    def _confirm(self, warning: str) -> None:
-        self.stdout.write(warning)
-        try:
-            answer = input("Type 'yes' to continue, or 'no' to cancel: ")
-        except EOFError:
-            raise CommandError(
-                "Could not read a confirmation. Use --no-input to purge without one."
-            ) from None
-        if answer.strip().lower() != "yes":
-            raise CommandError("Purge cancelled.")
