@@ -13,7 +13,7 @@ from typing import NoReturn
 
 import django
 
-from benchmarks import chart, databases, neighbors, operations, pages, rates, workers
+from benchmarks import chart, databases, erase, neighbors, operations, pages, rates, workers
 from benchmarks.databases import SQL_STORES, STORES
 from benchmarks.harness import Bench
 from benchmarks.results import BenchmarkFailed, Result, table
@@ -25,6 +25,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "slots": (workers.slots, STORES),
     "neighbors": (neighbors.measure, STORES),
     "rates": (rates.measure, STORES),
+    "erase": (erase.measure, STORES),
     "processes": (workers.processes, STORES),
     "memory": (workers.memory, STORES),
     "work": (workers.work, STORES),
