@@ -147,6 +147,19 @@ def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
     assert not slow, "\n".join(slow)
 
 
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+@pytest.mark.parametrize(
+    "statistics", [pytest.param("two rows", marks=pytest.mark.slow), "full table"]
+)
+def test_erasing_a_tenant_does_not_read_other_tenants_rows(store, flooded):
+    put(flooded, "erased")
+    drained = [one for one in take(flooded, 5) if one.partition_key == "erased"]
+    assert ack_all(flooded, drained) == [True]
+    with rows_read(store.alias) as statements:
+        assert list(flooded.erase("erased")) == [{"completed": 1}]
+    assert max(statements)[0] < FLOOD / 3, max(statements)
+
+
 def test_promoting_a_batch_does_not_read_all_due_jobs(store):
     engine = store.engine()
     engine.enqueue(

@@ -49,7 +49,7 @@ def erase(
             was_running = _running(engine, key)
             finished = _run(_batches(engine, store, key, measure), store, deleted, deadline)
             if finished and not was_running and not engine.partitions(partition_key=key):
-                return Erasure(done=True, **deleted)
+                return Erasure(done=True, running=(), **deleted)
             if (running := _running(engine, key)) or not finished:
                 break
     return Erasure(done=False, running=running, **deleted)

@@ -11,16 +11,18 @@ from typing import Any
 
 from django.db.models import Model
 
-from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.cursor import Cursor, Row
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
     AVERAGE,
     COMPLETED,
     FAILED,
+    JOB,
+    LEASED,
     PARTITION,
+    READY,
     RESULT,
-    Job,
+    SCHEDULED,
     JobResult,
 )
 from vtrr_django.engines.sql.partition_rows import (
@@ -90,13 +92,10 @@ def delete_rows(store: Store, table: str, column: str, values: Sequence[Any]) ->
 
 def erase_partition(store: Store, queue: str, key: str) -> None:
     """Delete a partition and its averages, unless it has live jobs."""
-    jobs = Job.objects.using(store.alias).filter(
-        queue=queue, state__in=list(State), partition_key=key
-    )
 
     def work(cursor: Cursor) -> None:
         rows = lock_partitions(cursor, queue, [key])
-        if jobs.exists():
+        if any(_has_jobs(cursor, queue, key, state) for state in (SCHEDULED, READY, LEASED)):
             return
         for row in rows:
             _keep_virtual_time(cursor, queue, row)
@@ -105,6 +104,12 @@ def erase_partition(store: Store, queue: str, key: str) -> None:
         cursor.delete(PARTITION, "id", [row.id for row in rows])
 
     store.transact(work)
+
+
+def _has_jobs(cursor: Cursor, queue: str, key: str, state: int) -> bool:
+    lookup = Lookup(JOB, "partition_key", "seq", f" AND state = {state}")
+    sql, params = lookup.statement(cursor.dialect, queue, [key])
+    return bool(cursor.rows(f"{sql} LIMIT 1", params))
 
 
 def _keep_virtual_time(cursor: Cursor, queue: str, row: PartitionRow) -> None:
