@@ -97,6 +97,13 @@ def test_similar_keys_and_other_queues_are_kept(store, make_queue, small_batches
     assert JobResult.objects.using(store.history_alias).get().queue == other.name
 
 
+@pytest.mark.stores("sqlite")
+def test_consecutive_rows_take_several_batches(make_queue, small_batches):
+    queue = make_queue()
+    fill(queue, "acme", n=5)
+    assert queue.erase("acme") == erased(5)
+
+
 def test_running_jobs_keep_the_tenant_paused_until_a_repeat(store, make_queue):
     queue = make_queue()
     ids = put(queue.engine, *["acme"] * 3)
@@ -142,7 +149,7 @@ def test_an_expired_lease_is_not_running(store, make_queue):
 
 def test_each_call_with_a_timeout_makes_progress(store, make_queue, small_batches):
     queue = make_queue()
-    fill(queue, "acme", "globex", n=3)
+    fill(queue, "acme", n=3)
     queue.resume("acme")
     with invalid("timeout"):
         queue.erase("acme", timeout=-1)
@@ -213,6 +220,21 @@ def test_only_the_attempts_of_existing_jobs_are_kept(store, make_queue):
 
     kept = FailedAttempt.objects.using(store.history_alias).values_list("job_id", flat=True)
     assert set(kept) == {with_result.id, failed.id, running.id}
+
+
+@pytest.mark.stores("redis")
+def test_the_attempts_of_a_job_in_the_outbox_are_kept(make_queue, monkeypatch):
+    queue = make_queue()
+    put(queue.engine, "acme")
+    queue.fail(queue.lease(1)[0], "broken")
+    put(queue.engine, "globex")
+    queue.retry(queue.lease(1)[0])
+    [running] = queue.lease(1)
+    after_history(monkeypatch, queue, lambda: queue.ack(running))
+
+    queue.erase("acme")
+
+    assert len(queue.figures.attempts(running.id)) == 1
 
 
 @pytest.mark.stores("sqlite")
