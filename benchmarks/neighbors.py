@@ -21,7 +21,7 @@ SMALL_JOBS, PAUSE, JOB_SECONDS = 50, 0.1, 0.001
 
 RATE_SECONDS = 3
 
-LIMITED_TENANTS, LIMITED_RATE, LIMITED_SECONDS = 1000, "1/m", 2
+LIMITED_TENANTS, LIMITED_INTERVALS = 1000, (60, 10)
 
 
 class Run:
@@ -129,15 +129,18 @@ def _many_tenants(run: Run) -> Iterator[Result]:
 
 
 def _rate_limited(run: Run) -> Iterator[Result]:
-    """Measure while the tenants get their next jobs, after each has started its first."""
+    """The tenants' turns are spread evenly, so they run jobs during the whole measurement."""
     tenants = run.bench.size(LIMITED_TENANTS)
-    with run.deployment.worker():
-        run.wait_for_worker()
-        run.call("flood_limited", tenants=tenants, each=FLOOD // LIMITED_TENANTS, rate=LIMITED_RATE)
-        time.sleep(LIMITED_SECONDS)
-        run.start_small_tenant()
-        yield run.waits(f"beside {tenants:,} tenants at {LIMITED_RATE} with backlogs")
-    run.call("flood_limited", tenants=tenants, each=2, rate="1/h")
+    for seconds in LIMITED_INTERVALS:
+        with run.deployment.worker():
+            run.wait_for_worker()
+            run.call("pause")
+            run.call("flood_limited", n=run.flood, tenants=tenants, seconds=seconds)
+            run.call("resume")
+            time.sleep(0.5)
+            run.start_small_tenant()
+            yield run.waits(f"beside {tenants:,} tenants limited to 1/{seconds}s")
+    run.call("flood_limited", n=2 * tenants, tenants=tenants, seconds=3600)
     statements = run.call("statements_of_empty_poll")
     yield Result(f"empty poll beside {tenants:,} rate-limited tenants", f"{statements} statements")
 

@@ -14,13 +14,17 @@ SHARES = {"one": 1, "three": 3}
 
 
 class Case(NamedTuple):
-    """A limit, and the queue of each tenant. Their jobs take ``seconds``."""
+    """A limit, and the queue of each tenant. Their jobs take ``seconds``.
+
+    A ``neighbor`` has no rate, and every tenth of its jobs is slow.
+    """
 
     name: str
     per_second: int
     settings: dict[str, Any]
     tenants: dict[str, str]
     seconds: float = 0.0
+    neighbor: bool = False
 
 
 _ALONE, _TOGETHER = {"one": "default"}, {"one": "default", "three": "default"}
@@ -30,6 +34,9 @@ CASES = [
     Case("a tenant's 50/s", 50, {"PARTITION_RATE": "50/s"}, _ALONE),
     Case("a tenant's 5/s burst 1", 5, {"PARTITION_RATE": "5/s burst 1"}, _ALONE),
     Case("a tenant's 5/s, jobs of 1 s", 5, {"PARTITION_RATE": "5/s"}, _ALONE, 1.0),
+    Case(
+        "a tenant's 20/s beside a flood", 20, {"PARTITION_RATE": {"one": "20/s"}}, _ALONE, 0, True
+    ),
     Case("a shared 20/s in one queue", SERVICE_RATE, _SHARED, _TOGETHER),
     Case("a shared 20/s in two queues", SERVICE_RATE, _SHARED, _APART),
     Case("a shared 20/s in two queues, jobs of 0.2 s", SERVICE_RATE, _SHARED, _APART, 0.2),
@@ -42,7 +49,9 @@ def measure(bench: Bench) -> Iterator[Result]:
     for runner, module in RUNNERS.items():
         for case in CASES:
             name, queues = f"{runner}: {case.name}", set(case.tenants.values())
-            if bench.only in name and (runner != "make_fair" or len(queues) == 1):
+            if bench.only in name and (
+                runner != "make_fair" or not (len(queues) > 1 or case.neighbor)
+            ):
                 library = Library(
                     name,
                     module,
@@ -61,6 +70,8 @@ def _run(bench: Bench, library: Library, case: Case) -> Result:
     """Count the jobs that start in a fixed time, after the first bursts."""
     seconds = bench.size(SECONDS, least=2)
     with bench.deploy(library) as deployment, deployment.worker(concurrency=CONCURRENCY):
+        if case.neighbor:
+            deployment.producer.call("send_mixed", n=(seconds + 5) * 1000)
         for tenant, queue in case.tenants.items():
             n = (seconds + 15) * case.per_second
             deployment.producer.call("send", queue=queue, tenant=tenant, n=n, seconds=case.seconds)

@@ -89,10 +89,16 @@ def flood_uploads(n: int) -> None:
         upload.enqueue("x" * 1_000_000, partition_key="large")
 
 
-def flood_limited(tenants: int, each: int, rate: str) -> None:
-    for tenant in range(tenants):
-        queue.set_partition(f"tenant {tenant}", rate=rate)
-        no_op.queue(f"tenant {tenant}", [{}] * each)
+def flood_limited(n: int, tenants: int, seconds: int) -> None:
+    """Let each tenant start one job in that time, at its own offset. Return when the first may."""
+    keys = [f"tenant {tenant}" for tenant in range(tenants)]
+    for key in keys:
+        queue.set_partition(key, rate=f"1/{seconds}s")
+    flood(n, tenants)
+    begins = time.time() + tenants / 100
+    for number, key in enumerate(keys):
+        queue.throttle(max(0.0, begins + seconds * number / tenants - time.time()), key)
+    time.sleep(max(0.0, begins - time.time()))
 
 
 def statements_of_empty_poll() -> int:

@@ -30,6 +30,11 @@ def send(queue: str, tenant: str, n: int, seconds: float) -> None:
     _tasks[queue].queue(tenant, [{"args": [tenant, seconds]}] * n)
 
 
+def send_mixed(n: int) -> None:
+    items = [{"args": ["neighbor", 0 if number % 10 else 0.1]} for number in range(n)]
+    _tasks["default"].queue("neighbor", items)
+
+
 def work(concurrency: int) -> None:
     if get_queue("default").config.celery_queue is None:
         call_command("vtrr_worker", verbosity=0, queue=list(_tasks), concurrency=concurrency)

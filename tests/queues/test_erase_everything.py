@@ -22,6 +22,7 @@ WITHOUT_TENANT_DATA = {
     "Nonce",
     "QueueState",
     "QueueTotals",
+    "RateBucket",
     "WorkerSighting",
     "current_virtual_time",
     "state",
@@ -79,7 +80,7 @@ def use_everything(store, queue, key, admin):
         assert end(engine, with_result, result=json.dumps(key))
         assert queue.fail(failed, ValueError(key))
 
-    queue.set_partition(key, share=2, limit=50)
+    queue.set_partition(key, share=2, limit=50, rate="1000/s")
     finish_jobs("archived-")
     queue.archive()
     for name in ("partition", "q"):
@@ -114,12 +115,14 @@ def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, 
     queue.archive()
     running = use_everything(store, queue, TENANT, admin)
     queue.measure("worker")
+    runnable = holding(TENANT, dump(store, queue))
+    queue.throttle(3600, TENANT)
     if store.name == "redis":
         interrupt_bulk_enqueue(queue, TENANT, monkeypatch)
 
     before = dump(store, queue)
     unused = WITHOUT_TENANT_DATA | (REPLACED_BY_REDIS if store.name == "redis" else set())
-    assert set(holding(TENANT, before)) == set(before) - unused
+    assert {*runnable, *holding(TENANT, before)} == set(before) - unused
 
     assert queue.erase(TENANT).running == (running.id,)
     assert queue.retry(running, reason=ValueError(TENANT))

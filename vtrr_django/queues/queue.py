@@ -35,7 +35,7 @@ from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store, store_o
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.plans import update_plans
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
-from vtrr_django.queues.throttles import repeat_throttles
+from vtrr_django.queues.throttles import apply_deferred_throttles
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
 from vtrr_django.tasks.messages import message_item
 from vtrr_django.tasks.task import Task
@@ -246,7 +246,7 @@ class Queue(ControllableQueue, FinishMixin):
         try:
             return scope.call_in_scope(self, lease, call, atomic=atomic)
         finally:
-            repeat_throttles(lease.job)
+            apply_deferred_throttles(lease.job)
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         """Send the ``job_started`` signal. Workers call this."""

@@ -1,11 +1,14 @@
-"""Throttle queues and tenants, even if the job that requests it then rolls back its transaction."""
+"""Throttle queues and tenants, whatever happens to the transaction of the job that requests it.
+
+A job that gets a 429 usually raises an exception, which would roll the throttle back.
+"""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
-from typing import NamedTuple
 
 from django.db import Error, connections
 
@@ -14,18 +17,12 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import check_delay
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import in_transaction
+from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.logs import label, logger
 
-
-class _Throttle(NamedTuple):
-    engine: Engine
-    partition_key: str | None
-    until: float
-
-
-_uncommitted: dict[str, list[_Throttle]] = {}
-"""The throttles that running jobs have set inside a transaction, by lease token."""
+_deferred: dict[str, list[Callable[[], None]]] = {}
+"""The throttles that running jobs have requested inside a transaction, by lease token."""
 
 
 def check_throttle(value: object) -> float:
@@ -40,18 +37,23 @@ def check_throttle(value: object) -> float:
 
 
 def throttle(engine: Engine, partition_key: str | None, seconds: float) -> None:
-    """Call :meth:`Engine.throttle`, and remember it for :func:`repeat_throttles` if necessary."""
-    job, alias = current_job(), engine.transaction_alias
-    if job is not None and alias is not None and in_transaction(connections[alias]):
-        entry = _Throttle(engine, partition_key, time.monotonic() + seconds)
-        _uncommitted.setdefault(job.token, []).append(entry)
-    engine.throttle(partition_key, seconds)
+    """Call :meth:`Engine.throttle`. In a job's transaction, wait until that or the job ends."""
+    job, alias, until = current_job(), engine.transaction_alias, time.monotonic() + seconds
+
+    def apply() -> None:
+        engine.throttle(partition_key, max(0.0, until - time.monotonic()))
+
+    if job is None or alias is None or not in_transaction(connections[alias]):
+        apply()
+    else:
+        _deferred.setdefault(job.token, []).append(apply)
+        after_commit(alias, apply)
 
 
-def repeat_throttles(job: LeasedJob) -> None:
-    """Set a job's throttles again after it has ended. A 429 usually makes it raise an exception."""
-    for engine, partition_key, until in _uncommitted.pop(job.token, ()):
+def apply_deferred_throttles(job: LeasedJob) -> None:
+    """Call this when a job has ended. Applying a throttle twice changes nothing."""
+    for apply in _deferred.pop(job.token, ()):
         try:
-            engine.throttle(partition_key, max(0.0, until - time.monotonic()))
+            apply()
         except (StoreUnavailable, Error) as error:
             logger.warning("The throttle from job %s may have been lost: %s", label(job), error)

@@ -42,7 +42,7 @@ class Attempt(TaskContext):
         retry_cause: The exception that was passed to that call, or was being handled then.
         send_retry: Sends the retry after the task's function has returned.
         retry_sent: The lease now belongs to the retry message.
-        retry_in_queue: The retry gives up the lease to free one of its tenant's slots.
+        retry_in_queue: The retry gives up the lease, so that its tenant's limits apply to it.
         reclaimed: The lease was lost before it could be extended for the retry.
         start_error: The exception that ``before_start`` raised on a queue with several tasks.
         value: The task's return value on such a queue.

@@ -346,7 +346,7 @@ class Tenants(Worker):
         until(lambda: site.queue.partitions(key)[0].ready and site.starts(), "the retry to wait")
         with tenant(f"{key}-other"):
             assert outcome(work.delay("other")) == "other"
-        assert site.labels() == ["limited"]
+        assert site.labels() == ["limited", "other"]
         site.queue.set_partition(key, rate=None)
         assert outcome(limited) == "limited"
 

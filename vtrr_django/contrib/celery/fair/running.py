@@ -22,7 +22,7 @@ from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.queues.scope import call_as_tenant
-from vtrr_django.queues.throttles import repeat_throttles
+from vtrr_django.queues.throttles import apply_deferred_throttles
 
 NOT_STARTED: Final = "not started"
 """The result that the main process gets instead of the tracer's."""
@@ -75,7 +75,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
         CURRENT_JOB.reset(tokens[0])
         _UNSCOPED.reset(tokens[1])
         if run.job is not None:
-            repeat_throttles(run.job)
+            apply_deferred_throttles(run.job)
 
 
 def _claim(run: Run, job: LeasedJob) -> bool:
