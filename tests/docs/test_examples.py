@@ -35,13 +35,15 @@ EXPECTED = {
         "share 3",
     ),
     "limits": (
-        "import types, uploads.billing, uploads.ocr\n"
-        "ocr = get_queue('ocr')\n"
-        "response = types.SimpleNamespace(status_code=429, headers={})\n"
-        "task = ocr.task(name='call')(lambda self: uploads.ocr.check(response))\n"
-        "for key in ('acme', 'globex', 'initech'): task.enqueue(partition_key=key)\n"
-        "uploads.billing.upgrade('globex')\n"
-        "print(ocr.worker(burst=True).run().snoozed, *(one.rate for one in ocr.partitions()))",
+        (
+            "import types, uploads.billing, uploads.ocr\n"
+            "ocr = get_queue('ocr')\n"
+            "response = types.SimpleNamespace(status_code=429, headers={})\n"
+            "task = ocr.task(name='call')(lambda self: uploads.ocr.check(response))\n"
+            "for key in ('acme', 'globex', 'initech'): task.enqueue(partition_key=key)\n"
+            "uploads.billing.upgrade('globex')\n"
+            "print(ocr.worker(burst=True).run().snoozed, *(one.rate for one in ocr.partitions()))"
+        ),
         "1 600/m 600/m burst 20 60/m",
     ),
     "periodic-jobs": (

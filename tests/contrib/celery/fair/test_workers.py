@@ -342,7 +342,7 @@ class Tenants(Worker):
 
     def test_a_retry_waits_for_its_tenants_rate(self, site, key):
         site.queue.set_partition(key, rate="1/h")
-        limited = work.delay("limited", RETRY, [])
+        limited = work.delay("limited", RETRY)
         until(lambda: site.queue.partitions(key)[0].ready and site.starts(), "the retry to wait")
         with tenant(f"{key}-other"):
             assert outcome(work.delay("other")) == "other"
