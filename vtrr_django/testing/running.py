@@ -87,7 +87,7 @@ def _lease_without_waiting(
     queue: Queue, engine: SQLEngine, finish_and_lease: Callable[[list[Lease]], list[Lease]]
 ) -> list[Lease]:
     """Skip rate limits and throttles, and then delays until there is a job."""
-    engine.skip_limits()
+    engine.controls.skip_limits()
     if queue.limiter is not None:
         queue.limiter.skip_wait()
     leases = finish_and_lease([])

@@ -100,15 +100,12 @@ class RedisEngine(Engine):
         while len(outcomes) > _CHUNK:
             done += self._run_lease_script(outcomes[:_CHUNK], 0, "", 0.0)[0]
             outcomes = outcomes[_CHUNK:]
-        accepted, jobs = self._run_lease_script(
-            outcomes, min(n, _LEASES_PER_SCRIPT), worker_id, lease_seconds
-        )
+        first = min(n, _LEASES_PER_SCRIPT)
+        accepted, jobs = self._run_lease_script(outcomes, first, worker_id, lease_seconds)
         done += accepted
         if not jobs and (wait := wait_of(jobs)) and not wait.seconds:  # New plans may allow jobs.
             with self._report_errors():
-                jobs = self._run_lease_script(
-                    [], min(n, _LEASES_PER_SCRIPT), worker_id, lease_seconds
-                )[1]
+                _, jobs = self._run_lease_script([], first, worker_id, lease_seconds)
         while len(jobs) < n and len(jobs) % _LEASES_PER_SCRIPT == 0 and jobs:
             try:
                 more = self._run_lease_script(

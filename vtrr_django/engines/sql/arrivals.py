@@ -14,6 +14,9 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import NamedTuple
 
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.rates import MAX_WAIT, SECOND
+from vtrr_django.domain.waits import Wait, with_wait
 from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
 from vtrr_django.engines.sql.dialect import Dialect
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
@@ -62,6 +65,18 @@ class Arrivals:
     unblocked: set[str] = field(default_factory=set)
     throttled_for: int = 0
     blocked_for: int | None = None
+
+    def add_wait(self, jobs: list[LeasedJob], waits: dict[str, int]) -> list[LeasedJob]:
+        """Attach a ``Wait`` to the lease's jobs, given the waits of the partitions it blocked."""
+        if self.paused:
+            wait = Wait(min(self.throttled_for, MAX_WAIT) / SECOND, whole_queue=True)
+            return with_wait(jobs, wait if self.throttled_for else None)
+        known = list(waits.values())
+        if self.blocked_for is not None:
+            known.append(self.blocked_for)
+        if not jobs and not self.unblocked.issubset(waits):
+            known.append(0)  # Another worker had locked them, so their next time is unknown.
+        return with_wait(jobs, Wait(min(known) / SECOND)) if known else jobs
 
 
 class _Statements(NamedTuple):

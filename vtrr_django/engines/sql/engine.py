@@ -28,14 +28,14 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.listener import Listener
 from vtrr_django.domain.per_tenant import Plan
-from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate
+from vtrr_django.domain.rates import Rate
 from vtrr_django.domain.states import State
-from vtrr_django.domain.waits import Wait, with_wait
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.sql import inspect
 from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals, read_unblocked
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
+from vtrr_django.engines.sql.controls import Controls
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.enqueue import Enqueuer
 from vtrr_django.engines.sql.erase import erase_history, erase_partition
@@ -43,9 +43,8 @@ from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
-from vtrr_django.engines.sql.models import JOB, PARTITION, QUEUE, SCHEDULED
+from vtrr_django.engines.sql.models import JOB, SCHEDULED
 from vtrr_django.engines.sql.notify import Notifier, open_listener
-from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.store import Store
@@ -83,6 +82,7 @@ class SQLEngine(Engine):
         self._partitions = Partitions(
             name, config, self.store, self._notifier, self._shares_of, self._on_unknown_plans
         )
+        self.controls = Controls(name, self.store, self._partitions)
         self._history = History(name, config, self.store)
         self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
         self._leaser = Leaser(name, config)
@@ -127,7 +127,7 @@ class SQLEngine(Engine):
             return finished, self._leaser.lease(cursor, n, worker_id, lease_seconds, arrivals)
 
         if not outcomes and not leasing:
-            return [], _with_wait([], arrivals, {})
+            return [], arrivals.add_wait([], {})
         try:
             finished, leased = self.store.transact(work)
         except SwappedTokens:
@@ -145,7 +145,7 @@ class SQLEngine(Engine):
             )
             if leasing and not leased.jobs:
                 leased.jobs = self._retry_lease(leased, arrivals, n, worker_id, lease_seconds)
-        return finished.done, _with_wait(leased.jobs, arrivals, leased.waits)
+        return finished.done, arrivals.add_wait(leased.jobs, leased.waits)
 
     def finish_in_transaction(self, outcome: Outcome) -> bool:
         """Complete a job in the caller's transaction. Call :meth:`after_commit` once it commits."""
@@ -273,15 +273,6 @@ class SQLEngine(Engine):
         )
         return True
 
-    def skip_limits(self) -> None:
-        """End all throttles and fill the tenants' token buckets, for tests."""
-        self._configure(None, "throttled_until = NULL", [])
-        self.store.write(
-            f"UPDATE {PARTITION} SET empty_at = NULL, throttled_until = NULL, "
-            "blocked_until = blocked_until - %s WHERE queue = %s",
-            [MAX_WAIT, self.name],
-        )
-
     def _reclaim(self, work: Callable[[Cursor], list[Reclaimed]]) -> list[Reclaimed]:
         reclaimed = self.store.transact(work)
         if reclaimed:
@@ -300,36 +291,10 @@ class SQLEngine(Engine):
     def _set_paused(
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]
     ) -> None:
-        assignments = "paused = %s" if paused else "paused = %s, throttled_until = NULL"
-        self._configure(partition_key, assignments, [paused], shares)
-        if partition_key is None and not paused:
-            self._notifier.send()
+        self.controls.set_paused(partition_key, paused, shares)
 
     def throttle(self, partition_key: str | None, seconds: float) -> None:
-        self.store.lock_for_writing()
-        until = self.store.now() + round(seconds * SECOND)
-        assignment = (
-            "throttled_until = CASE WHEN throttled_until > %s THEN throttled_until ELSE %s END"
-        )
-        self._configure(partition_key, assignment, [until, until])
-
-    def _configure(
-        self,
-        key: str | None,
-        assignments: str,
-        values: Sequence[object],
-        shares: Mapping[str, float] = NO_SHARES,
-    ) -> None:
-        """Update a partition's row, or the queue's if the key is None."""
-        if key is not None:
-            self._partitions.configure([key], assignments, values, shares)
-            return
-
-        def work(cursor: Cursor) -> None:
-            current_period(cursor, self.name)
-            cursor.run(f"UPDATE {QUEUE} SET {assignments} WHERE queue = %s", [*values, self.name])
-
-        self.store.transact(work)
+        self.controls.throttle(partition_key, seconds)
 
     def set_partition(
         self,
@@ -345,13 +310,13 @@ class SQLEngine(Engine):
         if not isinstance(limit, Unset):
             values["in_flight_limit"] = limit
         assignments = ", ".join(f"{column} = %s" for column in values)
-        self._configure(partition_key, assignments, list(values.values()), shares)
+        self.controls.update(partition_key, assignments, list(values.values()), shares)
 
     def set_rate(self, partition_key: str, rate: Rate | None) -> None:
-        self._configure(partition_key, "rate = %s", [rate and rate.text])
+        self.controls.update(partition_key, "rate = %s", [rate and rate.text])
 
     def declare(self, plans: Mapping[str, Plan]) -> None:
-        self._partitions.declare(plans)
+        self.controls.declare(plans)
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: dict[str, str] = {}
@@ -493,16 +458,3 @@ class SQLEngine(Engine):
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
         return self._history.failed_job_ids(partition_key)
-
-
-def _with_wait(jobs: list[LeasedJob], arrivals: Arrivals, waits: dict[str, int]) -> list[LeasedJob]:
-    """Add the time until a rate or throttle lets the next job start, if there is one."""
-    if arrivals.paused:
-        wait = Wait(min(arrivals.throttled_for, MAX_WAIT) / SECOND, whole_queue=True)
-        return with_wait(jobs, wait if arrivals.throttled_for else None)
-    known = list(waits.values())
-    if arrivals.blocked_for is not None:
-        known.append(arrivals.blocked_for)
-    if not jobs and not arrivals.unblocked.issubset(waits):
-        known.append(0)  # Another worker had locked them, so their next time is unknown.
-    return with_wait(jobs, Wait(min(known) / SECOND)) if known else jobs

@@ -15,15 +15,12 @@ ignored, so incrementing the number in the queue's row resets all partitions.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.per_tenant import Plan
 from vtrr_django.domain.rates import MAX_REFILL, MAX_WAIT, Rate
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import first_jobs
@@ -53,7 +50,7 @@ from vtrr_django.engines.sql.store import Store
 from vtrr_django.engines.sql.transactions import record_partition_locks
 from vtrr_django.exceptions import count_progress
 
-_REFRESH_BATCH = 100
+REFRESH_BATCH = 100
 """The number of partitions refreshed in one transaction. It limits how long locks are held."""
 
 _INACTIVE = Lookup(
@@ -68,7 +65,6 @@ _FLAGS = Lookup(
     "partition_key, eligible, paused OR (at_limit AND blocked_until IS NOT NULL), "
     f"in_flight_limit, declared_limit, period < (SELECT period FROM {QUEUE} WHERE queue = %s)",
 )
-_PLANS = Lookup(PARTITION, "partition_key", "partition_key, declared_rate, declared_limit")
 
 
 @dataclass(slots=True)
@@ -106,7 +102,7 @@ class Partitions:
         shares = dict(shares or {})
         pending = sorted(set(keys))
         while pending:
-            batch, pending = pending[:_REFRESH_BATCH], pending[_REFRESH_BATCH:]
+            batch, pending = pending[:REFRESH_BATCH], pending[REFRESH_BATCH:]
             # If the database crashes and loses this commit, the sweep repeats it.
             changes = self.store.transact(
                 partial(self._refresh_locked, keys=batch, shares=shares), durable=False
@@ -143,18 +139,6 @@ class Partitions:
         changes = self.store.transact(work)
         with count_progress(lambda: 1):
             self.refresh(self._recheck(changes))
-
-    def declare(self, plans: Mapping[str, Plan]) -> None:
-        """See :meth:`Engine.declare`. Usually nothing has changed, and nothing is locked."""
-        rows = self.store.call(lambda cursor: _PLANS.rows(cursor, self.name, plans))
-        stored = {key: (rate, limit) for key, rate, limit in rows}
-        changed = defaultdict(list)
-        for key, plan in plans.items():
-            if stored.get(key) != (values := (str(plan.rate or ""), plan.limit)):
-                changed[values].append(key)
-        for values, keys in changed.items():
-            for batch in batched(keys, _REFRESH_BATCH):
-                self.configure(batch, "declared_rate = %s, declared_limit = %s", values, {})
 
     def before_lease(self, cursor: Cursor, freed: set[str], returned: set[str]) -> None:
         """Activate partitions that this transaction brought below their limit or gave jobs."""
