@@ -73,6 +73,35 @@ class DuplicateJobError(VTRRError):
     """The specified job id already belongs to a different job."""
 
 
+class QuotaExceeded(VTRRError):
+    """A tenant would have more waiting jobs than its ``PARTITION_BACKLOG`` allows.
+
+    Attributes:
+        queue: The queue's name.
+        partition_key: The tenant.
+        limit: Its ``PARTITION_BACKLOG``.
+        count: Its ready and scheduled jobs. Counting may stop at 10,000 above the limit.
+        requested: Its jobs that were rejected, not counting duplicates.
+    """
+
+    def __init__(
+        self, queue: str, partition_key: str, limit: int, count: int, requested: int
+    ) -> None:
+        self.queue = queue
+        self.partition_key = partition_key
+        self.limit = limit
+        self.count = count
+        self.requested = requested
+        super().__init__(queue, partition_key, limit, count, requested)
+
+    def __str__(self) -> str:
+        return (
+            f"Tenant {self.partition_key!r} would exceed its backlog limit in queue {self.queue!r} "
+            f"(limit: {self.limit:,}, waiting jobs: {self.count:,}, new jobs: {self.requested:,}). "
+            "Wait until some of its jobs have run, or raise PARTITION_BACKLOG."
+        )
+
+
 class StoreUnavailable(VTRRError):
     """The database or Redis is unavailable or rejected a write."""
 

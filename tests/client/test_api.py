@@ -22,6 +22,7 @@ from vtrr_django import (
     ConfigurationError,
     DuplicateJobError,
     Queue,
+    QuotaExceeded,
     RetryPolicy,
     UnknownQueueError,
     ValidationError,
@@ -47,8 +48,8 @@ class Pair:
 def connect(make_queue, settings):
     """Return what makes a queue and a way to it: below a path of a project, below a path."""
 
-    def make(**options: Any) -> Pair:
-        local = make_queue(MAX_PAYLOAD_BYTES=2000)
+    def make(config: Any = None, **options: Any) -> Pair:
+        local = make_queue(MAX_PAYLOAD_BYTES=2000, **(config or {}))
         settings.VTRR = {**settings.VTRR, "SECRET": ["another, older one", SECRET]}
         settings.ROOT_URLCONF, settings.MIDDLEWARE = __name__, []
         settings.ALLOWED_HOSTS = ["*"]
@@ -217,3 +218,13 @@ def test_a_long_poll_and_configuration_errors_on_a_real_server(transactional_db,
             Liteworks("nowhere", server.address, SECRET).stats()
         with pytest.raises(ConfigurationError, match="base_url"):
             Liteworks(base_url=f"{server.address}/deeper/and", secret=SECRET).stats()
+
+
+def test_a_full_backlog_reports_the_batches_that_were_stored(connect, monkeypatch):
+    monkeypatch.setattr("vtrr_django.client.remote.MAX_JOBS_PER_REQUEST", 2)
+    pair = connect({"PARTITION_BACKLOG": 3})
+    with pytest.raises(QuotaExceeded) as caught:
+        pair.remote.publish_many([Note()] * 5, partition_key="acme")
+    assert caught.value.args == (pair.local.name, "acme", 3, 2, 2)
+    assert caught.value.done == pair.local.depth().ready == 2
+    assert Nonce.objects.count() == 2  # The rejected request was not repeated.

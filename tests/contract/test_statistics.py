@@ -114,6 +114,7 @@ def use(store, engine):
         put(engine, "a", id=f"id-{batch}", given_id=True)
         put(engine, "b", delay=1e-6)
         assert engine.job(f"id-{batch}")
+        assert engine.count_waiting(["large", "idle 1"], 50) == {"large": 100, "idle 1": 0}
         assert engine.cancel(put(engine, "c", "d"))
     with transaction.atomic(using=store.alias):
         put(engine, "a", msg_id="in a transaction")

@@ -32,11 +32,13 @@ from vtrr_django.api.maintenance import maintain_after
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
+from vtrr_django.domain.http_protocol import QUOTA_FIELDS, QUOTA_STATUS
 from vtrr_django.domain.values import check_job_id, check_queue_name
 from vtrr_django.engines.sql.store import lock_timeout
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
+    QuotaExceeded,
     StoreUnavailable,
     UnknownQueueError,
     ValidationError,
@@ -140,6 +142,9 @@ def as_view(*endpoints: Endpoint) -> Callable[..., HttpResponseBase]:
             return ApiError(405, message, headers={"Allow": allowed}).response()
         except ApiError as error:
             return error.response()
+        except QuotaExceeded as error:
+            details = {name: getattr(error, name) for name in QUOTA_FIELDS}
+            return ApiError(QUOTA_STATUS, str(error), **details).response()
         except (ValidationError, DuplicateJobError, SuspiciousOperation, *_UNAVAILABLE) as error:
             return _to_api_error(error).response()
 

@@ -91,6 +91,11 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
                     "effect."
                 ),
             },
+            "queue": QUEUE_NAME,
+            "partition_key": doc(PARTITION_KEY, "The tenant that would exceed its backlog limit."),
+            "limit": doc(_COUNT, "That tenant's PARTITION_BACKLOG."),
+            "count": doc(_COUNT, "That tenant's ready and scheduled jobs."),
+            "requested": doc(_COUNT, "That tenant's new jobs in this request."),
         },
     },
     "Ids": _object(

@@ -10,6 +10,7 @@ from vtrr_django.api import leases, queries, queue_actions, request_schemas
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import ApiCall, Endpoint
 from vtrr_django.api.responses import ApiError
+from vtrr_django.domain.http_protocol import QUOTA_STATUS
 from vtrr_django.health.views import health_response
 
 METRICS: Final = "vtrr_django.contrib.prometheus.metrics"
@@ -51,7 +52,10 @@ ENDPOINTS: Final = (
         body=request_schemas.PUBLISH,
         response="Ids",
         status=201,
-        errors={409: "A different job already has this id."},
+        errors={
+            409: "A different job already has this id.",
+            QUOTA_STATUS: "A tenant would exceed its PARTITION_BACKLOG. No jobs were stored.",
+        },
     ),
     Endpoint(
         method="POST",

@@ -27,6 +27,7 @@ from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.payload import add_metadata, check_arguments
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
 from vtrr_django.queues.atomic import require_database
+from vtrr_django.queues.backlog import check_backlog
 from vtrr_django.queues.enqueue import store
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.validation import new_jobs
@@ -84,6 +85,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
             TypeError: An argument has a type that JSON doesn't support.
             ValidationError: An argument cannot be stored for another reason, such as NaN.
             DuplicateJobError: Another task or tenant has used the ``msg_id``.
+            QuotaExceeded: The tenant has reached its ``PARTITION_BACKLOG``.
             StoreUnavailable: The database or Redis is unavailable.
         """
         self.validate_task(task)
@@ -111,6 +113,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
             item["expires"] = expires
         with queue.capture_context([item]) as context:
             [job] = new_jobs([item], max_bytes=max_bytes, context=context)
+            check_backlog(queue.engine, [job])
             payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
             [job_id] = store(queue, [job._replace(id=fresh_id, payload=payload)], None)
         if job_id != fresh_id:

@@ -9,10 +9,12 @@ from typing import Any, Final
 import httpx
 
 from vtrr_django.client.environment import Environment
+from vtrr_django.domain.http_protocol import QUOTA_FIELDS, QUOTA_STATUS
 from vtrr_django.domain.signature import WINDOW
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
+    QuotaExceeded,
     StoreUnavailable,
     UnknownQueueError,
     ValidationError,
@@ -63,6 +65,8 @@ def parse_response(
         raise ConfigurationError(_describe_proxy_response(response, server) + route)
     if status == 401:
         raise ConfigurationError(_describe_401(server, signed=signed))
+    if status == QUOTA_STATUS and (quota := _quota_error(body)):
+        raise quota
     raise _api_error(status, message, body.get("path"), server)
 
 
@@ -90,6 +94,11 @@ def _tls_hint(error: BaseException | None, certificates: str) -> str:
             return " If the server does not use TLS, start base_url with http://."
         error = error.__cause__ or error.__context__
     return ""
+
+
+def _quota_error(body: Any) -> QuotaExceeded | None:
+    values = [body.get(name) for name in QUOTA_FIELDS]
+    return QuotaExceeded(*values) if list(map(type, values)) == [str, str, int, int, int] else None
 
 
 def _api_error(status: int, message: str, path: object, server: str) -> VTRRError:

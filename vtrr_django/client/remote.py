@@ -27,7 +27,7 @@ from vtrr_django.domain.values import (
     check_seconds,
     describe,
 )
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
 from vtrr_django.tasks.validation import new_jobs
@@ -221,6 +221,9 @@ class RemoteQueue(RemoteLeases):
             content = dump_list("jobs", batch) if path else batch[0]
             try:
                 body = yield from self._transport.request("jobs", content)
+            except QuotaExceeded as error:
+                error.done = len(ids)
+                raise
             except ValidationError as error:
                 match = _JOB_PATH.match(error.path)
                 if match is None or not path:

@@ -19,6 +19,11 @@ MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 1, 86_400
 MAX_WAIT: Final = 20.0
 """The longest long poll in seconds. It is below the timeouts of common proxies."""
 
+QUOTA_STATUS: Final = 422
+"""The status for ``QuotaExceeded``. Released clients would retry a 429."""
+
+QUOTA_FIELDS: Final = ("queue", "partition_key", "limit", "count", "requested")
+
 _JOB_FIELDS: Final = (
     *("id", "queue", "args", "kwargs", "partition_key", "weight", "priority", "token"),
     *("delivery_count", "timeouts", "parent_id", "msg_id"),

@@ -300,6 +300,13 @@ class Engine(ABC):
         """Return whether a concurrency limit, a tenant's rate or a throttle applies to a tenant."""
         return self.partition_limit(partition_key) is not None
 
+    def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
+        """Count each partition's ready and scheduled jobs without locks, at least to ``most``."""
+        return {
+            key: sum(one.ready + one.scheduled for one in self.partitions(partition_key=key))
+            for key in partition_keys
+        }
+
     def waiting_share(self) -> float:
         """Return the sum of the shares of the partitions that can run a job, or an estimate."""
         return sum(partition.share for partition in self.partitions() if partition.candidate)

@@ -7,6 +7,7 @@ from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
+from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.values import Key
 from vtrr_django.engines.base import Engine
@@ -15,6 +16,7 @@ from vtrr_django.engines.sql.transactions import after_commit, allow_on_commit
 from vtrr_django.execution.logs import job_label
 from vtrr_django.queues import events
 from vtrr_django.queues.atomic import require_database
+from vtrr_django.queues.backlog import backlog_errors, check_backlog
 from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.dispatch import dispatch_on_commit
 from vtrr_django.queues.pending import PendingEnqueue
@@ -31,21 +33,42 @@ def enqueue(
     task: Task | None = None,
     partition_key: Key = "",
     on_commit: bool | None = None,
+    exempt: bool = False,
 ) -> list[str]:
-    """Validate items as :func:`new_jobs` describes, store their jobs and return the ids."""
+    """Validate items as :func:`new_jobs` describes, store their jobs and return the ids.
+
+    With ``exempt``, ``PARTITION_BACKLOG`` doesn't apply. :func:`store` never checks it.
+    """
     if task is not None and task.atomic:
         require_database(queue)
-    max_bytes = queue.config.max_payload_bytes
+    config = queue.config
     with queue.capture_context(items, task) as context:
         jobs = new_jobs(
             items,
-            max_bytes=max_bytes,
+            max_bytes=config.max_payload_bytes,
             path=path,
             task=task,
             partition_key=partition_key,
             context=context,
         )
-        return store(queue, jobs, on_commit) if jobs else []
+        if not jobs:
+            return []
+        if config.partition_backlog is not None and not exempt:
+            check_backlog(queue.engine, jobs)
+        return store(queue, jobs, on_commit)
+
+
+def store_each(queue: BaseQueue, jobs: Sequence[NewJob], batch_size: int) -> list[str]:
+    """Store jobs in batches. Skip tenants that exceed their backlog limit, and raise at the end."""
+    errors = backlog_errors(queue.engine, jobs)
+    skipped = {error.partition_key for error in errors}
+    batches = batched([job for job in jobs if job.partition_key not in skipped], batch_size)
+    ids = [job_id for batch in batches for job_id in store(queue, batch, None)]
+    if errors:
+        errors[0].done = len(ids)
+        errors[0].add_note(f"Skipped tenants: {len(errors):,}. Enqueued jobs: {len(ids):,}.")
+        raise errors[0]
+    return ids
 
 
 def store(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:

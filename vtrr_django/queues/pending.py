@@ -1,7 +1,8 @@
-"""Detect duplicate ids among jobs that will be stored when a transaction commits."""
+"""Count the jobs that will be stored when a transaction commits, and detect their duplicates."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -21,10 +22,12 @@ class PendingEnqueue:
         self.jobs = list(jobs)
         self._store = store
         # The transaction's pending jobs up to and including these. It is built only if needed.
-        self._index: _JobIndex | None = None
+        self._index: JobIndex | None = None
         self._count = 0
+        self._has_run = False
 
     def __call__(self) -> None:
+        self._has_run = True
         self._store()
 
     def ids(self, known: Sequence[str | None]) -> list[str]:
@@ -34,35 +37,43 @@ class PendingEnqueue:
         """
         if not any(job.given_id or job.msg_id is not None for job in self.jobs):
             return [job.id for job in self.jobs]
-        index = self._index_earlier_jobs()
+        index = pending_jobs(self.queue)
         found = [
             index.get_or_add(job, stored) for job, stored in zip(self.jobs, known, strict=True)
         ]
         self._index, self._count = index, len(index)
         return found
 
-    def _index_earlier_jobs(self) -> _JobIndex:
-        """Index the earlier pending jobs. Reusing the last index keeps the total cost linear."""
-        index, unread = _JobIndex(), []
-        for entry in reversed(connections[DEFAULT_DB_ALIAS].run_on_commit):
-            callback = entry[1]
-            if not isinstance(callback, PendingEnqueue) or callback.queue != self.queue:
-                continue
-            if callback._index is not None:
-                index = callback._index
-                index.truncate(callback._count)
-                break
-            unread.append(callback)
-        for callback in reversed(unread):
-            for job in callback.jobs:
-                index.add(job)
-        return index
+
+def pending_jobs(queue: str) -> JobIndex:
+    """Index the transaction's pending jobs. Reusing the last index keeps the total cost linear.
+
+    The caller may add jobs to the result. The next call removes them, unless they are pending.
+    """
+    index, unread = JobIndex(), []
+    for entry in reversed(connections[DEFAULT_DB_ALIAS].run_on_commit):
+        callback = entry[1]
+        if not isinstance(callback, PendingEnqueue) or callback.queue != queue:
+            continue
+        if callback._has_run:  # TestCase.captureOnCommitCallbacks() leaves them in the list.
+            break
+        if callback._index is not None:
+            index = callback._index
+            index.truncate(callback._count)
+            break
+        unread.append(callback)
+    for callback in reversed(unread):
+        for job in callback.jobs:
+            index.add(job)
+        callback._index, callback._count = index, len(index)
+    return index
 
 
-class _JobIndex:
-    """The ids and ``msg_id`` values of pending jobs."""
+class JobIndex:
+    """The ids and ``msg_id`` values of pending jobs. ``tenants`` counts them by tenant."""
 
     def __init__(self) -> None:
+        self.tenants: Counter[str] = Counter()
         self._by_id: dict[str, NewJob] = {}
         self._by_msg_id: dict[str, str] = {}
         self._added: list[NewJob] = []
@@ -74,6 +85,7 @@ class _JobIndex:
         """Forget all but the first ``count`` jobs."""
         while len(self._added) > count:
             job = self._added.pop()
+            self.tenants[job.partition_key] -= 1
             del self._by_id[job.id]
             if job.msg_id is not None:
                 del self._by_msg_id[job.msg_id]
@@ -91,6 +103,7 @@ class _JobIndex:
         return stored or job.id
 
     def add(self, job: NewJob) -> None:
+        self.tenants[job.partition_key] += 1
         self._by_id[job.id] = job
         if job.msg_id is not None:
             self._by_msg_id[job.msg_id] = job.id

@@ -12,7 +12,7 @@ from asgiref.sync import sync_to_async
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import batched, enumerate_limited
+from vtrr_django.domain.batches import enumerate_limited
 from vtrr_django.domain.current_tenant import CURRENT
 from vtrr_django.domain.erasure import Erasure
 from vtrr_django.domain.ids import new_job_ids
@@ -31,7 +31,7 @@ from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues import events, scope
 from vtrr_django.queues.atomic import Call
 from vtrr_django.queues.controls import ControllableQueue
-from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store, store_once
+from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store_each, store_once
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.plans import update_plans
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
@@ -126,12 +126,14 @@ class Queue(ControllableQueue, FinishMixin):
 
         Raises:
             ValidationError: An item is invalid. Nothing was stored.
+            QuotaExceeded: A tenant's jobs were skipped. Those of all tenants within their limits
+                were stored, and the exception's ``done`` is their number.
             StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
         with self.capture_context(named) as context:
             jobs = new_jobs(named, max_bytes=self.config.max_payload_bytes, context=context)
-            return [job_id for batch in batched(jobs, BATCH) for job_id in store(self, batch, None)]
+            return store_each(self, jobs, BATCH)
 
     def put_all(
         self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
@@ -145,7 +147,7 @@ class Queue(ControllableQueue, FinishMixin):
             ValidationError: The arguments cannot be stored as JSON.
         """
         item = {"task": task_name, "args": args, "kwargs": kwargs}
-        return enqueue(self, [item], on_commit=False)[0]
+        return enqueue(self, [item], on_commit=False, exempt=True)[0]
 
     # Leasing
 

@@ -251,6 +251,7 @@ class Task(Runnable, Generic[P, R]):
         Raises:
             ValidationError: An argument is invalid. Nothing was stored.
             DuplicateJobError: ``id`` belongs to a different job.
+            QuotaExceeded: The tenant has reached its ``PARTITION_BACKLOG``.
             StoreUnavailable: The database or Redis is unavailable.
         """
         item: dict[str, Any] = {"args": list(args), "kwargs": merge_kwargs(kwargs, task_kwargs)}
@@ -279,6 +280,7 @@ class Task(Runnable, Generic[P, R]):
             ValidationError: An item is invalid, or there are more than 1,000,000 items or 512 MiB
                 of arguments. Nothing was stored.
             DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
+            QuotaExceeded: The jobs would exceed ``PARTITION_BACKLOG``. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable.
         """
         tasks = checked_items(tasks, self.owner.config.max_payload_bytes)

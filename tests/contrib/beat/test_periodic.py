@@ -85,6 +85,16 @@ def test_celery_is_not_imported_for_it():
 # -- enqueueing ---------------------------------------------------------------------------
 
 
+def test_a_tenant_with_a_full_backlog_is_skipped(app, names, settings, monkeypatch, caplog):
+    settings.VTRR = {"QUEUES": {names["one"]: {"PARTITION_BACKLOG": {"full": 0}}}}
+    queue = get_queue(names["one"])
+    set_tenants(monkeypatch, lambda: ["a", "full", "b"])
+    options = {"queue": queue.name, "task": declare(queue).name, "partitions": PATH}
+    assert app.tasks[periodic.ENQUEUE].apply(kwargs=options).get() == 2
+    assert [job.partition_key for job in queue.lease(3)] == ["a", "b"]
+    assert "Tenant 'full'" in caplog.text
+
+
 @pytest.mark.parametrize("kind", ["one", "celery"])
 def test_enqueue(app, names, kind):
     queue = get_queue(names[kind])

@@ -17,7 +17,7 @@ from vtrr_django.contrib.celery.internals import on_every_app
 from vtrr_django.contrib.celery.registration import register_django_tasks, register_polled_tasks
 from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
+from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, StoreUnavailable, VTRRError
 from vtrr_django.queues.registry import all_queues
 
 logger = logging.getLogger("vtrr_django.beat")
@@ -70,15 +70,24 @@ def run_enqueue(self: Any, *args: Any, **kwargs: Any) -> int:
     """
     if args:
         raise TypeError(f"{ENQUEUE} takes no positional arguments. Use keyword arguments instead.")
-    ids = enqueue(kwargs, self.request.id)
+    try:
+        count = len(enqueue(kwargs, self.request.id))
+    except QuotaExceeded as error:
+        count = error.done
+        logger.warning(
+            "Periodic jobs of task %s were skipped. %s",
+            kwargs["task"],
+            " ".join([str(error), *error.__notes__]),
+            extra={"queue": error.queue, "partition_key": error.partition_key},
+        )
     logger.info(
         "Enqueued %s for task %s on queue %s.",
-        pluralize(len(ids), "job"),
+        pluralize(count, "job"),
         kwargs["task"],
         kwargs["queue"],
         extra={"queue": kwargs["queue"]},
     )
-    return len(ids)
+    return count
 
 
 def run_maintenance() -> None:

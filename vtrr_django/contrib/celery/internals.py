@@ -5,6 +5,7 @@ These have no public equivalent. They were checked against Celery 5.4 and 5.7.
 
 from __future__ import annotations
 
+import inspect
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
@@ -18,6 +19,10 @@ from celery import _state
 from celery.app import trace
 from celery.worker import state
 from celery.worker.request import Request
+
+_CONTINUING_FUNCTIONS = frozenset(
+    ("retry", "replace", "_call_task_errbacks", "on_chord_part_return", "unlock_chord")
+)
 
 
 def current_app() -> Any:
@@ -159,6 +164,22 @@ def store_failure(request: Any, exc: BaseException) -> None:
     backend.mark_as_failure(
         request.id, exc, request=request._context, store_result=request.store_errors
     )
+
+
+def is_continuing_work() -> bool:
+    """Return whether Celery is sending a retry, a replacement or the next step of a workflow.
+
+    Only the call stack distinguishes these from the tasks that a task's own code sends.
+    """
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_globals.get("__name__", "").startswith("celery."):
+            if frame.f_code.co_name in _CONTINUING_FUNCTIONS:
+                return True
+            if frame.f_code.co_name == "trace_task":  # It has a state once the task has returned.
+                return frame.f_locals.get("state") is not None
+        frame = frame.f_back
+    return False
 
 
 def has_own_call(task: Any) -> bool:

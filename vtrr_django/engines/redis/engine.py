@@ -350,6 +350,9 @@ class RedisEngine(Engine):
     def is_limited(self, partition_key: str) -> bool:
         return inspect.is_limited(self.commands, self.config, partition_key)
 
+    def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
+        return inspect.count_waiting(self.commands, partition_keys)
+
     def waiting_share(self) -> float:
         return float(self.commands.run("waiting_share"))
 

@@ -64,6 +64,16 @@ def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> b
     return int(throttled_until) > int(now) or limits.is_limited(config, int(now))
 
 
+def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
+    """See :meth:`Engine.count_waiting`. A record starts with "leased ready scheduled"."""
+    counts = {}
+    for batch in batched(keys, _SCAN_COUNT):
+        records = commands.call("HMGET", commands.keys["partition"], *batch)
+        for key, record in zip(batch, records, strict=True):
+            counts[key] = sum(map(int, text(record or b"").split(" ")[1:3]))
+    return counts
+
+
 def read_hash(commands: Commands, name: str, field: str | None = None) -> dict[str, str]:
     """Read one field of a hash, or all of them in batches."""
     if field is not None:

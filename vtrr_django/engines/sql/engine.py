@@ -418,6 +418,9 @@ class SQLEngine(Engine):
         until, now = inspect.throttle(self.store, self.name)
         return until > now or self._partitions.get(partition_key).is_limited(self.config, now)
 
+    def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
+        return inspect.count_waiting(self.store, self.name, partition_keys, most)
+
     def waiting_share(self) -> float:
         return inspect.waiting_share(self.store, self.name)
 

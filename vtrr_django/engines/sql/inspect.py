@@ -34,6 +34,8 @@ from vtrr_django.engines.sql.store import Store
 _QUEUES_PER_QUERY = 25
 """This is small because each result row has three columns for every queue in the query."""
 
+_TENANTS_PER_COUNT = 50
+
 _MAX_SHARES = 10_000
 
 
@@ -229,6 +231,22 @@ def throttle(store: Store, queue: str) -> tuple[int, int]:
         [queue, *store.dialect.clock_params()],
     )
     return until or 0, int(now)
+
+
+def count_waiting(store: Store, queue: str, keys: Sequence[str], most: int) -> dict[str, int]:
+    """See :meth:`Engine.count_waiting`."""
+    column = " + ".join(
+        f"(SELECT COUNT(*) FROM (SELECT 1 FROM {JOB}{store.dialect.using('vtrr_job_line')} "
+        f"WHERE queue = %s AND state = {state:d} AND partition_key = %s "
+        f"ORDER BY {JOB_ORDER} LIMIT {most:d}) jobs)"
+        for state in (READY, SCHEDULED)
+    )
+    counts: dict[str, int] = {}
+    for batch in batched(keys, _TENANTS_PER_COUNT):
+        params = [value for key in batch for value in (queue, key, queue, key)]
+        [row] = store.read(f"SELECT {', '.join([column] * len(batch))}", params)
+        counts.update(zip(batch, row, strict=True))
+    return counts
 
 
 def waiting_share(store: Store, queue: str) -> float:

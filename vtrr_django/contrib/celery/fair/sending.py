@@ -19,6 +19,7 @@ from django.apps import apps
 from django.db import DEFAULT_DB_ALIAS, connections
 from kombu.exceptions import OperationalError
 
+from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import KIND, TRIGGER, logger
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
@@ -31,8 +32,9 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.store import in_transaction
 from vtrr_django.engines.sql.transactions import has_partition_locks
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
+from vtrr_django.queues.backlog import compare_backlogs, read_limits
 from vtrr_django.queues.enqueue import lock_for_writing, store_now
-from vtrr_django.queues.plans import read_declared
+from vtrr_django.queues.plans import Declared, read_declared
 from vtrr_django.queues.queue import Queue
 
 RETRY_SECONDS: Final = 0.2
@@ -151,21 +153,26 @@ class _Holder:
 def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
     """Store a job now, whatever happens to the caller's transaction, as a broker would."""
     engine = queue.engine
-    read = partial(read_declared, queue.config, [job.partition_key])
+    is_limited = queue.config.partition_backlog is not None and not internals.is_continuing_work()
+
+    def read() -> tuple[Declared, dict[str, int]]:
+        limits = read_limits(queue.config, [job]) if is_limited else {}
+        return read_declared(queue.config, [job.partition_key]), limits
+
     if _must_join_transaction(engine.transaction_alias):
         if job.delivery_count:  # The exception from retry() is about to roll it back.
             raise ValidationError(
                 "retry", "It was requested in a transaction that has locked the queue."
             )
         lock_for_writing(engine)
-        store_now(queue, engine, [job], read())
+        _store(queue, job, *read())
         return
     # A function in the settings may need rows that only the caller's connection can see.
-    declared = call_apart(read) if _in_event_loop() else read()
+    declared, limits = call_apart(read) if _in_event_loop() else read()
     # A task waits longer, because an error would lose its retry or the rest of its chain.
     deadline = time.monotonic() + (queue.config.lease_seconds if in_task else 0.0)
     while True:
-        store = partial(store_now, queue, engine, [job], declared)
+        store = partial(_store, queue, job, declared, limits)
         try:
             _ = store() if engine.transaction_alias is None else call_apart(store)
         except StoreUnavailable as error:
@@ -175,6 +182,13 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
             time.sleep(RETRY_SECONDS)
         else:
             return
+
+
+def _store(queue: Queue, job: NewJob, declared: Declared, limits: Mapping[str, int]) -> None:
+    engine = queue.engine
+    if errors := compare_backlogs(engine, [job], limits):
+        raise errors[0]
+    store_now(queue, engine, [job], declared)
 
 
 def _must_join_transaction(alias: str | None) -> bool:
