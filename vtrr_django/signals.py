@@ -24,8 +24,8 @@ job_finished = Signal(use_caching=True)
 """Sent when a job completes or fails permanently.
 
 Arguments: ``queue``, ``job_id``, ``task_name``, ``partition_key``, ``status`` ("completed" or
-"failed"), ``reason``, ``error_class`` and ``worker_id`` ("" outside a worker). ``task_name`` and
-``partition_key`` can be None if another process leased the job.
+"failed"), ``reason``, ``error_class``, ``worker_id`` ("" outside a worker), ``weight`` and
+``runtime`` (the seconds that this attempt ran, or None if that is unknown).
 
 A job that reaches ``MAX_TIMEOUTS`` sends ``job_reclaimed`` instead.
 """

@@ -28,7 +28,10 @@ from vtrr_django import (
     ValidationError,
 )
 from vtrr_django.client import Liteworks, RemoteQueue
+from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import Nonce
+from vtrr_django.signals import job_finished
+from vtrr_django.stats.recorder import Recorder
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -228,3 +231,22 @@ def test_a_full_backlog_reports_the_batches_that_were_stored(connect, monkeypatc
     assert caught.value.args == (pair.local.name, "acme", 3, 2, 2)
     assert caught.value.done == pair.local.depth().ready == 2
     assert Nonce.objects.count() == 2  # The rejected request was not repeated.
+
+
+def test_any_server_process_reports_a_remote_jobs_usage(connect, request):
+    pair, seen = connect(), []
+
+    def receiver(task_name, weight, runtime, **details):
+        seen.append((task_name, weight, runtime))
+
+    job_finished.connect(receiver, sender=pair.local)
+    request.addfinalizer(lambda: job_finished.disconnect(receiver, sender=pair.local))
+    pair.remote.publish(Note(), weight=3)
+    [job] = pair.remote.lease()
+    pair.local.recorder = Recorder()
+    pair.remote.finish_and_lease(
+        [Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=0.0)],
+        1,
+        worker_id="w",
+    )
+    assert seen == [("Note", 3, 0.0)]

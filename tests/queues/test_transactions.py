@@ -139,7 +139,7 @@ def test_a_manual_rollback_loses_no_redis_history(store, make_queue):
 @pytest.mark.stores("sqlite", "redis")
 def test_sqlite_takes_the_write_lock_before_reading(store, make_queue, monkeypatch):
     """A transaction that has read can't wait for the lock, and fails if another one has written."""
-    queue = make_queue(SHARES=lambda key: 1 + Partition.objects.count())
+    queue = make_queue(SHARES=lambda key: 1 + Partition.objects.count(), PARTITION_BACKLOG=100)
     calls = operations(queue)
     if not store.joins:
         calls = {name: calls[name] for name in ("requeue", "discard", "prune", "measure")}

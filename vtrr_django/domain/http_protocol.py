@@ -80,10 +80,12 @@ def outcome_to_json(outcome: Outcome) -> dict[str, Any]:
         "id": outcome.job_id,
         "token": outcome.token,
     }
-    for name in ("delay", "reason", "error_class", "traceback", "runtime"):
+    for name in ("delay", "reason", "error_class", "traceback"):
         value = getattr(outcome, name)
         if value:
             data[name] = value
+    if outcome.runtime is not None:  # Without a 0, the server would use the age of the lease.
+        data["runtime"] = outcome.runtime
     if outcome.result is not None:
         data["result"] = load_result(outcome.result)
     return data

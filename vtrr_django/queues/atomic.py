@@ -95,8 +95,8 @@ class AtomicJob:
         outcomes = [self._outcome]
         lease.outcome, lease.saved = self._outcome, True
         tracker.settle([lease], outcomes, [accepted])
-        names = queue.recorder.finished(outcomes, [accepted])
+        ended = queue.recorder.finished(outcomes, [accepted])
         if accepted:
             self._session.switch_to_worker()
             self._engine.after_commit(lease.job.partition_key)
-            events.finished(queue, outcomes, [True], names, worker_id=tracker.worker_id)
+            events.finished(queue, outcomes, [True], ended, {}, worker_id=tracker.worker_id)

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django.dispatch import Signal
 
 from vtrr_django import signals
-from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind, Reclaimed
+from vtrr_django.domain.job import JobInfo, LeasedJob, NewJob, Outcome, OutcomeKind, Reclaimed
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.engines.sql.transactions import after_commit
-from vtrr_django.stats.recorder import JobNames
+from vtrr_django.stats.recorder import EndedLeases, Recorder
 from vtrr_django.tasks.registry import TaskRegistry
 
 logger = logging.getLogger("vtrr_django.signals")
@@ -45,11 +47,24 @@ def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
         _send(signals.job_started, queue, job=job, worker_id=worker_id)
 
 
+def read_unknown_jobs(
+    queue: TaskRegistry, engine: Engine, recorder: Recorder, outcomes: Sequence[Outcome]
+) -> dict[str, JobInfo | None]:
+    """Read the jobs that other processes leased, for :func:`finished`. Call this before saving."""
+    if not (signals.job_finished.has_listeners(queue) or signals.job_retried.has_listeners(queue)):
+        return {}
+    ids = [outcome.job_id for outcome in outcomes if not recorder.knows_job(outcome.token)]
+    if ids and engine.transaction_alias is not None:
+        Store(engine.transaction_alias).lock_for_writing()
+    return {job_id: engine.job(job_id) for job_id in ids}
+
+
 def finished(
     queue: TaskRegistry,
     outcomes: Sequence[Outcome],
     done: Sequence[bool],
-    names: JobNames,
+    ended: EndedLeases,
+    unknown: Mapping[str, JobInfo | None],
     *,
     worker_id: str,
 ) -> None:
@@ -64,7 +79,10 @@ def finished(
             details: dict[str, Any] = {"status": _STATUS[outcome.kind]}
         else:
             details = {"kind": outcome.kind.value, "delay": outcome.delay}
-        task_name, partition_key = names.get(outcome.token, (None, None))
+        default = None, None, None, outcome.runtime
+        task_name, partition_key, weight, runtime = ended.get(outcome.token, default)
+        if job := unknown.get(outcome.job_id):
+            task_name, partition_key, weight = job.task_name, job.partition_key, job.weight
         _send(
             signals.job_finished if is_final else signals.job_retried,
             queue,
@@ -74,6 +92,8 @@ def finished(
             reason=outcome.reason,
             error_class=outcome.error_class,
             worker_id=worker_id,
+            runtime=runtime,
+            weight=weight,
             **details,
         )
 

@@ -204,9 +204,11 @@ class Queue(ControllableQueue, FinishMixin):
 
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
         """Save job outcomes. Return a boolean for each, which is False if its lease was lost."""
-        done = self.engine.finish(outcomes)
-        names = self.recorder.finished(outcomes, done)
-        events.finished(self, outcomes, done, names, worker_id="")
+        engine = self.engine
+        unknown = events.read_unknown_jobs(self, engine, self.recorder, outcomes)
+        done = engine.finish(outcomes)
+        ended = self.recorder.finished(outcomes, done)
+        events.finished(self, outcomes, done, ended, unknown, worker_id="")
         self.dispatch_after(outcomes, done)
         return done
 
@@ -235,12 +237,13 @@ class Queue(ControllableQueue, FinishMixin):
         seconds = self._lease_seconds(lease_seconds)
         engine = self.engine
         source = (engine.config.rate and self.limiter) or engine
+        unknown = events.read_unknown_jobs(self, engine, self.recorder, outcomes)
         done, jobs = source.finish_and_lease(
             outcomes, n, worker_id=worker_id, lease_seconds=seconds
         )
-        names = self.recorder.finished(outcomes, done)
+        ended = self.recorder.finished(outcomes, done)
         self.recorder.leased(jobs, worker_id, seconds)
-        events.finished(self, outcomes, done, names, worker_id=worker_id)
+        events.finished(self, outcomes, done, ended, unknown, worker_id=worker_id)
         return done, jobs
 
     def call_in_scope(self, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:

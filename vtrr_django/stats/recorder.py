@@ -34,8 +34,8 @@ MAX_WORKERS: Final = 500
 MAX_ATTEMPTS: Final = 50
 """The number of recent failed attempts that a process keeps between saves."""
 
-JobNames = dict[str, tuple[str | None, str]]
-"""Maps a lease token to its job's task name (None if unknown) and partition key."""
+EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]
+"""Maps a lease token to its job's task name, partition key, weight and run time, where known."""
 
 _MAX_TRACKED_LEASES = 20_000
 _EXPIRED_LEASE_SECONDS = 3600.0
@@ -166,9 +166,9 @@ class Recorder:
     def _reset(self) -> None:
         self._lock = threading.Lock()
         self._counted = Counts()
-        # Maps tokens to (partition key, worker id, start, expiry, seconds charged, task name).
-        # Times are monotonic. An outcome itself only has the token.
-        self._held: dict[str, tuple[str, str, float, float, float, str | None]] = {}
+        # Maps tokens to (partition key, worker id, start, expiry, seconds charged, task name,
+        # weight). Times are monotonic. An outcome itself only has the token.
+        self._held: dict[str, tuple[str, str, float, float, float, str | None, int | None]] = {}
 
     def leased(self, jobs: Sequence[LeasedJob], worker_id: str, lease_seconds: float) -> None:
         """Count leases and their waiting times, measured by the store's clock."""
@@ -184,7 +184,7 @@ class Recorder:
             counted.add_leases(worker_id, len(jobs))
             for job in jobs:
                 key = job.partition_key
-                held[job.token] = key, worker_id, now, until, 0.0, job.task_name
+                held[job.token] = key, worker_id, now, until, 0.0, job.task_name, job.weight
                 left = (job.lease_expires_at - (job.ready_at or job.enqueued_at)).total_seconds()
                 wait = left - lease_seconds
                 tenant = tenants.get(key) or counted.tenant(key)
@@ -199,7 +199,8 @@ class Recorder:
         now = time.monotonic()
         until = now + lease_seconds
         with self._lock:
-            self._held[job.token] = job.partition_key, worker_id, now, until, 0.0, job.task_name
+            held = job.partition_key, worker_id, now, until, 0.0, job.task_name, job.weight
+            self._held[job.token] = held
 
     def track_lease(
         self, token: str, partition_key: str, worker_id: str, *, age: float, lease_seconds: float
@@ -210,8 +211,13 @@ class Recorder:
             if token not in self._held:
                 if len(self._held) >= _MAX_TRACKED_LEASES:
                     self._evict_oldest()
-                held = partition_key, worker_id, now - age, now + lease_seconds, 0.0, None
+                held = partition_key, worker_id, now - age, now + lease_seconds, 0.0, None, None
                 self._held[token] = held
+
+    def knows_job(self, token: str) -> bool:
+        """Return whether this process has seen the job of a lease, and not only its token."""
+        held = self._held.get(token)
+        return held is not None and held[5] is not None
 
     def seen(self, worker_id: str) -> None:
         """Record that a worker is alive, even if it has leased nothing."""
@@ -233,19 +239,19 @@ class Recorder:
                 held = self._held.pop(renewal.token, None)
                 if held is None or not accepted:
                     continue
-                key, worker_id, since, _, charged, task_name = held
+                key, worker_id, since, _, charged, task_name, weight = held
                 runtime = renewal.runtime or 0.0
                 if runtime > charged:
                     self._counted.tenant(key).worker_seconds += runtime - charged
                     charged = runtime
                 token = renewal.new_token or renewal.token
-                self._held[token] = key, worker_id, since, until, charged, task_name
+                self._held[token] = key, worker_id, since, until, charged, task_name, weight
 
-    def finished(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> JobNames:
-        """Count outcomes and run times. Return the task and tenant of each known lease."""
-        names: JobNames = {}
+    def finished(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
+        """Count outcomes and run times. Return what is known about the leases."""
+        ended: EndedLeases = {}
         if not outcomes:
-            return names
+            return ended
         now = time.monotonic()
         with self._lock:
             counted, runs = self._counted, self._counted.runs
@@ -256,16 +262,17 @@ class Recorder:
                 if not accepted:
                     counted.refused += 1
                     continue
-                if held is not None:
-                    names[outcome.token] = held[5], held[0]
+                runtime, tenant = outcome.runtime, None
                 if kind is _RELEASE:
+                    if held is not None:  # The job may never have started.
+                        ended[outcome.token] = held[5], held[0], held[6], runtime
                     counted.released += 1
                     continue
-                runtime, tenant = outcome.runtime, None
                 if held is not None:
-                    key, _, since, _, charged, _ = held
+                    key, _, since, _, charged, task_name, weight = held
                     tenant = tenants.get(key) or counted.tenant(key)
                     runtime = now - since if runtime is None else runtime
+                    ended[outcome.token] = task_name, key, weight, runtime
                     if runtime > charged:
                         tenant.worker_seconds += runtime - charged
                 if runtime is not None:
@@ -274,7 +281,7 @@ class Recorder:
                 _count_outcome(kind, counted, tenant)
                 if kind is not _ACK:
                     _record_reason(outcome, counted, now, "" if held is None else held[1])
-        return names
+        return ended
 
     def reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
         """Count expired leases and the failures they caused."""
