@@ -17,6 +17,7 @@ from tests.races.waiting import until
 from vtrr_django import ConfigurationError, Queue, get_queue
 from vtrr_django.api import polling
 from vtrr_django.api.wakeups import Wakeups
+from vtrr_django.domain.waits import Wait, with_wait
 
 CLAIM = {"worker_id": "w", "wait": 3}
 RETRY = {"jobs": [], "retry_after": 2}
@@ -179,3 +180,27 @@ def test_an_invalid_setting_is_refused(settings, value):
     with pytest.raises(ConfigurationError, match="LONG_POLLS"):
         settings.VTRR = {"LONG_POLLS": value}
         get_queue().stats()
+
+
+def test_a_waiting_claim_sleeps_until_the_rate_allows_a_job(api, queue, clock, monkeypatch):
+    waits = [Wait(0.7), Wait(0.2), Wait(0.0), Wait(0.3, whole_queue=True), Wait(9.0)]
+    monkeypatch.setattr(Queue, "lease", lambda *args, **options: with_wait([], waits.pop(0)))
+    wakeable = []
+    monkeypatch.setattr(Wakeups, "wait", lambda *args: wakeable.append(clock.sleep(args[-1])))
+    body = api.post("claim", CLAIM | {"wait": 1.0}).body
+    assert clock.pauses == pytest.approx([0.5, 0.2, 0.045, 0.255])
+    assert len(wakeable) == 3
+    assert body == {"jobs": [], "rate_limit": {"seconds": 9.0, "whole_queue": False}}
+
+
+@pytest.mark.parametrize(("seconds", "retry_after"), [(0.2, 1), (9.0, 2)])
+def test_a_claim_that_cannot_wait_reports_the_rate_limit(
+    api, settings, monkeypatch, seconds, retry_after
+):
+    settings.VTRR = {**settings.VTRR, "LONG_POLLS": 0}
+    monkeypatch.setattr(Queue, "lease", lambda *args, **options: with_wait([], Wait(seconds)))
+    limit = {"seconds": seconds, "whole_queue": False}
+    assert api.post("claim", CLAIM).body == RETRY | {
+        "retry_after": retry_after,
+        "rate_limit": limit,
+    }

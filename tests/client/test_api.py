@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -29,6 +30,7 @@ from vtrr_django import (
 )
 from vtrr_django.client import Liteworks, RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.domain.waits import wait_of
 from vtrr_django.models import Nonce
 from vtrr_django.signals import job_finished
 from vtrr_django.stats.recorder import Recorder
@@ -250,3 +252,18 @@ def test_any_server_process_reports_a_remote_jobs_usage(connect, request):
         worker_id="w",
     )
     assert seen == [("Note", 3, 0.0)]
+
+
+def test_a_remote_queue_can_be_throttled(connect):
+    pair = connect()
+    for key in ("7", "b", "b"):
+        pair.remote.publish(Note(), partition_key=key)
+    pair.remote.throttle("3600", partition_key=7)
+    [job] = pair.remote.lease()
+    assert job.partition_key == "b"
+    asyncio.run(pair.remote.athrottle(timedelta(hours=1)))
+    outcome = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token)
+    done, jobs = pair.remote.finish_and_lease([outcome], 1, worker_id="w")
+    assert (done, jobs, wait_of(jobs).whole_queue) == ([True], [], True)
+    with pytest.raises(ValidationError, match="seconds"):
+        pair.remote.throttle("soon")

@@ -17,6 +17,7 @@ from tests.clock import Clock as Still
 from tests.errors import invalid
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue, leases, transport
+from vtrr_django.domain.waits import Wait, wait_of
 
 # -- leases ----------------------------------------------------------------------------
 
@@ -301,3 +302,31 @@ def test_async_methods_take_the_same_arguments(api, queue, verb, wrong):
         with pytest.raises(TypeError, match="argument"):
             call(Mail("a"), **wrong)
     assert not api.seen
+
+
+def limited(clock: Clock, seconds: object, **body: Any) -> Fault:
+    """Respond after 0.125 seconds, as a server without long polls whose jobs are rate limited."""
+
+    def fault(answer: Answer) -> httpx.Response:
+        clock.now += 0.125
+        limit = {"seconds": seconds, "whole_queue": True}
+        return says(200, {"jobs": [], "retry_after": 2, "rate_limit": limit, **body})(answer)
+
+    return fault
+
+
+@pytest.mark.parametrize(("seconds", "pause"), [(0.5, 0.375), (0, 0.005), (30, 2), ("soon", 2)])
+def test_a_waiting_lease_call_polls_again_when_the_rate_allows(api, queue, clock, seconds, pause):
+    queue.publish(Mail("a"))
+    api.faults.append(limited(clock, seconds))
+    assert len(queue.lease(wait=10)) == 1
+    assert clock.pauses == [pause]
+
+
+def test_a_worker_learns_the_rates_wait_and_does_not_sleep_longer(api, queue, clock):
+    queue.wait = 2.0
+    api.faults.append(limited(clock, 0.5))
+    _, jobs = queue.finish_and_lease([], 1, worker_id="w")
+    assert wait_of(jobs) == Wait(0.375, whole_queue=True)
+    queue.finish_and_lease([], 1, worker_id="w")
+    assert clock.pauses == [0.375]

@@ -21,6 +21,7 @@ from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.payload import dump_result
 from vtrr_django.domain.typed_values import unpack
 from vtrr_django.domain.values import MAX_DELAY
+from vtrr_django.domain.waits import wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import (
     MAX_ERROR_CLASS,
@@ -210,8 +211,10 @@ def _done_or_409(call: ApiCall, done: bool) -> Data:
 
 
 def _jobs_response(
-    queue: Queue, jobs: Sequence[LeasedJob], retry_after: int | None, **body: Any
+    queue: Queue, jobs: list[LeasedJob], retry_after: int | None, **body: Any
 ) -> HttpResponse:
+    if wait := wait_of(jobs):
+        body["rate_limit"] = {"seconds": wait.seconds, "whole_queue": wait.whole_queue}
     if retry_after is not None:
         response = json_response({**body, "retry_after": retry_after, "jobs": []})
         response["Retry-After"] = str(retry_after)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import socket
 import threading
 import time
@@ -17,6 +18,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.pools import return_pooled_connections
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.waits import Wait, wait_of
 from vtrr_django.queues.queue import Queue
 
 DEFAULT_LIMIT: Final = 8
@@ -25,6 +27,8 @@ RETRY_AFTER: Final = 2
 """Seconds until a client that couldn't wait should poll again. Idle workers poll this often."""
 
 _MIN_INTERVAL, _MAX_INTERVAL, _BACKOFF = 0.02, 0.5, 1.5
+
+_MIN_RATE_PAUSE: Final = 0.001
 
 
 class LongPolls:
@@ -64,24 +68,29 @@ class LongPolls:
         deadline = time.monotonic() + seconds
         if seconds > 0 and _is_disconnected(request):
             return [], None
-        jobs = lease()
+        leased_at, jobs = time.monotonic(), lease()
         if jobs or seconds <= 0:
             return jobs, None
         in_transaction = any(db.in_atomic_block for db in connections.all(initialized_only=True))
         with self._lock:
             if in_transaction or self._stopping or self._count >= self._limit():
-                return [], RETRY_AFTER
+                return jobs, _retry_after(wait_of(jobs))
             self._wakeups.watch(queue)
             self._count += 1
         try:
             hooks, interval = DjangoHooks(), _MIN_INTERVAL
             while not jobs and (remaining := deadline - time.monotonic()) > 0:
                 return_pooled_connections()
-                self._wakeups.wait(queue.name, min(interval, remaining))
+                wait = wait_of(jobs)
+                pause = min(_pause(wait, leased_at, interval), remaining)
+                if wait and wait.whole_queue:
+                    time.sleep(pause)  # New jobs cannot start earlier.
+                else:
+                    self._wakeups.wait(queue.name, pause)
                 if self._stopping or _is_disconnected(request):
                     break
                 hooks.before_store()
-                jobs = lease()
+                leased_at, jobs = time.monotonic(), lease()
                 interval = min(interval * _BACKOFF, _MAX_INTERVAL)
             return jobs, None
         finally:
@@ -99,6 +108,18 @@ class LongPolls:
         if setting is None:
             return min(DEFAULT_LIMIT, self.threads // 2)
         return min(setting, self.threads - 1)  # Keep one thread for other requests.
+
+
+def _pause(wait: Wait | None, leased_at: float, interval: float) -> float:
+    """Return the time until the next lease. A rate limit's wait replaces the polling interval."""
+    if wait is None or not wait.seconds:
+        return interval
+    return min(max(leased_at + wait.seconds - time.monotonic(), _MIN_RATE_PAUSE), _MAX_INTERVAL)
+
+
+def _retry_after(wait: Wait | None) -> int:
+    """Return whole seconds, for clients that ignore a response's ``rate_limit``."""
+    return RETRY_AFTER if wait is None else min(max(1, math.ceil(wait.seconds)), RETRY_AFTER)
 
 
 def _is_disconnected(request: HttpRequest) -> bool:

@@ -1,4 +1,4 @@
-"""Handlers that enqueue and requeue jobs, and pause and resume queues."""
+"""Handlers that enqueue and requeue jobs, and pause, throttle and resume queues."""
 
 from __future__ import annotations
 
@@ -66,6 +66,12 @@ def requeue(call: ApiCall) -> dict[str, Any]:
 def pause(call: ApiCall) -> dict[str, Any]:
     """Pause the queue or one tenant."""
     call.queue.pause(call.data.get("partition_key"))
+    return {"done": True}
+
+
+def throttle(call: ApiCall) -> dict[str, Any]:
+    """Throttle the queue or one tenant."""
+    call.queue.throttle(call.data["seconds"], call.data.get("partition_key"))
     return {"done": True}
 
 

@@ -243,6 +243,10 @@ CHANGE = _component("Change", fields.one_of(*_ACTIONS.values(), select=_select_a
 _clean_tenant = partial(values.check_partition_key, required=False)
 _TENANT = _key(schema.PARTITION_KEY, "The tenant's key. Default: the whole queue.", _clean_tenant)
 PARTITION = _component("Partition", Object(partition_key=_TENANT))
+THROTTLE = _component(
+    "Throttle",
+    Object(["seconds"], seconds=seconds("How long to start no jobs."), partition_key=_TENANT),
+)
 PARTITIONS = Object(
     partition_key=Field(
         schema.PARTITION_KEY, _clean_tenant, "Return only this tenant. Default: all tenants."

@@ -71,6 +71,13 @@ def _finished_job(**extra: Schema) -> Schema:
 def _claim_result(**extra: Schema) -> Schema:
     schema = _object(**extra, jobs=_list_of("LeasedJob", "The leased jobs, if any."))
     schema["properties"]["retry_after"] = _COUNT | {"description": RETRY_AFTER}
+    schema["properties"]["rate_limit"] = doc(
+        _object(
+            seconds=doc(_NUMBER, "Claim again after this time, even if retry_after is longer."),
+            whole_queue=doc(_BOOLEAN, "Whether the limit also applies to other tenants' new jobs."),
+        ),
+        "Present only if a rate limit or throttle is holding jobs back.",
+    )
     return schema
 
 
@@ -205,6 +212,11 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         lag=doc(_NUMBER, "How far the tenant's virtual time is ahead of the queue's."),
         state={"type": "string", "enum": [*TENANT_STATES], "description": "The tenant's state."},
         candidate=doc(_BOOLEAN, "Whether the scheduler considers the tenant for the next lease."),
+        rate=doc(nullable(_TEXT), "The tenant's rate, such as 60/m, or null if it has none."),
+        available_at=doc(
+            nullable(_TIME), "When its rate and throttle allow the next job. It can be in the past."
+        ),
+        rate_limited=doc(_BOOLEAN, "Whether its rate or a throttle is holding its jobs back."),
     ),
     "Partitions": _object(partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")),
     "Minute": _object(

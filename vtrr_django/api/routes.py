@@ -182,6 +182,20 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         method="POST",
+        path="/{queue}/throttle",
+        name="throttle",
+        handler=queue_actions.throttle,
+        permission="vtrr_django.steer_queues",
+        summary="Start no jobs of a queue or one tenant for a while.",
+        description=(
+            "Throttling a queue also throttles the queues that share its RATE. This never shortens "
+            "an earlier throttle. To end one, use the resume route."
+        ),
+        body=request_schemas.THROTTLE,
+        response="Done",
+    ),
+    Endpoint(
+        method="POST",
         path="/{queue}/requeue",
         name="requeue",
         handler=queue_actions.requeue,

@@ -13,6 +13,7 @@ from vtrr_django.domain import http_protocol as limits
 from vtrr_django.domain.http_protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
+from vtrr_django.domain.waits import wait_of
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
@@ -20,6 +21,7 @@ from vtrr_django.tasks.registry import TaskRegistry
 from vtrr_django.tasks.task import Runnable
 
 MIN_POLL_INTERVAL = 1.0
+MIN_RATE_PAUSE = 0.005
 
 
 class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
@@ -110,9 +112,14 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
         """Report outcomes and lease up to ``n`` more jobs, usually in one request."""
         self._worker_id = worker_id
         claim = self._claim(min(n, limits.MAX_CLAIMED), worker_id, None) if n else None
+        done: list[bool] = []
         if claim and not outcomes:
-            return [], self._transport.run(self._poll(claim))
-        return self._transport.run(self._finish(outcomes, claim, retry=False))
+            jobs = self._transport.run(self._poll(claim))
+        else:
+            done, jobs = self._transport.run(self._finish(outcomes, claim, retry=False))
+        if limit := wait_of(jobs):  # The worker polls at this time, so it must not sleep longer.
+            self._next_poll_at = min(self._next_poll_at, time.monotonic() + limit.seconds)
+        return done, jobs
 
     def renew_many(
         self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
@@ -177,6 +184,8 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
                 return jobs
             # The server responded early because it has too many long polls or is stopping.
             delay = max(body.retry_after(), MIN_POLL_INTERVAL)
+            if limit := wait_of(jobs):
+                delay = min(delay, max(limit.seconds, MIN_RATE_PAUSE))
             yield min(delay, remaining)
             wait = max(0.0, deadline - time.monotonic()) if delay < remaining else 0.0
 

@@ -10,7 +10,7 @@ from typing import Any, Self, Unpack
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.leases import RemoteLeases
 from vtrr_django.client.options import check_base_url, check_http_options, check_secret
-from vtrr_django.client.serialization import batches, dump_job, dump_list
+from vtrr_django.client.serialization import batches, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.domain.config import QueueConfig
@@ -23,11 +23,13 @@ from vtrr_django.domain.retry import RetryPolicy
 from vtrr_django.domain.values import (
     Duration,
     Key,
+    check_partition_key,
     check_queue_name,
     check_seconds,
     describe,
 )
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
+from vtrr_django.queues.throttles import check_throttle
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
 from vtrr_django.tasks.validation import new_jobs
@@ -233,6 +235,20 @@ class RemoteQueue(RemoteLeases):
                 raise ValidationError(item_path, error.problem) from error
             ids += body.get_list("ids", str, len(batch))
         return ids
+
+    def throttle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
+        """Start no jobs for a while. See :meth:`Queue.throttle`."""
+        self._transport.run(self._throttle(seconds, partition_key))
+
+    async def athrottle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
+        """Asynchronous version of :meth:`throttle`."""
+        await self._transport.arun(self._throttle(seconds, partition_key))
+
+    def _throttle(self, seconds: Duration | str, key: Key | None) -> Flow[object]:
+        if key is not None:
+            key = check_partition_key(key, "partition_key", required=False)
+        content = dump({"seconds": check_throttle(seconds), "partition_key": key})
+        return self._transport.request("throttle", content)
 
     def stats(self) -> dict[str, Any]:
         """Return the queue's counts and recent jobs. See :meth:`Queue.stats`."""

@@ -11,6 +11,7 @@ from vtrr_django.domain.batches import batched_by_size
 from vtrr_django.domain.http_protocol import job_from_json, time_from_text, time_to_text
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS
+from vtrr_django.domain.waits import Wait, with_wait
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")
@@ -51,9 +52,10 @@ def dump_job(job: NewJob) -> bytes:
 class ResponseBody:
     """A successful response. Its getters raise ConfigurationError if the format is unexpected."""
 
-    def __init__(self, data: Mapping[str, Any], server: str) -> None:
+    def __init__(self, data: Mapping[str, Any], server: str, duration: float = 0.0) -> None:
         self._data = data
         self._server = server
+        self._duration = duration
 
     def get_list(self, name: str, item_type: type[T], length: int | None = None) -> list[T]:
         items = self._data.get(name)
@@ -64,10 +66,17 @@ class ResponseBody:
         return items
 
     def jobs(self) -> list[LeasedJob]:
+        """Return the leased jobs, with the wait of any rate limit."""
         try:
-            return [job_from_json(job) for job in self.get_list("jobs", dict)]
+            jobs = [job_from_json(job) for job in self.get_list("jobs", dict)]
         except (KeyError, TypeError, ValueError) as error:
             raise self._error("The jobs have an unknown format.") from error
+        limit = self._data.get("rate_limit")
+        if not isinstance(limit, dict) or type(limit.get("seconds")) not in (int, float):
+            return jobs
+        # This response and the next request are in transit for about one request's duration.
+        seconds = min(limit["seconds"], MAX_RETRY_AFTER) - self._duration
+        return with_wait(jobs, Wait(seconds, whole_queue=limit.get("whole_queue") is True))
 
     def retry_after(self) -> float:
         """Return the seconds to wait before the next long poll, which is usually 0."""

@@ -68,6 +68,7 @@ class Transport:
         deadline = time.monotonic() + (self.retry_seconds if retry else 0.0)
         backoff = MIN_BACKOFF
         while True:
+            sent_at = time.monotonic()
             result = yield Request(route, content, wait)
             try:
                 data = parse_response(
@@ -76,7 +77,7 @@ class Transport:
                     self.connections.environment,
                     signed=self.secret is not None,
                 )
-                return ResponseBody(data, self.base_url)
+                return ResponseBody(data, self.base_url, time.monotonic() - sent_at)
             except StoreUnavailable:
                 remaining = deadline - time.monotonic()
                 if remaining <= 0 or not (idempotent or isinstance(result, _NOT_SENT)):
