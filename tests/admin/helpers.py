@@ -35,6 +35,7 @@ QUEUE_ACTIONS = {
     "reclaim": "steer_queues",
     "share": "steer_queues",
     "limit": "steer_queues",
+    "rate": "steer_queues",
     "requeue": "requeue_jobs",
     "cancel": "purge_queues",
     "purge": "purge_queues",

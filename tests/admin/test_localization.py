@@ -62,7 +62,7 @@ def test_numbers_are_not_localized(queue, root, settings, limits, small_batches,
     inputs = [
         one["value"] for page in pages for one in page.select(".vtrr-setting input", type="text")
     ]
-    assert inputs == ["1234.5", "12345"]
+    assert inputs == ["1234.5", "12345", ""]
 
 
 def test_purge_count_has_no_thousands_separator(queue, root):

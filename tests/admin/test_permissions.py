@@ -116,7 +116,7 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
     store.lapse(queue.name, "crashed")
     if action == "resume":
         queue.pause("acme")
-    data = {"partition": "acme", "share": 5, "limit": 5, "id": job_ids, "seen": 1}
+    data = {"partition": "acme", "share": 5, "limit": 5, "rate": "5/s", "id": job_ids, "seen": 1}
     url, before = action_url(queue, action), state()
 
     for missing in (permission, "view_queuestate"):
@@ -142,7 +142,7 @@ def test_each_permission_shows_its_own_buttons(queue, staff, permission):
     for url, actions in {
         QUEUES: {"pause", "reclaim", "requeue", "purge"},
         queue_url(queue): {"pause", "resume", "reclaim", "requeue", "purge"},
-        queue_url(queue, "partition", key="acme"): {"pause", "share", "limit", "purge"},
+        queue_url(queue, "partition", key="acme"): {"pause", "share", "limit", "rate", "purge"},
         queue_url(queue, "jobs", "ready"): {"cancel"},
         job_url(queue, ready): {"cancel"},
         job_url(queue, failed): {"requeue"},

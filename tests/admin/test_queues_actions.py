@@ -164,13 +164,13 @@ def test_tenant_page_works_for_any_key(queue, root, key):
     assert (tenant_settings(key), tenant_settings("other")) == ((True, 2.5, 7), (False, 1, None))
 
     page = get_page(root, url)
-    assert len(page.select("button", name="default")) == 2
+    assert len(page.select("button", name="default")) == 3
     submit(root, page, "resume")
     submit(root, page, "share", default="1")
     submit(root, page, "limit", default="1")
     assert tenant_settings(key) == (False, 1, None)
 
-    response = submit(root, get_page(root, page.one(".vtrr-danger")["href"]))
+    response = submit(root, get_page(root, page.select(".vtrr-danger")[0]["href"]))
     assert (response.url, messages(response)) == (url, [("success", 2)])
     assert ids(queue.jobs().jobs) == {other}
     assert len(logged()) == 7

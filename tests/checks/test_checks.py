@@ -650,3 +650,10 @@ def test_w018_skips_an_unmigrated_database(monkeypatch, django_assert_num_querie
     monkeypatch.setattr(connection.introspection, "table_names", lambda *args: ["auth_user"])
     with django_assert_num_queries(0):
         assert run_checks(tags=["database"], databases=["default"]) == []
+
+
+def test_w026_a_rate_that_no_queue_names(settings):
+    rates = {"used": "5/s", "forgotten": "1/s", "disabled": None}
+    settings.VTRR = {"RATES": rates, "QUEUES": {"a": {"RATE": "used"}, "b": {"RATE": "disabled"}}}
+    message = only()
+    assert (message.id, message.obj) == ("vtrr.W026", "settings.VTRR['RATES']['forgotten']")

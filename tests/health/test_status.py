@@ -38,7 +38,7 @@ def test_displays_agree(queue, admin_client, settings):
         call_command("vtrr_stats", partitions=True, queue=queue.name, stdout=(out := io.StringIO()))
         lines = out.getvalue().splitlines()
         assert lines[1].endswith(label)
-        assert lines[-1].endswith(tenant_label)
+        assert lines[5].endswith(tenant_label)
 
         metric = f'vtrr_queue_state{{queue="{queue.name}",state="{state}"}} 1.0'
         assert metric in admin_client.get("/api/metrics").text
@@ -56,6 +56,13 @@ def test_displays_agree(queue, admin_client, settings):
     assert_shown("blocked", "at_limit")
     queue.pause()
     assert_shown("paused", "at_limit")
+    queue.resume()
+    queue.set_partition("acme", limit=None)
+    queue.throttle(30, "acme")
+    assert_shown("rate_limited", "rate_limited")
+    queue.resume("acme")
+    queue.throttle(30)
+    assert_shown("rate_limited", "waiting")
 
 
 @pytest.mark.stores("sqlite")

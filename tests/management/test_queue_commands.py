@@ -156,6 +156,8 @@ def test_a_queue_of_which_nothing_can_be_told(half_away, monkeypatch, capsys):
     assert "error" not in mails
     assert uploads == {
         "queue": "uploads",
+        "state": "unavailable",
+        "rate": None,
         "error": "database 'history' did not answer: it is away",
     }
     with pytest.raises(CommandError, match="it is away"):

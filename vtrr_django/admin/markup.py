@@ -34,6 +34,7 @@ _STATES: Final = {
     "paused": gettext_lazy("Paused"),
     "waiting": gettext_lazy("Waiting"),
     "at_limit": gettext_lazy("At limit"),
+    "rate_limited": gettext_lazy("Rate limited"),
     "idle": gettext_lazy("Idle"),
     "unavailable": gettext_lazy("Unavailable"),
     "no_workers": gettext_lazy("No workers"),
@@ -43,6 +44,7 @@ _STATES: Final = {
 _STATE_CLASSES: Final = {
     **dict.fromkeys(["unavailable", "no_workers", "failed"], "vtrr-is-bad"),
     **dict.fromkeys(["paused", "blocked"], "vtrr-is-paused"),
+    "rate_limited": "vtrr-is-limited",
     "idle": "vtrr-is-idle",
 }
 

@@ -11,7 +11,7 @@ from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path
-from vtrr_django.conf import errors
+from vtrr_django.conf import errors, parsers
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.registry import get_queue
@@ -52,6 +52,23 @@ def check_middleware(**kwargs: Any) -> list[CheckMessage]:
         id="vtrr.W009",
     )
     return [] if _MIDDLEWARE in settings.MIDDLEWARE else [warning]
+
+
+def check_rates(**kwargs: Any) -> list[CheckMessage]:
+    """W026: No queue names an entry of ``RATES``."""
+    if not (queues := configured_queues()):
+        return []
+    used = {config.rate.bucket for _, config in queues if config.rate is not None}
+    return [
+        checks.Warning(
+            f"The rate {name!r} limits nothing because no queue names it.",
+            hint=f"Set a queue's RATE to {name!r}, or remove the rate.",
+            obj=f"settings.VTRR['RATES'][{name!r}]",
+            id="vtrr.W026",
+        )
+        for name, rate in (getattr(settings, "VTRR", None) or {}).get("RATES", {}).items()
+        if f"rate:{name}" not in used and parsers.rate(rate, "RATES") is not None
+    ]
 
 
 def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:

@@ -121,8 +121,8 @@ def _age(probe: Probe, depth: QueueStats) -> Finding | None:
         tenants = [tenant for tenant in probe.waiting if not tenant.paused]
         wait = max(map(probe.wait_seconds, tenants), default=0.0)
     message = (
-        f"{paused}The oldest ready job has waited {duration(wait)}, excluding paused tenants. "
-        f"HEALTH_MAX_WAIT is {duration(limit)}."
+        f"{paused}The oldest ready job has waited {duration(wait)}, excluding paused tenants "
+        f"and rate limits. HEALTH_MAX_WAIT is {duration(limit)}."
     )
     status: Status = "critical" if wait > limit and not paused else "ok"
     return finding("age", status, message, oldest_wait_seconds=wait, limit_seconds=limit)

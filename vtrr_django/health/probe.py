@@ -17,10 +17,11 @@ from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule
-from vtrr_django.queues.overview import has_waiting_jobs
+from vtrr_django.queues.overview import has_waiting_jobs, with_rate
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, depths, store_key
 from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals, busy_workers
+from vtrr_django.stats.unblocking import startable_seconds
 
 T = TypeVar("T")
 
@@ -148,7 +149,15 @@ class Probe:
     @cached_property
     def stats(self) -> QueueStats | None:
         """The counts of unfinished jobs."""
-        return self.query_store(self.queue.depth, "counting jobs")
+        return self.query_store(lambda: self.queue.engine.depth(), "counting jobs")  # noqa: PLW0108
+
+    @cached_property
+    def limits(self) -> QueueStats | None:
+        """The same, but including the queue's ``RATE``."""
+        if self.stats is None or self.queue.config.rate is None or self.worker_count is None:
+            return self.stats
+        query = partial(with_rate, self.queue, self.stats, self.worker_count)
+        return self.query_database(query, "reading the rate") or self.stats
 
     @cached_property
     def due(self) -> Due:
@@ -189,10 +198,8 @@ class Probe:
         return [tenant for tenant in tenants if tenant.ready]
 
     def wait_seconds(self, tenant: PartitionStats) -> float:
-        """Return the age of a tenant's oldest ready job."""
-        if tenant.oldest_ready_at is None or self.stats is None or self.stats.now is None:
-            return 0.0
-        return (self.stats.now - tenant.oldest_ready_at).total_seconds()
+        """Return how long a tenant's next job has waited since rates and throttles allowed it."""
+        return 0.0 if self.limits is None else startable_seconds(self.limits, tenant)
 
     def tenants(self, key: str | None = None, *, limit: int) -> list[PartitionStats]:
         """Return the result of ``Queue.partitions()``."""

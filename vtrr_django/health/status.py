@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from datetime import datetime, timedelta
 from typing import Final
 
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.rates import stored_rate
 from vtrr_django.domain.values import pluralize
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.workers import (
@@ -23,14 +25,20 @@ from vtrr_django.queues.overview import OUTAGE_ERRORS, Activity, Overview, has_w
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.reader import Reader, SeenWorker
 
-QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "blocked", "active")
-TENANT_STATES: Final = ("paused", "at_limit", "waiting", "running", "scheduled", "idle")
+QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")
+TENANT_STATES: Final = (
+    *("paused", "rate_limited", "at_limit", "waiting", "running", "scheduled", "idle"),
+)
+
+_CLOCK_MARGIN = timedelta(seconds=5)
 
 
 def tenant_state(stats: PartitionStats) -> str:
     """Return one of ``TENANT_STATES``."""
     if stats.paused:
         return "paused"
+    if stats.ready and stats.rate_limited:
+        return "rate_limited"
     if stats.ready:
         return "waiting" if stats.may_run else "at_limit"
     if stats.leased:
@@ -40,14 +48,36 @@ def tenant_state(stats: PartitionStats) -> str:
 
 def queue_state(source: Overview | Probe) -> str:
     """Return one of ``QUEUE_STATES``."""
-    stats, due = source.stats, source.due
+    stats, due = source.limits, _why_waiting(source)
     if stats is None or source.error:
         return "unavailable"
     if stats.paused:
         return "paused"
     if _needs_worker(source.queue, stats, due) and source.worker_count == 0:
         return "no_workers"
+    if due.rate_limited:
+        return "rate_limited"
     return "blocked" if due.held else "active"
+
+
+def _why_waiting(source: Overview | Probe) -> Due:
+    """Combine the tenants' limits with the queue's own rate and throttle."""
+    stats, due = source.limits, source.due
+    if stats is None or not (stats.ready and stats.rate_limited):
+        return due
+    return Due(held=True, rate_limited=due.rate_limited or not due.held)
+
+
+def throttle_end(stats: PartitionStats | QueueStats, now: datetime | None) -> datetime | None:
+    """Return when the throttle of a tenant, or of an engine's queue, ends. It is None without one.
+
+    A tenant's throttle is only recognized if its rate cannot explain the wait.
+    """
+    if stats.available_at is None or now is None:
+        return None
+    if isinstance(stats, PartitionStats) and (rate := stored_rate(stats.rate)):
+        now += timedelta(microseconds=rate.interval) + _CLOCK_MARGIN
+    return stats.available_at if stats.available_at > now else None
 
 
 def _unserved_jobs(queue: Queue, stats: QueueStats, due: Due) -> int:
@@ -72,28 +102,41 @@ def infer_due(overview: Overview, tenants: Sequence[PartitionStats], *, complete
     if overview.worker_count:  # Overdue jobs only matter without workers.
         stats = replace(stats, scheduled=0)
     due = overview.queue.engine.due(stats) if has_waiting_jobs(stats) else Due()
-    return replace(due, held=blocked) if certain else due
+    by_rate = blocked and any(tenant.rate_limited for tenant in waiting)
+    return replace(due, held=blocked, rate_limited=by_rate) if certain else due
 
 
 def state_summary(overview: Overview) -> str:
-    """Explain a paused, blocked or unserved queue in one line. Otherwise, return ""."""
-    state, stats = queue_state(overview), overview.stats
+    """Explain in one line why a queue's jobs are not starting. Otherwise, return ""."""
+    state, stats, due = queue_state(overview), overview.stats, _why_waiting(overview)
     if state == "paused":
         return "Running jobs will finish. No new jobs will start."
     if state == "no_workers" and stats is not None:
-        jobs = _unserved_jobs(overview.queue, stats, overview.due) + stats.scheduled
+        jobs = _unserved_jobs(overview.queue, overview.limits or stats, due) + stats.scheduled
         return f"No active workers for {pluralize(jobs, 'job')}."
+    if stats is not None and (end := throttle_end(stats, stats.now)):
+        return f"Throttled until {end:%Y-%m-%d %H:%M:%S} UTC. Resuming the queue ends the throttle."
+    if state == "rate_limited":
+        rate = None if overview.due.held else overview.queue.config.rate
+        return f"Limited to {rate.rate}." if rate else "Waiting tenants are rate limited."
     return "Waiting tenants are paused or at their limit." if state == "blocked" else ""
 
 
 def queue_notes(overview: Overview) -> list[str]:
     """Explain in full why jobs are waiting and how to fix it."""
-    stats, activity, notes = overview.stats, overview.activity, []
+    stats, activity, notes = overview.limits, overview.activity, []
     if stats is None or activity is None:
         return []
     if stats.paused:
         return [gettext("This queue is paused. Running jobs will finish. No new jobs will start.")]
-    if overview.due.held:
+    if overview.due.rate_limited:
+        notes.append(
+            gettext(
+                "Tenants are waiting for their rate or a throttle. Their jobs will start "
+                "automatically. Open a tenant to change its rate or end its throttle."
+            )
+        )
+    elif overview.due.held:
         notes.append(
             gettext(
                 "Every tenant with ready jobs is paused or at its concurrency limit. Resume a "
@@ -109,7 +152,7 @@ def queue_notes(overview: Overview) -> list[str]:
             )
         )
     if not activity.workers:
-        notes += _no_worker_notes(overview.queue, stats, activity, overview.due)
+        notes += _no_worker_notes(overview.queue, stats, activity, _why_waiting(overview))
     return notes
 
 

@@ -14,6 +14,7 @@ from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.report import Finding, Status, finding
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals
+from vtrr_django.stats.unblocking import startable_seconds
 
 STALL_SECONDS: Final = 60.0
 """How long a worker may be idle while jobs are waiting.
@@ -92,8 +93,11 @@ def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status
     missing = f"No worker was seen in the last {duration(ALIVE.total_seconds())}"
     if within_max_wait(probe.queue, depth):
         return "ok", f"{missing}. No job has waited longer than HEALTH_MAX_WAIT."
-    waits = [wait for _, wait in runnable_waits(probe, totals)]
+    runnable = runnable_waits(probe, totals)
+    waits = [wait for tenant, wait in runnable if not _was_just_limited(probe, depth, tenant)]
     if not waits:
+        if runnable or any(tenant.rate_limited for tenant in probe.waiting) or _is_limited(probe):
+            return "ok", f"{missing}. The ready jobs are rate limited."
         return "ok", (
             f"{missing}. All ready jobs belong to tenants that are paused or at their concurrency "
             "limit."
@@ -107,6 +111,22 @@ def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status
         "critical" if late else "warning",
         f"{missing}, and jobs have been ready for {duration(max(waits))}. {fix}",
     )
+
+
+def _was_just_limited(probe: Probe, depth: QueueStats, tenant: PartitionStats) -> bool:
+    """Return whether a rate or throttle held a tenant's jobs too recently to expect a worker.
+
+    A Celery process is not seen until it gets a trigger, which can take until the next reclaim.
+    """
+    config, wait = probe.queue.config, probe.wait_seconds(tenant)
+    grace = max(config.health_max_wait or 0.0, STALL_SECONDS if config.celery_queue else 0.0)
+    if depth.now is None or tenant.oldest_ready_at is None:
+        return False
+    return wait <= grace and wait < (depth.now - tenant.oldest_ready_at).total_seconds()
+
+
+def _is_limited(probe: Probe) -> bool:
+    return probe.limits is not None and probe.limits.rate_limited
 
 
 def _stalled(
@@ -201,11 +221,11 @@ def idle_seconds(worker: SeenWorker, now: datetime) -> float:
 
 def runnable_waits(probe: Probe, totals: Totals) -> list[tuple[PartitionStats, float]]:
     """Return each tenant whose next job can run, and the seconds for which it could have."""
-    tenants = [tenant for tenant in probe.waiting if tenant.may_run]
+    tenants = [tenant for tenant in probe.waiting if tenant.may_run and not _is_limited(probe)]
     return [(tenant, since_resume(probe.wait_seconds(tenant), totals)) for tenant in tenants]
 
 
 def within_max_wait(queue: Queue, depth: QueueStats) -> bool:
     """Return whether HEALTH_MAX_WAIT allows the ready jobs to wait without a worker."""
     limit = queue.config.health_max_wait
-    return limit is not None and depth.oldest_wait_seconds <= limit
+    return limit is not None and startable_seconds(depth) <= limit

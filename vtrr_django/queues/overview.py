@@ -49,10 +49,14 @@ class Activity:
 
 @dataclass(slots=True)
 class Overview:
-    """A queue's summary. ``error`` explains missing stats, ``history_error`` missing activity."""
+    """A queue's summary. ``error`` explains missing stats, ``history_error`` missing activity.
+
+    ``stats`` only covers the queue's throttle. ``limits`` is the result of :func:`with_rate`.
+    """
 
     queue: Queue
     stats: QueueStats | None = None
+    limits: QueueStats | None = None
     due: Due = field(default_factory=Due)
     activity: Activity | None = None
     error: str = ""
@@ -62,6 +66,15 @@ class Overview:
     def worker_count(self) -> int | None:
         """The number of active workers, or None if it is unknown."""
         return None if self.activity is None else self.activity.workers
+
+    def load_limits(self) -> None:
+        """Set ``limits``, once the stats and the activity are loaded."""
+        self.limits = self.stats
+        if self.stats is not None and not self.history_error:
+            try:
+                self.limits = with_rate(self.queue, self.stats, self.worker_count)
+            except OUTAGE_ERRORS as error:
+                self.history_error = str(error)
 
 
 def overviews(queues: Iterable[Queue]) -> list[Overview]:
@@ -83,6 +96,7 @@ def overviews(queues: Iterable[Queue]) -> list[Overview]:
             result[name].error = str(stats)
             continue
         result[name].stats = stats
+        result[name].load_limits()
         if has_waiting_jobs(stats):
             waiting.append(result[name].queue)
     for name, due in dues(waiting, all_stats).items():
@@ -91,6 +105,18 @@ def overviews(queues: Iterable[Queue]) -> list[Overview]:
         else:
             result[name].due = due
     return list(result.values())
+
+
+def with_rate(queue: Queue, stats: QueueStats, workers: int | None) -> QueueStats:
+    """Add the queue's ``RATE`` to its engine's statistics, if that can be why jobs are waiting.
+
+    It cannot if the queue has no workers and shares the rate. Other queues would use every token,
+    so the missing workers would never be reported.
+    """
+    rate, limiter = queue.config.rate, queue.limiter
+    if rate is None or limiter is None or stats.paused or not stats.ready:
+        return stats
+    return stats if workers == 0 and len(rate.queues) > 1 else limiter.add_status(stats)
 
 
 def has_waiting_jobs(stats: QueueStats) -> bool:

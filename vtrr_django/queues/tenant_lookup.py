@@ -1,4 +1,4 @@
-"""Recognize a mistyped tenant key, for the commands and the admin.
+"""Describe idle tenants and recognize mistyped keys, for the commands and the admin.
 
 Tenants aren't registered anywhere, so any key is valid. An unknown key only deserves a warning.
 """
@@ -8,9 +8,9 @@ from __future__ import annotations
 import difflib
 import unicodedata
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from vtrr_django.domain.job import PartitionStats
@@ -18,7 +18,9 @@ from vtrr_django.domain.values import check_partition_key
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues.plans import read_plans
 from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.validation import declared_shares
 
 SAMPLE_SIZE: Final = 500
 """The number of keys from each source that are compared with an unknown key."""
@@ -27,6 +29,7 @@ MAX_RANKED: Final = 10_000
 """With more waiting tenants, the busiest aren't queried, because that reads all of them."""
 
 _MAX_COMPARED_LENGTH = 64  # difflib takes quadratic time.
+_PER_TENANT = ("shares", "partition_limit", "partition_rate", "partition_backlog")
 _HISTORY = ((CompletedJob, "-completed_at"), (FailedJob, "-failed_at"))
 
 
@@ -35,6 +38,31 @@ class UnknownTenant:
     """A key that seems to be mistyped, and the key that was probably meant, if there is one."""
 
     suggestion: str | None
+
+
+def idle_tenants(
+    queue: Queue, keys: Collection[str], *, call_functions: bool = True
+) -> list[PartitionStats]:
+    """Describe tenants that have no jobs and no settings of their own.
+
+    Raises:
+        ConfigurationError: A setting is a function, which raised an exception.
+        ValidationError: Its result is invalid.
+    """
+    config = queue.config
+    if not call_functions:
+        functions = [name for name in _PER_TENANT if callable(getattr(config, name))]
+        config = replace(config, **dict.fromkeys(functions))  # type: ignore[arg-type]
+    shares = declared_shares(config.shares, keys)
+    return [
+        PartitionStats(
+            partition_key=key,
+            share=shares.get(key, 1.0),
+            limit=config.effective_limit(None, plan.limit),
+            rate=None if plan.rate is None else plan.rate.text,
+        )
+        for key, plan in read_plans(config, keys).items()
+    ]
 
 
 def check_tenant(queue: Queue, key: str) -> UnknownTenant | None:
@@ -93,14 +121,14 @@ def _has_jobs(tenant: PartitionStats) -> bool:
     return bool(tenant.ready or tenant.scheduled or tenant.leased)
 
 
-def _declared(queue: Queue) -> Collection[str]:
-    shares = queue.config.shares
-    return shares if isinstance(shares, Mapping) else ()
+def _mappings(queue: Queue) -> list[Mapping[str, object]]:
+    settings = (getattr(queue.config, name) for name in _PER_TENANT)
+    return [setting for setting in settings if isinstance(setting, Mapping)]
 
 
 def _is_used(queue: Queue, key: str, found: Iterable[PartitionStats]) -> bool:
-    """Return whether the tenant has jobs, an entry in SHARES, history or recent statistics."""
-    if any(map(_has_jobs, found)) or key in _declared(queue):
+    """Return whether the tenant has jobs, an entry in a setting, history or recent statistics."""
+    if any(map(_has_jobs, found)) or any(key in mapping for mapping in _mappings(queue)):
         return True
     store = Store(queue.config.database)
     completed, failed = (
@@ -123,10 +151,10 @@ def _variant(queue: Queue, key: str) -> str | None:
 
 def _sample(queue: Queue, *, idle: bool) -> Iterator[str]:
     """Yield the keys of busy, declared and recent tenants. ``idle`` adds merely configured ones."""
-    if queue.depth().partitions_waiting <= MAX_RANKED:
+    if queue.engine.depth().partitions_waiting <= MAX_RANKED:
         busiest = queue.partitions(limit=SAMPLE_SIZE)
         yield from (tenant.partition_key for tenant in busiest if idle or _has_jobs(tenant))
-    yield from islice(_declared(queue), SAMPLE_SIZE)
+    yield from islice(chain(*_mappings(queue)), SAMPLE_SIZE)
     store = Store(queue.config.database)
     for model, newest_first in _HISTORY:
         rows = model.objects.using(store.alias).filter(queue=queue.name).order_by(newest_first)

@@ -1,4 +1,4 @@
-"""Detect when resuming or raising a limit unblocks waiting jobs.
+"""Detect when resuming, or raising a limit or rate, unblocks waiting jobs.
 
 Health checks measure waiting time from the last such change. Repeating a change, or applying it to
 a tenant without jobs, must not reset that time and hide a queue that has no workers.
@@ -17,11 +17,20 @@ _LONG_WAIT_SECONDS: Final = 60.0
 _MAX_PARTITIONS = 10_000
 
 
+def startable_seconds(queue: QueueStats, tenant: PartitionStats | None = None) -> float:
+    """Return how long the oldest ready job has waited since rates and throttles allowed it."""
+    owner = tenant or queue
+    if owner.oldest_ready_at is None or queue.now is None:
+        return 0.0
+    since = max(filter(None, (owner.oldest_ready_at, owner.available_at, queue.available_at)))
+    return max(0.0, (queue.now - since).total_seconds())
+
+
 def is_blocked(engine: Engine, partition_key: str | None) -> bool:
     """Return whether a pause or limit blocks a tenant's waiting jobs, or (None) the queue's."""
     if partition_key is None:
         depth = engine.depth()
-        return depth.paused and _has_waiting(depth)
+        return (depth.paused or depth.rate_limited) and _has_waiting(depth)
     return any(
         _has_waiting(tenant) and not tenant.may_run
         for tenant in engine.partitions(partition_key=partition_key, limit=1)
@@ -39,14 +48,13 @@ def is_unblocked(engine: Engine, partition_key: str | None) -> bool:
         tenant.may_run for tenant in engine.partitions(partition_key=partition_key, limit=1)
     ):
         return False
-    if depth.now is None or depth.oldest_wait_seconds <= _LONG_WAIT_SECONDS:
+    if startable_seconds(depth) <= _LONG_WAIT_SECONDS:
         return True
     return not any(
         tenant.ready
         and tenant.may_run
         and tenant.partition_key != partition_key
-        and tenant.oldest_ready_at is not None
-        and (depth.now - tenant.oldest_ready_at).total_seconds() > _LONG_WAIT_SECONDS
+        and startable_seconds(depth, tenant) > _LONG_WAIT_SECONDS
         for tenant in engine.partitions(
             limit=max(1, min(depth.partitions_waiting, _MAX_PARTITIONS))
         )

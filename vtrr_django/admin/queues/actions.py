@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from time import monotonic
 from typing import Any, Final, TypeVar
 
@@ -21,8 +22,11 @@ from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.domain.rates import check_rate
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
+from vtrr_django.health.status import throttle_end
 from vtrr_django.models import QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS, count_history
 from vtrr_django.queues.queue import Queue
@@ -35,6 +39,7 @@ ACTION_PERMISSIONS: Final = {
     "reclaim": STEER,
     "share": STEER,
     "limit": STEER,
+    "rate": STEER,
     "requeue": REQUEUE,
     "cancel": PURGE,
 }
@@ -120,7 +125,7 @@ class ActionView(BaseActionView):
         return self.redirect_back()
 
     def pause(self) -> None:
-        if self._is_paused():
+        if self._stats().paused:
             self.notify(gettext("Already paused."))
             return
         self.attempt(lambda: self.queue.pause(self.key))
@@ -128,16 +133,21 @@ class ActionView(BaseActionView):
         self.changed(gettext("Paused."), detail)
 
     def resume(self) -> None:
-        if not self._is_paused():
+        stats = self._stats()
+        if not (stats.paused or stats.rate_limited):
             self.notify(gettext("Not paused, so there is nothing to resume."))
             return
         self.attempt(lambda: self.queue.resume(self.key))
-        self.changed(gettext("Resumed."))
+        done = [gettext("Resumed.")] if stats.paused else []
+        if throttle_end(stats, datetime.now(UTC)):
+            done.append(gettext("Ended the throttle."))
+        self.changed(" ".join(done) or gettext("Ended the throttle, if there was one."))
 
-    def _is_paused(self) -> bool:
+    def _stats(self) -> PartitionStats | QueueStats:
         if self.key is None:
-            return self.queue.depth().paused
-        return any(tenant.paused for tenant in self.queue.partitions(self.key))
+            return self.queue.engine.depth()
+        [stats] = self.queue.partitions(self.key) or [PartitionStats(partition_key=self.key)]
+        return stats
 
     def reclaim(self) -> None:
         n = self.attempt(self.queue.reclaim_and_dispatch)
@@ -157,11 +167,23 @@ class ActionView(BaseActionView):
         reset = gettext("Reset the concurrency limit to the default.")
         self._configure("limit", int, gettext("Set the concurrency limit to {value}."), reset)
 
-    def _configure(self, name: str, kind: type[Any], changed: str, reset: str) -> None:
+    def rate(self) -> None:
+        key, text = self._read_setting("rate")
+        rate = check_rate(text, "rate")
+        self.attempt(lambda: self.queue.set_partition(key, rate=text))
+        reset = gettext("Reset the rate to the default.")
+        self.changed(gettext("Set the rate to {value}.").format(value=rate) if rate else reset)
+
+    def _read_setting(self, name: str) -> tuple[str, str | None]:
+        """Return the tenant's key and a field's text, which is None to restore the default."""
         key, text = self.key, self.request.POST.get(name, "").strip()
         if key is None:
             raise ValidationError("partition", gettext("A tenant key is required."))
-        value = _parse(text, kind, name) if text and "default" not in self.request.POST else None
+        return key, text if text and "default" not in self.request.POST else None
+
+    def _configure(self, name: str, kind: type[Any], changed: str, reset: str) -> None:
+        key, text = self._read_setting(name)
+        value = None if text is None else _parse(text, kind, name)
         before = [(tenant.share, tenant.limit) for tenant in self.queue.partitions(key)]
         self.attempt(lambda: self.queue.set_partition(key, **{name: value}))
         with suppress(*OUTAGE_ERRORS):  # The value is saved even if it can't be read back.

@@ -68,7 +68,12 @@ class QueueDetailView(QueueView):
 
         context = summarize(overview, self.links)
         context["facts"].append(Stat(gettext("Active workers"), context["worker_count"]))
-        if paused and stats and not (stats.paused or overview.due.held):
+        if (rate := self.queue.config.rate) is not None:
+            others = ", ".join(other for other in rate.queues if other != name)
+            hint = others and gettext("shared with %(queues)s") % {"queues": others}
+            context["facts"].append(Stat(gettext("Rate"), rate.rate.text, hint=hint))
+        is_blocked = overview.due.held and not overview.due.rate_limited
+        if paused and stats and not (stats.paused or is_blocked):
             context["notes"].append(self._paused_note(paused, named))
         reader = Reader(name, store)
         context["notes"] += stall_notes(overview, reader, self.active_workers, self.tenants)
@@ -94,7 +99,7 @@ class QueueDetailView(QueueView):
     def _load(self, store: _FrozenClockStore) -> Overview:
         overview = Overview(self.queue)
         try:
-            overview.stats = stats = self.queue.depth()
+            overview.stats = stats = self.queue.engine.depth()
             if stats.now and self.queue.engine.transaction_alias == store.alias:
                 store.frozen_at = to_microseconds(stats.now)
             self._load_tenants()
@@ -104,6 +109,7 @@ class QueueDetailView(QueueView):
             self._load_activity(overview, store)
         except OUTAGE_ERRORS as error:
             overview.history_error = str(error)
+        overview.load_limits()
         try:
             overview.due = infer_due(overview, self.tenants, complete=not self.truncated)
         except OUTAGE_ERRORS as error:

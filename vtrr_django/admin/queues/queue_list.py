@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Any, NamedTuple
 
+from django.utils.html import format_html
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.links import Links
 from vtrr_django.admin.markup import EMPTY, capped_count, duration, number, state_label
 from vtrr_django.admin.queues import charts
+from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.health.status import queue_notes, queue_state
+from vtrr_django.health.status import queue_notes, queue_state, throttle_end
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues import orphans
 from vtrr_django.queues.overview import Overview, overviews
@@ -53,11 +56,13 @@ def summarize(overview: Overview, links: Links) -> dict[str, Any]:
         count = capped_count(getattr(activity, state, None))
         facts.append(Stat(state_label(state), count, links.url(model, "changelist", queue=name)))
     oldest = stats.oldest_wait_seconds if stats and stats.oldest_ready_at else None
+    throttled = throttle_notes(stats, stats.now) if stats else []
     return {
         "queue": overview.queue,
         "stats": stats,
         "state": markup.state_badge(queue_state(overview)),
-        "notes": queue_notes(overview),
+        "notes": throttled + queue_notes(overview),
+        "throttled": bool(throttled),
         "error": overview.error,
         "history_error": overview.history_error,
         "facts": [*facts, Stat(gettext("Oldest ready job"), duration(oldest))],
@@ -65,6 +70,15 @@ def summarize(overview: Overview, links: Links) -> dict[str, Any]:
         "failed": activity and activity.failed and capped_count(activity.failed),
         "waiting": stats and number(stats.ready + stats.scheduled),
     }
+
+
+def throttle_notes(stats: PartitionStats | QueueStats, now: datetime | None) -> list[str]:
+    """Return until when a queue or tenant is throttled, if it is."""
+    if (end := throttle_end(stats, now)) is None:
+        return []
+    text = gettext("Throttled until {time}. To start jobs sooner, click “{button}”.")
+    button = gettext("Resume") if stats.paused else gettext("End throttle")
+    return [format_html(text, time=markup.absolute_time(end, now), button=button)]
 
 
 def job_counts(links: Links, queue: str, stats: object, key: str | None = None) -> list[Stat]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
 
@@ -12,15 +12,18 @@ from django.utils.translation import gettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.admin.queues.queue_list import Stat, job_counts
+from vtrr_django.admin.queues.queue_list import Stat, job_counts, throttle_notes
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.health.status import tenant_state
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.queues.tenant_lookup import idle_tenants
 from vtrr_django.stats.reader import Tenant
-from vtrr_django.tasks.validation import declared_shares
+
+LONG_WAIT = timedelta(minutes=2)
+"""A slow rate can hide a throttle, so the page offers to end one for any longer wait."""
 
 
 class TenantDetailView(QueueView):
@@ -43,7 +46,7 @@ class TenantDetailView(QueueView):
         }
         stats = last_hour = None
         try:
-            now = self.queue.depth().now
+            now = self.queue.engine.depth().now
             [stats] = self.queue.partitions(key) or [self._default_stats(key)]
             context |= self._current_context(stats, now)
         except (*OUTAGE_ERRORS, ValidationError) as error:
@@ -60,22 +63,29 @@ class TenantDetailView(QueueView):
     def _default_stats(self, key: str) -> PartitionStats:
         """Describe a tenant that has no jobs and no settings of its own."""
         try:
-            share = declared_shares(self.queue.config.shares, [key]).get(key, 1.0)
+            return idle_tenants(self.queue, [key])[0]
         except (ConfigurationError, ValidationError):  # The message may contain sensitive data.
-            share = 1.0
             self.notes.append(
                 gettext(
-                    "The SHARES setting failed for this tenant, so its share is shown as 1. You "
-                    "can still pause the tenant or change its settings."
+                    "A SHARES, PARTITION_LIMIT or PARTITION_RATE function failed for this tenant, "
+                    "so their values are not shown. You can still pause the tenant or change its "
+                    "settings."
                 )
             )
-        return PartitionStats(partition_key=key, share=share, limit=self.queue.config.default_limit)
+        return idle_tenants(self.queue, [key], call_functions=False)[0]
 
     def _current_context(self, stats: PartitionStats, now: datetime | None) -> dict[str, Any]:
         limit = gettext("No limit") if stats.limit is None else number(stats.limit)
         oldest = markup.seconds_between(stats.oldest_ready_at, now)
+        throttled = throttle_notes(stats, now)
+        self.notes += throttled
+        next_job, wait = "", timedelta()
+        if stats.available_at and now and stats.available_at > now:
+            wait = stats.available_at - now
+            next_job = gettext("next job in %s") % duration(wait.total_seconds())
         return {
             "stats": stats,
+            "throttled": bool(throttled) or wait > LONG_WAIT,
             "state": markup.state_badge(tenant_state(stats)),
             "waiting": number(stats.ready + stats.scheduled),
             "purge_url": self.links.url(
@@ -87,6 +97,7 @@ class TenantDetailView(QueueView):
                 *job_counts(self.links, self.queue.name, stats, stats.partition_key),
                 Stat(gettext("Share"), number(stats.share)),
                 Stat(gettext("Concurrency limit"), limit),
+                Stat(gettext("Rate"), stats.rate or gettext("No limit"), hint=next_job),
                 Stat(gettext("Oldest ready job"), duration(oldest)),
                 Stat(gettext("Virtual time lead"), number(round(stats.lag, 2))),
             ],

@@ -9,8 +9,8 @@ from datetime import datetime
 from vtrr_django.admin import markup
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.tenant_lookup import idle_tenants
 from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
-from vtrr_django.tasks.validation import declared_shares
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -51,10 +51,8 @@ def tenant_rows(
     by_key = {tenant.partition_key: tenant for tenant in tenants}
     idle = [key for key in last_hour if key not in by_key and key != OTHER_TENANTS]
     # A callable could run a query for each of a thousand tenants.
-    shares = {} if callable(queue.config.shares) else declared_shares(queue.config.shares, idle)
-    limit = queue.config.default_limit
-    for key in idle:
-        by_key[key] = PartitionStats(partition_key=key, share=shares.get(key, 1.0), limit=limit)
+    for tenant in idle_tenants(queue, idle, call_functions=False):
+        by_key[tenant.partition_key] = tenant
     total_seconds = sum(tenant.worker_seconds for tenant in last_hour.values())
     active = {
         key

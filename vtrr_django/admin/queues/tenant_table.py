@@ -48,6 +48,7 @@ class TenantTable:
         order = view.request.GET.get("o", "")
         self.order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
         self._rows = sort_rows(rows, self.order)
+        self.has_rates = any(row.stats.rate for row in rows)
 
     @property
     def tenant_keys(self) -> list[str]:
@@ -95,6 +96,7 @@ class TenantTable:
                     number(stats.ready),
                     number(stats.scheduled),
                     f"{number(stats.leased)} / {limit}",
+                    *([stats.rate or "∞"] if self.has_rates else []),
                     number(stats.share),
                     duration(row.oldest_wait),
                     _pair(duration(row.wait(0.5)), duration(row.wait(0.95))),

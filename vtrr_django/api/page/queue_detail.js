@@ -63,6 +63,7 @@ const queuePage = {
     numeric("Scheduled", (row) => number(row.scheduled)),
     numeric("Running / limit", (row) =>
       `${number(row.leased)} / ${row.limit === null ? "∞" : number(row.limit)}`),
+    numeric("Rate", (row) => row.rate ?? "∞"),
     numeric("Share", (row) => number(row.share)),
     numeric("Oldest wait", (row) =>
       row.oldest_ready_at ? duration(age(row.oldest_ready_at)) : EMPTY),

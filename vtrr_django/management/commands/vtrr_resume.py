@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -14,8 +15,11 @@ from vtrr_django.management.commands._base import (
     add_queue_argument,
     describe_backlog,
     describe_scope,
+    describe_throttle,
     select_queue,
 )
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
 
 
 class Command(QueueCommand):
@@ -23,8 +27,8 @@ class Command(QueueCommand):
 
     progress = ("", "resumed")
     help = (
-        "Resumes a paused queue or tenant. Resuming a queue does not resume tenants that were "
-        "paused individually."
+        "Resumes a paused or throttled queue or tenant. Resuming a queue does not resume tenants "
+        "that were paused or throttled individually. Rates still apply."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -37,15 +41,34 @@ class Command(QueueCommand):
         queue.resume(key)
         self.info(f"Resumed {describe_scope(key, queue)}. {describe_backlog(queue, key)}", options)
         with suppress(StoreUnavailable):  # Resuming succeeded, and these hints are optional.
-            if key is not None and queue.stats()["paused"]:
-                self.info(
-                    f"Queue {queue.name} is still paused. To resume it, run vtrr_resume without "
-                    "--partition.",
-                    options,
-                )
-            if key is None and any(tenant.paused and tenant.ready for tenant in queue.partitions()):
-                self.info(
-                    "Some tenants are still paused. List them with vtrr_stats --partitions, and "
-                    "resume each with --partition.",
-                    options,
-                )
+            for hint in _queue_hints(queue) if key is None else _tenant_hints(queue, key):
+                self.info(hint, options)
+
+
+def _tenant_hints(queue: Queue, key: str) -> Iterator[str]:
+    """Yield what still holds back a tenant's jobs."""
+    stats = queue.engine.depth()
+    if state := "paused" if stats.paused else describe_throttle(stats):
+        yield (
+            f"Queue {queue.name} is still {state}. To resume it, run vtrr_resume without "
+            "--partition."
+        )
+    for tenant in queue.partitions(key):
+        if tenant.rate:
+            yield f"The tenant's rate of {tenant.rate} still applies."
+
+
+def _queue_hints(queue: Queue) -> Iterator[str]:
+    """Yield what still holds back the jobs of a queue, and of those that share its rate."""
+    held = [t for t in queue.partitions() if t.ready and (t.paused or describe_throttle(t))]
+    if held:
+        states = sorted({"paused" if tenant.paused else "throttled" for tenant in held})
+        yield (
+            f"Some tenants are still {' or '.join(states)}. List them with vtrr_stats "
+            "--partitions, and resume each with --partition."
+        )
+    if (rate := queue.config.rate) is not None:
+        yield f"The queue's rate of {rate.rate} still applies."
+        for name in rate.queues:
+            if throttle := describe_throttle(get_queue(name).engine.depth()):
+                yield f"Queue {name} shares the rate, and is still {throttle}."

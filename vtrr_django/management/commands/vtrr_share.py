@@ -6,26 +6,26 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
-from vtrr_django.domain.job import PartitionStats
 from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_partition_argument,
     add_queue_argument,
+    describe_throttle,
     quoted,
     select_queue,
 )
 from vtrr_django.queues.queue import Queue
-from vtrr_django.tasks.validation import declared_shares
+from vtrr_django.queues.tenant_lookup import idle_tenants
 
 
 class Command(QueueCommand):
-    """Show or change a tenant's share and concurrency limit."""
+    """Show or change a tenant's share, concurrency limit and rate."""
 
     progress = ("", "saved")
     help = (
-        "Shows or changes a tenant's share and concurrency limit. Changes also apply to jobs that "
-        "are already waiting."
+        "Shows or changes a tenant's share, concurrency limit and rate. Changes also apply to "
+        "jobs that are already waiting."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -61,13 +61,26 @@ class Command(QueueCommand):
             action="store_true",
             help="Reset the concurrency limit to the queue's PARTITION_LIMIT setting.",
         )
+        rate = parser.add_mutually_exclusive_group()
+        rate.add_argument(
+            "--rate",
+            help=(
+                'Set how often the tenant\'s jobs can start, such as 60/m or "5/s burst 20". '
+                "Default: unchanged."
+            ),
+        )
+        rate.add_argument(
+            "--unset-rate",
+            action="store_true",
+            help="Reset the rate to the queue's PARTITION_RATE setting.",
+        )
 
     def handle(self, *args: Any, **options: Any) -> None:
         queue, key = select_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
         changes = {
             name: None if options[f"unset_{name}"] else options[name]
-            for name in ("share", "limit")
+            for name in ("share", "limit", "rate")
             if options[f"unset_{name}"] or options[name] is not None
         }
         if changes:
@@ -77,15 +90,11 @@ class Command(QueueCommand):
 
 
 def _describe_tenant(queue: Queue, key: str) -> str:
-    known = queue.partitions(key)
-    if known:
-        stats = known[0]
-    else:  # The tenant has no jobs or overrides, so show its defaults.
-        share = declared_shares(queue.config.shares, [key]).get(key, 1.0)
-        stats = PartitionStats(partition_key=key, share=share, limit=queue.config.default_limit)
+    [stats] = queue.partitions(key) or idle_tenants(queue, [key])
     limit = "no concurrency limit" if stats.limit is None else f"concurrency limit {stats.limit:,}"
-    paused = ", paused" if stats.paused else ""
+    rate, paused = stats.rate and f"rate {stats.rate}", "paused" if stats.paused else ""
+    details = ", ".join(filter(None, [limit, rate, paused, describe_throttle(stats)]))
     return (
-        f"Tenant {quoted(key)} in queue {queue.name}: share {stats.share:g}, {limit}{paused}. "
+        f"Tenant {quoted(key)} in queue {queue.name}: share {stats.share:g}, {details}. "
         f"Jobs: {stats.ready:,} ready, {stats.scheduled:,} scheduled, {stats.leased:,} running."
     )

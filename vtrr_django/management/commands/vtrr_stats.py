@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from typing import Any
@@ -13,6 +13,7 @@ from django.core.management.base import CommandError, CommandParser
 from django.core.serializers.json import DjangoJSONEncoder
 from django.db import Error as DatabaseFailure
 
+from vtrr_django.domain.config import QueueRate
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
@@ -21,7 +22,9 @@ from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queues_argument,
+    describe_throttle,
     display_key,
+    quoted,
     select_queues,
 )
 from vtrr_django.management.commands._table import table
@@ -114,15 +117,20 @@ class _Result:
     """The data that could be loaded for a queue."""
 
     name: str
+    rate: QueueRate | None
     state: str = ""
+    throttle: str = ""
     stats: dict[str, Any] = field(default_factory=dict)
     partitions: list[PartitionStats] | None = None
     error: VTRRError | DatabaseFailure | None = None
 
     def as_dict(self) -> dict[str, Any]:
-        data = {"queue": self.name, **self.stats}
+        rate = self.rate and self.rate.rate.text
+        data = {"queue": self.name, **self.stats, "state": self.state, "rate": rate}
         if self.partitions is not None:
-            data["partitions"] = [asdict(tenant) for tenant in self.partitions]
+            data["partitions"] = [
+                asdict(tenant) | {"state": tenant_state(tenant)} for tenant in self.partitions
+            ]
         if self.error is not None:
             data["error"] = str(self.error).strip()
         return data
@@ -138,7 +146,7 @@ def _load(queues: Sequence[Queue], *, partitions: bool) -> list[_Result]:
 
 
 def _load_queue(probe: Probe, *, partitions: bool) -> _Result:
-    result = _Result(probe.queue.name)
+    result = _Result(probe.queue.name, probe.queue.config.rate)
     try:
         result.stats = probe.queue.stats()
     except _OUTAGE_ERRORS as error:
@@ -153,6 +161,7 @@ def _load_queue(probe: Probe, *, partitions: bool) -> _Result:
                 "paused": depth.paused,
             }
     result.state = queue_state(probe)
+    result.throttle = describe_throttle(probe.stats) if probe.stats else ""
     if probe.error:
         result.error = result.error or StoreUnavailable(probe.error)
     if partitions and result.stats:
@@ -176,7 +185,25 @@ def _report(results: Sequence[_Result]) -> str:
     for result in results:
         if result.partitions is not None:
             parts.append(_partition_report(result.name, result.partitions))
+    if limits := [line for result in results for line in _describe_limits(result)]:
+        parts.append("\n".join(limits))
     return "\n\n".join(parts)
+
+
+def _describe_limits(result: _Result) -> Iterator[str]:
+    """Yield the queue's rate, and the throttles of the queue and its listed tenants."""
+    if result.rate is not None:
+        others = ", ".join(name for name in result.rate.queues if name != result.name)
+        shared = others and f", shared with {others}"
+        yield f"Queue {result.name} has a rate of {result.rate.rate}{shared}."
+    if result.throttle:
+        yield f"Queue {result.name} is {result.throttle}. To end that, run vtrr_resume."
+    for tenant in result.partitions or ():
+        if throttle := describe_throttle(tenant):
+            yield (
+                f"Tenant {quoted(tenant.partition_key)} in queue {result.name} is {throttle}. To "
+                "end that, run vtrr_resume with --partition."
+            )
 
 
 def _queue_row(result: _Result) -> list[object]:
@@ -196,7 +223,13 @@ def _queue_row(result: _Result) -> list[object]:
 def _partition_report(name: str, found: Sequence[PartitionStats]) -> str:
     if not found:
         return f"Queue {name} has no tenants with jobs or settings."
-    return f"Queue {name}\n" + table(TENANT_HEADERS, [_partition_row(tenant) for tenant in found])
+    headers, rows = list(TENANT_HEADERS), [_partition_row(tenant) for tenant in found]
+    if any(tenant.rate for tenant in found):
+        column = headers.index("limit") + 1
+        headers.insert(column, "rate")
+        for row, tenant in zip(rows, found, strict=True):
+            row.insert(column, tenant.rate or "-")
+    return f"Queue {name}\n" + table(headers, rows)
 
 
 def _partition_row(tenant: PartitionStats) -> list[object]:

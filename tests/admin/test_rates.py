@@ -1,0 +1,94 @@
+"""Rates and throttles on the queue pages."""
+
+import pytest
+
+from tests.admin.helpers import (
+    QUEUES,
+    action_url,
+    error_message,
+    get_page,
+    logged,
+    queue_url,
+    submit,
+    tenant_stats,
+)
+from tests.contract.jobs import put
+from vtrr_django import get_queue
+
+pytestmark = pytest.mark.stores("sqlite")
+
+
+def facts(page):
+    return dict(zip(page.texts(".vtrr-facts dt"), page.texts(".vtrr-facts dd"), strict=True))
+
+
+def test_set_and_reset_a_rate(make_queue, root):
+    plans = {"acme": "1/m"}
+    queue = make_queue(PARTITION_RATE=lambda key: plans.get(key))  # noqa: PLW0108
+    url = queue_url(queue, "partition", key="acme")
+    assert facts(get_page(root, url))["Rate"] == "1/m"
+
+    submit(root, get_page(root, url), "share", share="2")
+    plans["acme"] = "2/m"
+    submit(root, get_page(root, url), "share", share="3")
+    assert tenant_stats(queue).rate == "2/m"
+
+    submit(root, get_page(root, url), "rate", rate=" 100 per Minute ")
+    assert "100/m" in get_page(root, queue_url(queue)).texts("#partitions td")
+    assert "100/m" in logged()[-1]
+
+    response = submit(root, get_page(root, url), "rate", rate="<b>fast</b>")
+    assert "<b>fast</b>" in error_message(response)
+    assert "<b>fast" not in get_page(root, url).html
+    assert (tenant_stats(queue).rate, len(logged())) == ("100/m", 3)
+
+    submit(root, get_page(root, url), "rate", rate="")
+    assert (tenant_stats(queue).rate, len(logged())) == ("2/m", 4)
+
+
+def test_idle_tenants_are_shown_although_a_function_fails(make_queue, root, settings):
+    calls = []
+
+    def rate(key):
+        calls.append(key)
+        raise RuntimeError("secret")
+
+    queue = make_queue()
+    put(queue.engine, "acme")
+    queue.ack(*queue.lease())
+    queue.measure()
+    config = settings.VTRR["QUEUES"][queue.name]
+    settings.VTRR = {
+        "QUEUES": {queue.name: config | {"PARTITION_RATE": rate, "PARTITION_LIMIT": {"acme": 7}}}
+    }
+    assert "0 / 7" in get_page(root, queue_url(queue)).texts("#partitions td")
+    assert calls == []
+    page = get_page(root, queue_url(queue, "partition", key="acme"))
+    assert facts(page)["Concurrency limit"] == "7"
+    assert "PARTITION_RATE" in page.one(".vtrr-note").text
+    assert "secret" not in page.html
+
+
+def test_queue_page_names_the_queues_that_share_its_rate(db, settings, root):
+    queues = {"ocr": {"RATE": "api"}, "scans": {"RATE": "api"}, "mails": {}}
+    settings.VTRR = {"RATES": {"api": "5/s"}, "QUEUES": queues}
+    assert facts(get_page(root, queue_url(get_queue("ocr"))))["Rate"] == "5/s shared with scans"
+
+
+@pytest.mark.parametrize(
+    ("key", "rate", "shows_end"),
+    [(None, None, True), ("acme", "5/s", True), ("acme", "1/d", False)],
+)
+def test_end_a_throttle(make_queue, root, key, rate, shows_end):
+    queue = make_queue(PARTITION_RATE=rate)
+    url = queue_url(queue, "partition", key=key) if key else QUEUES
+    put(queue.engine, "acme")
+    queue.throttle(3600, key)
+    page = get_page(root, url)
+    assert bool(page.select(".vtrr-note time")) == shows_end
+
+    submit(root, page, "resume")
+
+    assert "throttle" in logged()[0]
+    assert action_url(queue, "resume") not in get_page(root, url).html
+    assert queue.lease()

@@ -1,0 +1,55 @@
+"""Rates and throttles in the commands."""
+
+import json
+
+import pytest
+
+from tests.contract.jobs import put
+from tests.management.manage import call
+from tests.management.output import error_of, line_with
+from vtrr_django import get_queue
+
+
+@pytest.fixture
+def ocr(db, settings):
+    own = {"PARTITION_RATE": {"acme": "1/m"}, "PARTITION_LIMIT": {"acme": 3}}
+    queues = {"ocr": {"RATE": "api", **own}, "scans": {"RATE": "api"}}
+    settings.VTRR = {"RATES": {"api": "5/s"}, "QUEUES": queues}
+    return get_queue("ocr")
+
+
+def test_vtrr_share_sets_and_resets_a_rate(ocr, capsys):
+    command = ("vtrr_share", "--queue=ocr", "--partition=acme")
+    assert "limit 3, rate 1/m" in call(*command)
+    assert capsys.readouterr().err == ""  # A tenant in the settings is not unknown.
+    assert "rate" in error_of(*command, "--share=2", "--rate=fast")
+    assert ocr.partitions() == []
+    assert "rate 10/5s" in call(*command, "--rate=10 per 5 seconds")
+    assert "rate 1/m" in call(*command, "--unset-rate")
+
+
+def test_vtrr_stats_shows_rates_and_throttles(ocr):
+    put(ocr.engine, "acme")
+    ocr.set_partition("acme", rate="2/m")
+    ocr.throttle(3600, "acme")
+    out = call("vtrr_stats", "--queue=ocr", "--partitions")
+    assert "scans" in line_with(out, "5/s")
+    assert line_with(out, "2/m").endswith("rate limited")
+    assert "'acme'" in line_with(out, "throttled until")
+    [data] = json.loads(call("vtrr_stats", "--queue=ocr", "--partitions", "--json"))
+    assert (data["rate"], data["state"]) == ("5/s", "rate_limited")
+    assert data["partitions"][0]["state"] == "rate_limited"
+
+
+def test_vtrr_resume_reports_the_throttles_that_remain(ocr):
+    put(ocr.engine, "acme", "globex")
+    ocr.set_partition("acme", rate="1/m")
+    for key in (None, "acme", "globex"):
+        ocr.throttle(3600, key)
+    out = call("vtrr_resume", "--queue=ocr", "--partition=acme")
+    assert "ocr" in line_with(out, "throttled until")
+    assert "1/m" in out
+    out = call("vtrr_resume", "--queue=ocr")
+    assert "throttled" in line_with(out, "Some tenants")
+    assert ("scans" in out) == get_queue("scans").depth().rate_limited
+    assert [job.partition_key for job in ocr.lease(2)] == ["acme"]
