@@ -114,6 +114,8 @@ def test_a_throttle_is_only_shortened_by_resuming(store, key):
     store.advance(engine.name, 10)
     wait = wait_of(jobs := take(engine))
     assert (jobs, wait.seconds, wait.whole_queue) == ([], pytest.approx(35, abs=5), key is None)
+    [stats] = [engine.depth()] if key is None else engine.partitions()
+    assert stats.throttled_until == stats.available_at is not None
     assert engine.is_limited("a")
     assert engine.is_limited("b") == (key is None)
     store.advance(engine.name, 40)

@@ -217,6 +217,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
             nullable(_TIME), "When its rate and throttle allow the next job. It can be in the past."
         ),
         rate_limited=doc(_BOOLEAN, "Whether its rate or a throttle is holding its jobs back."),
+        throttled_until=doc(nullable(_TIME), "When its throttle ends, or null if it has none."),
     ),
     "Partitions": _object(partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")),
     "Minute": _object(

@@ -265,6 +265,7 @@ class PartitionStats:
 
     ``rate`` is the effective rate as text. ``available_at`` is when it and any throttle allow the
     next job, which can be in the past. ``rate_limited`` is whether they are holding jobs back.
+    ``throttled_until`` is only set during a throttle.
     """
 
     partition_key: str
@@ -281,6 +282,7 @@ class PartitionStats:
     rate: str | None = None
     available_at: datetime | None = None
     rate_limited: bool = False
+    throttled_until: datetime | None = None
 
     @property
     def may_run(self) -> bool:
@@ -327,8 +329,8 @@ class QueueStats:
     """The job counts of one queue. ``Queue.stats()`` converts them to the documented dict.
 
     ``outbox`` counts ended jobs that are not in the history yet, and ``outbox_since`` is when the
-    oldest one ended. Both are None for engines without an outbox. ``available_at`` and
-    ``rate_limited`` are as in ``PartitionStats``, but for the whole queue.
+    oldest one ended. Both are None for engines without an outbox. The last three fields are
+    as in ``PartitionStats``, but for the whole queue.
     """
 
     paused: bool = False
@@ -346,6 +348,7 @@ class QueueStats:
     outbox_since: datetime | None = None
     available_at: datetime | None = None
     rate_limited: bool = False
+    throttled_until: datetime | None = None
 
     @property
     def outbox_seconds(self) -> float:

@@ -85,12 +85,18 @@ class Limits:
         """Return the fields of ``PartitionStats`` that are about limits."""
         rate = self.effective_rate(config)
         limits = {"limit": self.effective_limit(config), "rate": rate and rate.text}
-        return limits | availability(self.available_at(config), now)
+        return limits | availability(self.available_at(config), self.throttled_until, now)
 
 
-def availability(available_at: int | None, now: int) -> dict[str, Any]:
-    """Return the ``available_at`` and ``rate_limited`` of a queue's or tenant's statistics."""
-    if not available_at:
+def availability(available_at: int, throttled_until: int | None, now: int) -> dict[str, Any]:
+    """Return the fields of a queue's or tenant's statistics that say when a job may start."""
+    if not (available_at := max(available_at, throttled_until or 0)):
         return {}
-    at = datetime.fromtimestamp(available_at / SECOND, UTC)
-    return {"available_at": at, "rate_limited": now < available_at + SLACK}
+    fields = {"available_at": _datetime(available_at), "rate_limited": now < available_at + SLACK}
+    if throttled_until is not None and throttled_until > now:
+        fields["throttled_until"] = _datetime(throttled_until)
+    return fields
+
+
+def _datetime(microseconds: int) -> datetime:
+    return datetime.fromtimestamp(microseconds / SECOND, UTC)

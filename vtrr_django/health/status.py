@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from datetime import datetime, timedelta
 from typing import Final
 
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
-from vtrr_django.domain.rates import stored_rate
 from vtrr_django.domain.values import pluralize
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.workers import (
@@ -27,10 +25,14 @@ from vtrr_django.stats.reader import Reader, SeenWorker
 
 QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")
 TENANT_STATES: Final = (
-    *("paused", "rate_limited", "at_limit", "waiting", "running", "scheduled", "idle"),
+    "paused",
+    "rate_limited",
+    "at_limit",
+    "waiting",
+    "running",
+    "scheduled",
+    "idle",
 )
-
-_CLOCK_MARGIN = timedelta(seconds=5)
 
 
 def tenant_state(stats: PartitionStats) -> str:
@@ -68,18 +70,6 @@ def _why_waiting(source: Overview | Probe) -> Due:
     return Due(held=True, rate_limited=due.rate_limited or not due.held)
 
 
-def throttle_end(stats: PartitionStats | QueueStats, now: datetime | None) -> datetime | None:
-    """Return when the throttle of a tenant, or of an engine's queue, ends. It is None without one.
-
-    A tenant's throttle is only recognized if its rate cannot explain the wait.
-    """
-    if stats.available_at is None or now is None:
-        return None
-    if isinstance(stats, PartitionStats) and (rate := stored_rate(stats.rate)):
-        now += timedelta(microseconds=rate.interval) + _CLOCK_MARGIN
-    return stats.available_at if stats.available_at > now else None
-
-
 def _unserved_jobs(queue: Queue, stats: QueueStats, due: Due) -> int:
     """Count the running and ready jobs that should have a worker now."""
     return stats.leased + (0 if due.held or within_max_wait(queue, stats) else stats.ready)
@@ -114,7 +104,7 @@ def state_summary(overview: Overview) -> str:
     if state == "no_workers" and stats is not None:
         jobs = _unserved_jobs(overview.queue, overview.limits or stats, due) + stats.scheduled
         return f"No active workers for {pluralize(jobs, 'job')}."
-    if stats is not None and (end := throttle_end(stats, stats.now)):
+    if stats is not None and (end := stats.throttled_until):
         return f"Throttled until {end:%Y-%m-%d %H:%M:%S} UTC. Resuming the queue ends the throttle."
     if state == "rate_limited":
         rate = None if overview.due.held else overview.queue.config.rate

@@ -82,7 +82,7 @@ class Limiter:
     def add_status(self, stats: QueueStats) -> QueueStats:
         """Add the rate's effect to an engine's statistics, which only cover the throttle."""
         bucket, now = self._row.read()
-        own = availability(self._rate.rate.available_at(bucket.empty_at), now)
+        own = availability(self._rate.rate.available_at(bucket.empty_at), None, now)
         is_later = own and (stats.available_at is None or stats.available_at < own["available_at"])
         return replace(stats, **own) if is_later else stats
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime
 from time import monotonic
 from typing import Any, Final, TypeVar
 
@@ -26,7 +25,6 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.rates import check_rate
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
-from vtrr_django.health.status import throttle_end
 from vtrr_django.models import QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS, count_history
 from vtrr_django.queues.queue import Queue
@@ -134,14 +132,14 @@ class ActionView(BaseActionView):
 
     def resume(self) -> None:
         stats = self._stats()
-        if not (stats.paused or stats.rate_limited):
+        if not (stats.paused or stats.throttled_until):
             self.notify(gettext("Not paused, so there is nothing to resume."))
             return
         self.attempt(lambda: self.queue.resume(self.key))
         done = [gettext("Resumed.")] if stats.paused else []
-        if throttle_end(stats, datetime.now(UTC)):
+        if stats.throttled_until:
             done.append(gettext("Ended the throttle."))
-        self.changed(" ".join(done) or gettext("Ended the throttle, if there was one."))
+        self.changed(" ".join(done))
 
     def _stats(self) -> PartitionStats | QueueStats:
         if self.key is None:

@@ -14,7 +14,7 @@ from vtrr_django.admin.markup import EMPTY, capped_count, duration, number, stat
 from vtrr_django.admin.queues import charts
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.health.status import queue_notes, queue_state, throttle_end
+from vtrr_django.health.status import queue_notes, queue_state
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues import orphans
 from vtrr_django.queues.overview import Overview, overviews
@@ -74,7 +74,7 @@ def summarize(overview: Overview, links: Links) -> dict[str, Any]:
 
 def throttle_notes(stats: PartitionStats | QueueStats, now: datetime | None) -> list[str]:
     """Return until when a queue or tenant is throttled, if it is."""
-    if (end := throttle_end(stats, now)) is None:
+    if (end := stats.throttled_until) is None:
         return []
     text = gettext("Throttled until {time}. To start jobs sooner, click “{button}”.")
     button = gettext("Resume") if stats.paused else gettext("End throttle")

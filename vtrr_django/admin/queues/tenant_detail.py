@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import partial
 from typing import Any
 
@@ -21,9 +21,6 @@ from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.queues.tenant_lookup import idle_tenants
 from vtrr_django.stats.reader import Tenant
-
-LONG_WAIT = timedelta(minutes=2)
-"""A slow rate can hide a throttle, so the page offers to end one for any longer wait."""
 
 
 class TenantDetailView(QueueView):
@@ -79,13 +76,13 @@ class TenantDetailView(QueueView):
         oldest = markup.seconds_between(stats.oldest_ready_at, now)
         throttled = throttle_notes(stats, now)
         self.notes += throttled
-        next_job, wait = "", timedelta()
+        next_job = ""
         if stats.available_at and now and stats.available_at > now:
             wait = stats.available_at - now
             next_job = gettext("next job in %s") % duration(wait.total_seconds())
         return {
             "stats": stats,
-            "throttled": bool(throttled) or wait > LONG_WAIT,
+            "throttled": bool(throttled),
             "state": markup.state_badge(tenant_state(stats)),
             "waiting": number(stats.ready + stats.scheduled),
             "purge_url": self.links.url(

@@ -37,7 +37,7 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
         now=from_microseconds(int(now)),
         outbox=int(completed) + int(failed),
         outbox_since=from_microseconds(min(milliseconds) * 1000) if milliseconds else None,
-        **availability(int(throttled_until or 0), int(now)),
+        **availability(0, int(throttled_until or 0), int(now)),
     )
     return replace(stats, completed=int(completed), failed=int(failed)) if count_ended else stats
 

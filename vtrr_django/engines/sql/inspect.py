@@ -76,7 +76,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
             partitions_waiting=waiting,
             oldest_ready_at=None if oldest is None else from_microseconds(oldest),
             now=from_microseconds(int(now)),
-            **availability(throttled, int(now)),
+            **availability(0, throttled, int(now)),
         )
 
 

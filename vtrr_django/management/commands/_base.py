@@ -8,7 +8,6 @@ import os
 import sys
 from argparse import ArgumentTypeError
 from collections.abc import Callable, Iterable, Sequence
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
@@ -21,7 +20,6 @@ from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
-from vtrr_django.health.status import throttle_end
 from vtrr_django.models import Job, JobResult
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, get_queue
@@ -253,7 +251,7 @@ def describe_scope(key: str | None, queue: Queue) -> str:
 
 def describe_throttle(stats: PartitionStats | QueueStats) -> str:
     """Return ``throttled until TIME``, or "" if the tenant or queue isn't throttled."""
-    end = throttle_end(stats, datetime.now(UTC))
+    end = stats.throttled_until
     return "" if end is None else f"throttled until {end:%Y-%m-%d %H:%M:%S} UTC"
 
 
