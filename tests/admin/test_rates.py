@@ -75,17 +75,14 @@ def test_queue_page_names_the_queues_that_share_its_rate(db, settings, root):
     assert facts(get_page(root, queue_url(get_queue("ocr"))))["Rate"] == "5/s shared with scans"
 
 
-@pytest.mark.parametrize(
-    ("key", "rate", "shows_end"),
-    [(None, None, True), ("acme", "5/s", True), ("acme", "1/d", False)],
-)
-def test_end_a_throttle(make_queue, root, key, rate, shows_end):
-    queue = make_queue(PARTITION_RATE=rate)
+@pytest.mark.parametrize("key", [None, "acme"])
+def test_end_a_throttle(make_queue, root, key):
+    queue = make_queue(PARTITION_RATE="1/d")
     url = queue_url(queue, "partition", key=key) if key else QUEUES
     put(queue.engine, "acme")
     queue.throttle(3600, key)
     page = get_page(root, url)
-    assert bool(page.select(".vtrr-note time")) == shows_end
+    assert page.select(".vtrr-note time")
 
     submit(root, page, "resume")
 

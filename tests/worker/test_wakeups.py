@@ -303,7 +303,9 @@ def test_new_jobs_dont_wake_a_worker_while_the_whole_queue_must_wait(monkeypatch
     tracker = LeaseTracker(MemorySource(), "w", NoHooks())
     options = {"poll_interval": HOUR, "backoff_interval": HOUR, "max_empty": 1}
     turns = fetcher.Fetcher([tracker], burst=False, max_jobs=None, **options)
-    for whole_queue in (True, False):
-        tracker.on_wait(Wait(30, whole_queue))
-        turns.on_jobs([tracker.name])
-        assert (turns._queues[0].wake_at > clock.now) == whole_queue
+    tracker.on_wait(Wait(30, whole_queue=True))
+    turns.on_jobs([tracker.name])
+    assert turns._queues[0].wake_at == clock.now + 30
+    turns.next_turn(fetcher.ExecutorState())  # This poll reports no wait, as after resume().
+    turns.on_jobs([tracker.name])
+    assert turns._queues[0].wake_at <= clock.now

@@ -309,6 +309,8 @@ class Fetcher:
         )
         if queue is not executor.queue or now - executor.since >= TURN_SECONDS:
             executor.since = now
+        if count:
+            queue.closed_until = 0.0  # The lease reports it again, unless the queue was resumed.
         if count and queue.wake_at <= now:
             queue.wake_at, queue.woken_at = math.inf, now
             queue.wake_gap = min(MAX_WAKE_GAP, max(MIN_WAKE_GAP, 2 * queue.wake_gap))

@@ -10,6 +10,8 @@ import time
 from functools import partial
 from typing import Any, Final, cast
 
+from django.db import Error
+
 from vtrr_django.contrib.celery.broker import WAKEUP
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.runner import TASK
@@ -38,7 +40,7 @@ class Wakeups:
         self._known_until = 0.0  # A trigger is known to arrive by then.
 
     def on_wait(self, wait: Wait) -> None:
-        """Handle ``LeaseTracker.on_wait``."""
+        """Handle ``LeaseTracker.on_wait``. An exception would keep the leased job from running."""
         from vtrr_django.engines.sql.buckets import BucketRow  # noqa: PLC0415 - it imports models
 
         request, now = TASK.get().request, time.monotonic()
@@ -50,7 +52,7 @@ class Wakeups:
         row = BucketRow(f"queue:{self._queue.name}", Store(self._queue.config.database))
         try:
             stamp, delay = row.change(partial(_claim, delay=delay, own=own))
-        except StoreUnavailable:
+        except (StoreUnavailable, Error):
             stamp = 1  # An extra trigger is harmless, and maintenance reports the outage.
         sender = cast("TriggerSender", self._queue.dispatcher)
         due = now + delay
