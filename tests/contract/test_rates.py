@@ -159,6 +159,7 @@ def test_a_stored_plan_is_ignored_once_the_setting_is_removed(store):
     engine.declare({"a": Plan(rate("1/h"), 1)})
     plain = store.engine_named(engine.name)
     put(plain, "a", "a", "a")
+    assert [(one.rate, one.limit) for one in plain.partitions()] == [(None, None)]
     assert len(take(plain, 5)) == 3
 
 
