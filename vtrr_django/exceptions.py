@@ -95,10 +95,12 @@ class QuotaExceeded(VTRRError):
         super().__init__(queue, partition_key, limit, count, requested)
 
     def __str__(self) -> str:
+        fits = self.requested <= self.limit
+        advice = "Wait until some of its jobs have run" if fits else "Enqueue fewer jobs at once"
         return (
             f"Tenant {self.partition_key!r} would exceed its backlog limit in queue {self.queue!r} "
             f"(limit: {self.limit:,}, waiting jobs: {self.count:,}, new jobs: {self.requested:,}). "
-            "Wait until some of its jobs have run, or raise PARTITION_BACKLOG."
+            f"{advice}, or raise PARTITION_BACKLOG."
         )
 
 

@@ -72,6 +72,16 @@ def test_a_job_that_comes_back_needs_another_token(store, kind):
     assert len(take(engine)) == 1
 
 
+@every_store
+def test_an_unstarted_job_returns_its_token_except_for_the_time_it_was_held(store):
+    engine = store.engine(partition_rate=rate("1/40s burst 3"))
+    put(engine, *["a"] * 10)
+    _, *prefetched = take(engine, 3)
+    store.advance(engine.name, 25)
+    assert all(end(engine, job, OutcomeKind.RELEASE, runtime=0.0) for job in prefetched)
+    assert len(take(engine, 3)) == 1  # 25 s have passed, and 2 * 15 s were refunded.
+
+
 def test_a_new_rate_applies_to_a_tenant_that_is_waiting(store):
     engine = store.engine(partition_rate=rate("1/d"))
     put(engine, *["a"] * 10)

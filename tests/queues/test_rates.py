@@ -16,6 +16,8 @@ from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.rates import SECOND
 from vtrr_django.domain.waits import wait_of
 from vtrr_django.engines.sql.buckets import BucketRow
+from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.testing import run_jobs
 
 pytestmark = one_sql_store
@@ -60,6 +62,18 @@ def test_empty_polls_spend_nothing_and_finishing_needs_no_token(make_queue):
     advance_rate(queue, 61)
     assert not queue.depth().rate_limited
     assert len(queue.lease(5)) == 1
+
+
+@pytest.mark.parametrize("setting", ["RATE", "PARTITION_RATE"])
+def test_a_worker_that_puts_prefetched_jobs_back_wastes_no_quota(store, make_queue, setting):
+    queue = make_queue(**{setting: "5/d burst 5"})
+    enqueue_notes(queue, "a", 10)
+    tracker = LeaseTracker(queue, "w", NoHooks())
+    started, *_ = tracker.finish_and_lease([], 5)
+    started.started_at = time.monotonic()
+    assert tracker.release_all() == 5
+    _ = advance_rate(queue, 60) if setting == "RATE" else store.advance(queue.name, 60)
+    assert len(queue.lease(10)) == 4
 
 
 def test_a_shared_rate_is_divided_by_the_shares_of_tenants_in_all_its_queues(sharing):
@@ -164,7 +178,7 @@ def test_a_broken_plan_only_stops_its_own_tenant(store, make_queue, settings, ca
     plans["bad"] = "fast"
     with invalid("PARTITION_RATE['bad']"):
         queue.publish(Note(), partition_key="bad")
-    plans["bad"] = None
+    plans["bad"] = ""
     store.advance(queue.name, 10)
     assert [job.partition_key for job in queue.lease(5)] == ["bad", "bad"]
 

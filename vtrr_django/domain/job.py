@@ -170,6 +170,11 @@ class Outcome:
     log_attempt: bool = False
     delivery_count: int | None = None
 
+    @property
+    def is_unstarted(self) -> bool:
+        """Whether a worker is releasing a job that it never started. Rates don't count those."""
+        return self.kind is OutcomeKind.RELEASE and self.runtime == 0
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Renewal:

@@ -297,7 +297,7 @@ class Engine(ABC):
         return found[0].limit if found else self.config.effective_limit(None)
 
     def is_limited(self, partition_key: str) -> bool:
-        """Return whether a concurrency limit, a tenant's rate or a throttle applies to a tenant."""
+        """Return whether a tenant is paused or has a concurrency limit, a rate or a throttle."""
         return self.partition_limit(partition_key) is not None
 
     def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:

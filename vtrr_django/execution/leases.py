@@ -79,7 +79,8 @@ class Lease:
 
     def release_outcome(self) -> Outcome:
         """Return the outcome that puts the job back at its previous position."""
-        return Outcome(kind=OutcomeKind.RELEASE, job_id=self.job.id, token=self.job.token)
+        job, runtime = self.job, 0.0 if self.started_at is None else None
+        return Outcome(kind=OutcomeKind.RELEASE, job_id=job.id, token=job.token, runtime=runtime)
 
 
 class LeaseTracker:

@@ -13,8 +13,8 @@ from django.db import Error
 from vtrr_django.domain.config import QueueRate
 from vtrr_django.domain.job import LeasedJob, Outcome, QueueStats
 from vtrr_django.domain.limits import availability
-from vtrr_django.domain.rates import SECOND
-from vtrr_django.domain.shared_bucket import Reservation
+from vtrr_django.domain.rates import MAX_REFILL, SECOND
+from vtrr_django.domain.shared_bucket import Reservation, SharedBucket
 from vtrr_django.domain.waits import Wait, with_wait
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store
@@ -22,6 +22,9 @@ from vtrr_django.exceptions import StoreUnavailable
 
 _SHARE_SECONDS = 1.0
 """How long a process keeps the sum of the waiting tenants' shares."""
+
+_SETTLE_SECONDS = 0.05
+"""An allowance for the time between spending a token and recording its lease."""
 
 
 class Limiter:
@@ -78,6 +81,19 @@ class Limiter:
             self.engine.on_left_undone(error)  # The tokens are spent when the reservation expires.
             return None
         return None if wait is None else Wait(wait / SECOND, whole_queue=True)
+
+    def refund(self, ages: Sequence[float]) -> None:
+        """Return the tokens of unstarted jobs, given the seconds since their leases."""
+
+        def refund(bucket: SharedBucket, now: int) -> None:
+            for age in ages:
+                held = round(min((age + _SETTLE_SECONDS) * SECOND, MAX_REFILL))
+                bucket.empty_at = bucket.empty_at and self._rate.rate.refund(bucket.empty_at, held)
+
+        try:
+            self._row.change(refund)
+        except (StoreUnavailable, Error) as error:
+            self.engine.on_left_undone(error)
 
     def add_status(self, stats: QueueStats) -> QueueStats:
         """Add the rate's effect to an engine's statistics, which only cover the throttle."""

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.per_tenant import Plan, read_setting
-from vtrr_django.domain.rates import check_rate
+from vtrr_django.domain.rates import Rate, check_rate
 from vtrr_django.domain.values import check_limit
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, ValidationError
@@ -39,9 +39,13 @@ def read_declared(config: QueueConfig, keys: Collection[str]) -> Declared:
 
 def read_plans(config: QueueConfig, keys: Collection[str]) -> dict[str, Plan]:
     """Return the tenants' rates and concurrency limits according to the settings."""
-    rates = read_setting("PARTITION_RATE", config.partition_rate, keys, check_rate, "a rate")
+    rates = read_setting("PARTITION_RATE", config.partition_rate, keys, _check_rate, "a rate")
     limits = read_setting("PARTITION_LIMIT", config.partition_limit, keys, check_limit)
     return {key: Plan(rates[key], limits[key]) for key in keys}
+
+
+def _check_rate(value: object, path: str) -> Rate | None:
+    return None if value == "" else check_rate(value, path)  # A blank CharField means no limit.
 
 
 def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:

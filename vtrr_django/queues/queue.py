@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import compress
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -207,10 +208,18 @@ class Queue(ControllableQueue, FinishMixin):
         engine = self.engine
         unknown = events.read_unknown_jobs(self, engine, self.recorder, outcomes)
         done = engine.finish(outcomes)
+        if engine.config.rate is not None:
+            self._refund(outcomes, done)
         ended = self.recorder.finished(outcomes, done)
         events.finished(self, outcomes, done, ended, unknown, worker_id="")
         self.dispatch_after(outcomes, done)
         return done
+
+    def _refund(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
+        """Keep prefetched jobs that were released from using up the queue's ``RATE``."""
+        tokens = [one.token for one in compress(outcomes, done) if one.is_unstarted]
+        if tokens and (limiter := self.limiter) is not None:
+            limiter.refund([self.recorder.age(token) for token in tokens])
 
     def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
         """Send Celery triggers for jobs that can run now that these leases have ended.
@@ -241,6 +250,8 @@ class Queue(ControllableQueue, FinishMixin):
         done, jobs = source.finish_and_lease(
             outcomes, n, worker_id=worker_id, lease_seconds=seconds
         )
+        if engine.config.rate is not None:
+            self._refund(outcomes, done)
         ended = self.recorder.finished(outcomes, done)
         self.recorder.leased(jobs, worker_id, seconds)
         events.finished(self, outcomes, done, ended, unknown, worker_id=worker_id)

@@ -14,11 +14,11 @@ from django.db import Error, connections
 
 from vtrr_django.domain.current_job import current_job
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.values import check_delay
+from vtrr_django.domain.values import check_delay, describe
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import in_transaction
 from vtrr_django.engines.sql.transactions import after_commit
-from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.logs import label, logger
 
 _deferred: dict[str, list[Callable[[], None]]] = {}
@@ -29,10 +29,13 @@ def check_throttle(value: object) -> float:
     """Return the seconds in a duration, or in the text of a ``Retry-After`` header."""
     if isinstance(value, str):
         text = value
-        with suppress(ValueError):  # If neither form matches, check_delay() reports it.
+        with suppress(ValueError):  # The text can have either form.
             value = max(0.0, parsedate_to_datetime(text).timestamp() - time.time())
         with suppress(ValueError):
             value = float(text)
+    if isinstance(value, str | bytes):
+        problem = f"Must be seconds, a timedelta or a Retry-After value, not {describe(value)}."
+        raise ValidationError("seconds", problem)
     return check_delay(value, "seconds")
 
 
@@ -48,6 +51,11 @@ def throttle(engine: Engine, partition_key: str | None, seconds: float) -> None:
     else:
         _deferred.setdefault(job.token, []).append(apply)
         after_commit(alias, apply)
+
+
+def has_deferred_throttles(job: LeasedJob) -> bool:
+    """Return whether :func:`apply_deferred_throttles` has anything to do."""
+    return job.token in _deferred
 
 
 def apply_deferred_throttles(job: LeasedJob) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections import Counter, deque
@@ -213,6 +214,11 @@ class Recorder:
                     self._evict_oldest()
                 held = partition_key, worker_id, now - age, now + lease_seconds, 0.0, None, None
                 self._held[token] = held
+
+    def age(self, token: str) -> float:
+        """Return the seconds since a lease began, which are infinite if it is unknown."""
+        held = self._held.get(token)
+        return math.inf if held is None else time.monotonic() - held[2]
 
     def knows_job(self, token: str) -> bool:
         """Return whether this process has seen the job of a lease, and not only its token."""

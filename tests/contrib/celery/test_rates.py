@@ -45,7 +45,7 @@ def test_jobs_start_when_they_may_while_earlier_ones_are_still_running(site, que
     assert {site.end_of(queue, job_id) for job_id in ids} == {"completed"}
 
 
-@pytest.mark.parametrize("limit", ["queue's rate", "tenant's rate", "throttle"])
+@pytest.mark.parametrize("limit", ["queue's rate", "tenant's rate", "throttle", "pause"])
 def test_a_retry_waits_in_the_queue_for_its_limit(site, limit):
     name, flag = "hourly" if limit == "queue's rate" else "plain", site.flag()
     queue = site.queue(name)
@@ -55,6 +55,8 @@ def test_a_retry_waits_in_the_queue_for_its_limit(site, limit):
     site.heard("start", limit)
     if limit == "throttle":
         queue.throttle(3600, limit)
+    if limit == "pause":
+        queue.pause(limit)
     flag.touch()
     until(lambda: queue.find(job_id).status != "running", "the first attempt to end")
     assert (queue.find(job_id).status, site.starts(limit)) == ("waiting", [(0, 0)])

@@ -186,7 +186,7 @@ def _send(
 
 
 def _has_limit(attempt: Attempt) -> bool:
-    """Return whether a message would bypass a rate, or its lease use up a concurrency limit."""
+    """Return whether a message would bypass a rate or pause, or use up a concurrency limit."""
     queue = attempt.task.vtrr_queue
     config = queue.config
     if config.effective_limit(None) is not None or config.rate is not None:

@@ -60,8 +60,8 @@ def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> b
     """See :meth:`Engine.is_limited`."""
     *row, _, now = map(text, commands.run("partition_stats", partition_key))
     throttled_until = read_hash(commands, "state", "throttled_until").get("throttled_until", 0)
-    limits = decode_limits(row[-1], row[5])
-    return int(throttled_until) > int(now) or limits.is_limited(config, int(now))
+    limits, paused = decode_limits(row[-1], row[5]), row[6] == "1"
+    return paused or int(throttled_until) > int(now) or limits.is_limited(config, int(now))
 
 
 def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:

@@ -416,7 +416,8 @@ class SQLEngine(Engine):
 
     def is_limited(self, partition_key: str) -> bool:
         until, now = inspect.throttle(self.store, self.name)
-        return until > now or self._partitions.get(partition_key).is_limited(self.config, now)
+        row = self._partitions.get(partition_key)
+        return until > now or bool(row.paused) or row.is_limited(self.config, now)
 
     def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
         return inspect.count_waiting(self.store, self.name, partition_keys, most)

@@ -38,6 +38,8 @@ from vtrr_django.engines.sql.partition_rows import (
 _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
 _WITHOUT_PAYLOAD = ENDED_COLUMNS.replace("payload", "''")
 
+_HAS_BUCKET = Lookup(PARTITION, "partition_key", "partition_key", " AND empty_at IS NOT NULL")
+
 
 class SwappedTokens(Exception):
     """Outcomes in one batch have each other's tokens. Roll back and finish them one at a time."""
@@ -67,6 +69,7 @@ class Finisher:
             accepted |= self._move_to_history(cursor, final)
         if others := {i: o for i, o in enumerate(outcomes) if i not in final}:
             accepted |= self._reschedule(cursor, others, result.returned)
+            self._refund(cursor, [job for i, job in accepted.items() if outcomes[i].is_unstarted])
         for index, job in accepted.items():
             result.done[index] = True
             result.freed.add(job.partition_key)
@@ -157,6 +160,17 @@ class Finisher:
         )
         update_each(cursor, assignments, updates)
         return accepted
+
+    def _refund(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
+        """Return the tokens of unstarted jobs. Partitions without a rate are not locked."""
+        spent = _HAS_BUCKET.rows(cursor, self.name, [job.partition_key for job in jobs])
+        for row in lock_partitions(cursor, self.name, [key for (key,) in spent]):
+            if (rate := row.effective_rate(self.config)) and (empty_at := row.empty_at):
+                for job in jobs:
+                    if job.partition_key == row.partition_key:
+                        empty_at = rate.refund(empty_at, job.ended_at - job.claimed_at)
+                sql = f"UPDATE {PARTITION} SET empty_at = %s WHERE id = %s"
+                cursor.run(sql, [empty_at, row.id])
 
     def renew_one(self, cursor: Cursor, renewal: Renewal, lease_seconds: float) -> bool:
         """Renew a lease in one statement, without a charge. If it fails, call :meth:`renew`."""

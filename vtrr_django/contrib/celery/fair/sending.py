@@ -31,11 +31,12 @@ from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.store import in_transaction
 from vtrr_django.engines.sql.transactions import has_partition_locks
-from vtrr_django.exceptions import StoreUnavailable, ValidationError
+from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
 from vtrr_django.queues.backlog import compare_backlogs, read_limits
 from vtrr_django.queues.enqueue import lock_for_writing, store_now
 from vtrr_django.queues.plans import Declared, read_declared
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.throttles import apply_deferred_throttles, has_deferred_throttles
 
 RETRY_SECONDS: Final = 0.2
 """The pause before trying the store again. Only a task tries more than twice."""
@@ -153,12 +154,9 @@ class _Holder:
 def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
     """Store a job now, whatever happens to the caller's transaction, as a broker would."""
     engine = queue.engine
-    is_limited = queue.config.partition_backlog is not None and not internals.is_continuing_work()
-
-    def read() -> tuple[Declared, dict[str, int]]:
-        limits = read_limits(queue.config, [job]) if is_limited else {}
-        return read_declared(queue.config, [job.partition_key]), limits
-
+    config = queue.config
+    may_fail = config.partition_backlog is not None or config.has_plans or callable(config.shares)
+    read = partial(_read_settings, queue, job, may_fail and internals.is_continuing_work())
     if _must_join_transaction(engine.transaction_alias):
         if job.delivery_count:  # The exception from retry() is about to roll it back.
             raise ValidationError(
@@ -169,6 +167,8 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
         return
     # A function in the settings may need rows that only the caller's connection can see.
     declared, limits = call_apart(read) if _in_event_loop() else read()
+    if (parent := current_job()) is not None and has_deferred_throttles(parent):
+        call_apart(partial(apply_deferred_throttles, parent))  # This task may be its retry.
     # A task waits longer, because an error would lose its retry or the rest of its chain.
     deadline = time.monotonic() + (queue.config.lease_seconds if in_task else 0.0)
     while True:
@@ -182,6 +182,23 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
             time.sleep(RETRY_SECONDS)
         else:
             return
+
+
+def _read_settings(
+    queue: Queue, job: NewJob, is_continuing: bool
+) -> tuple[Declared, dict[str, int]]:
+    """Return the tenant's settings and backlog limit. Neither may stop work that was accepted."""
+    config = queue.config
+    try:
+        has_limit = config.partition_backlog is not None and not is_continuing
+        limits = read_limits(config, [job]) if has_limit else {}
+        return read_declared(config, [job.partition_key]), limits
+    except (ConfigurationError, ValidationError) as error:
+        if not is_continuing:
+            # After a ValidationError, the task would go to the broker and ignore all limits.
+            raise ConfigurationError(str(error)) from error
+        logger.error("Task %s keeps its tenant's earlier settings. %s", job.task_name, error)
+        return Declared({}, {}), {}
 
 
 def _store(queue: Queue, job: NewJob, declared: Declared, limits: Mapping[str, int]) -> None:

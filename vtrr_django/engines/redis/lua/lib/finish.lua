@@ -1,7 +1,7 @@
 -- Shared: finish leases by completing, failing, retrying, snoozing or releasing their jobs.
 --
 -- NEEDS    meta
--- USES     records cost delays
+-- USES     records cost delays rates
 -- KEYS     lease lease_info inflight inflight_task meta details timeouts task
 --          attempts finished outbox_completed outbox_failed outbox_results
 --
@@ -137,6 +137,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
     end_job(job, ran, { 'error', reason, error_class, traceback })
   elseif kind == 'release' then
     put_back(job, true)
+    if part.limits and tonumber(runtime) == 0 then rates().refund(part, (lease_of(job))) end
   else
     if kind == 'retry' then count_attempts(job) end
     if json ~= '' then

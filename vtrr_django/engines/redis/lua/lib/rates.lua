@@ -64,6 +64,15 @@ local function spend(part)
   end
 end
 
+-- Return the token of a job that was leased at `claimed` and never started.
+local function refund(part, claimed)
+  local limits, interval = part.limits, rate_of(part.limits)
+  if interval and limits.empty_at then
+    limits.empty_at = limits.empty_at - math.max(0, interval - (now - claimed))
+    store(part)
+  end
+end
+
 -- Return whether forgetting the partition's limits would change anything.
 local function in_use(part)
   local limits = part.limits
@@ -73,4 +82,4 @@ local function in_use(part)
 end
 
 return { load = load, store = store, blocked_until = blocked_until, block = block, spend = spend,
-         in_use = in_use }
+         refund = refund, in_use = in_use }

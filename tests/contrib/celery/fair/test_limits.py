@@ -1,4 +1,4 @@
-"""``PARTITION_BACKLOG`` under make_fair(). Celery's tracer runs the tasks in this process."""
+"""Limits under make_fair(). Celery's tracer runs the tasks in this process."""
 
 import pytest
 from celery import chain, chord, group
@@ -6,7 +6,8 @@ from celery.app.trace import build_tracer
 from django.db import transaction
 
 from tests.contrib.celery.fair.project.tasks import add, total, work
-from vtrr_django import QuotaExceeded
+from vtrr_django import ConfigurationError, QuotaExceeded
+from vtrr_django.domain.current_job import CURRENT_JOB
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
@@ -51,3 +52,27 @@ def test_work_that_was_accepted_continues(site):
     run(site, "celery.chord_unlock", "group", total.s(), 1, None, [])
     names = [job.task_name for job in site.jobs() + site.jobs("scheduled")]
     assert sorted(names) == [add.name] * 4 + [total.name] * 3 + [work.name]
+
+
+def invalid_rate(key):
+    return "fast"
+
+
+def test_an_invalid_plan_rejects_new_tasks_but_not_retries(open_site, key):
+    with open_site(PARTITION_RATE=f"{__name__}.invalid_rate") as site:
+        with pytest.raises(ConfigurationError, match="PARTITION_RATE"):
+            add.delay(1, 2)
+        run(site, work, "retry", ["retry"])
+        assert ([job.task_name for job in site.jobs()], site.published()) == ([work.name], [])
+
+
+def test_a_throttle_from_a_transaction_applies_before_the_retry_is_stored(open_site, key):
+    with open_site("postgres") as site:
+        add.delay(1, 2)
+        token = CURRENT_JOB.set(site.queue.lease()[0])
+        with transaction.atomic("postgres"):
+            site.queue.throttle(60)
+            add.apply_async((1, 2), retries=1)
+            transaction.set_rollback(True, "postgres")
+        CURRENT_JOB.reset(token)
+        assert (len(site.jobs()), site.queue.lease()) == (1, [])
