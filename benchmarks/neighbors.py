@@ -137,7 +137,7 @@ def _rate_limited(run: Run) -> Iterator[Result]:
             run.call("pause")
             run.call("flood_limited", n=run.flood, tenants=tenants, seconds=seconds)
             run.call("resume")
-            time.sleep(0.5)
+            time.sleep(3)  # Without notifications, the worker first has to notice.
             run.start_small_tenant()
             yield run.waits(f"beside {tenants:,} tenants limited to 1/{seconds}s")
     run.call("flood_limited", n=2 * tenants, tenants=tenants, seconds=3600)

@@ -107,6 +107,17 @@ def test_a_queue_with_more_workers_gets_no_more_than_its_share():
     assert started["slow"] / started.total() == pytest.approx(0.75, abs=0.02)
 
 
+@pytest.mark.parametrize(("steps", "expected"), [(23, 0.75), (50, 0.4)])
+def test_a_queue_that_is_rarely_denied_gets_its_share_if_it_can_use_it(steps, expected):
+    bucket, started = SharedBucket(), Counter()
+    for step in range(20_000):
+        now = START + step * 10_000
+        started["eager"] += poll(bucket, now, "eager", 1.0)
+        started["slow"] += step % steps == 0 and poll(bucket, now, "slow", 3.0)
+    assert started.total() == pytest.approx(1005, abs=5)
+    assert started["slow"] / started.total() == pytest.approx(expected, abs=0.02)
+
+
 def test_a_queue_whose_workers_have_gone_wastes_no_tokens_and_saves_up_few():
     bucket = SharedBucket()
     while poll(bucket, START, "stays", 1.0):

@@ -35,6 +35,8 @@ class SharedBucket:
         reserved: The number of tokens and the expiry of each reservation.
         tags: The virtual time of each queue that shares the rate with others.
         waiting: Until when each queue that was denied a token keeps its turn.
+        active: The same for those that got tokens and may have more jobs. They may also have no
+            free worker, so only half of the burst is kept for them.
         wakeup_at: When a Celery trigger arrives for jobs that any of a queue's limits holds back.
     """
 
@@ -43,6 +45,7 @@ class SharedBucket:
     virtual_time: float = 0.0
     tags: dict[str, float] = field(default_factory=dict)
     waiting: dict[str, int] = field(default_factory=dict)
+    active: dict[str, int] = field(default_factory=dict)
     wakeup_at: int = 0
 
 
@@ -62,9 +65,10 @@ class Reservation:
             if expires <= now:
                 del bucket.reserved[other]
                 bucket.empty_at = self.rate.spend(bucket.empty_at, now, count)
-        count = min(self.wanted, self._free(bucket, now))
-        if self.share is not None and not self._take_turn(bucket, now, self.share, count > 0):
-            count = 0
+        free = self._free(bucket, now)
+        if self.share is not None:
+            free = self._take_turn(bucket, now, self.share, free)
+        count = min(self.wanted, free)
         if count <= 0:
             return 0, self._wait(bucket, now)
         bucket.reserved[self.id] = count, now + RESERVATION
@@ -72,7 +76,9 @@ class Reservation:
 
     def settle(self, bucket: SharedBucket, now: int, used: int) -> int | None:
         """Spend ``used`` tokens and return the rest. If none are left, return how long to wait."""
-        bucket.reserved.pop(self.id, None)
+        reserved, _ = bucket.reserved.pop(self.id, (0, 0))
+        if used < reserved:
+            bucket.active.pop(self.queue, None)
         if not used:
             return None
         bucket.empty_at = self.rate.spend(bucket.empty_at, now, used)
@@ -88,16 +94,24 @@ class Reservation:
         wait = self.rate.available_at(bucket.empty_at) - now
         return min(wait, MAX_WAIT) if wait > 0 else min(self.rate.interval, _RETRY)
 
-    def _take_turn(self, bucket: SharedBucket, now: int, share: float, has_tokens: bool) -> bool:
-        """Return whether the queue may have tokens now. Otherwise, record that it is waiting."""
-        waiting = {queue: until for queue, until in bucket.waiting.items() if until > now}
-        waiting.pop(self.queue, None)
-        bucket.waiting, tags = waiting, bucket.tags
+    def _take_turn(self, bucket: SharedBucket, now: int, share: float, free: int) -> int:
+        """Return how many of the free tokens the queue may have, and record that it wants more."""
+        tags = bucket.tags
         tag = max(tags.get(self.queue, 0.0), bucket.virtual_time - _CREDIT / share)
         tags[self.queue] = tag
-        if has_tokens and all(tag <= tags[queue] for queue in waiting):
-            bucket.virtual_time = max(bucket.virtual_time, tag)
-            return True
+        bucket.waiting.pop(self.queue, None)
+
+        def is_behind(queues: dict[str, int]) -> bool:
+            return any(until > now and tags[queue] < tag for queue, until in queues.items())
+
+        if is_behind(bucket.waiting):
+            free = 0
+        elif is_behind(bucket.active):
+            free -= self.rate.burst // 2
         hold = min(max(self.rate.refill, _MIN_HOLD), _MAX_HOLD)
-        waiting[self.queue] = max(now, self.rate.available_at(bucket.empty_at)) + hold
-        return False
+        if free > 0:
+            bucket.virtual_time = max(bucket.virtual_time, tag)
+            bucket.active[self.queue] = now + hold
+        else:
+            bucket.waiting[self.queue] = max(now, self.rate.available_at(bucket.empty_at)) + hold
+        return free

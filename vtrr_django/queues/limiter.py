@@ -104,4 +104,6 @@ class Limiter:
 
     def skip_wait(self) -> None:
         """Fill the bucket. Tests use this instead of waiting."""
-        self._row.change(lambda bucket, now: vars(bucket).update(empty_at=None, waiting={}))
+        self._row.change(
+            lambda bucket, now: vars(bucket).update(empty_at=None, waiting={}, active={})
+        )
