@@ -153,8 +153,7 @@ class _Holder:
 
 def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
     """Store a job now, whatever happens to the caller's transaction, as a broker would."""
-    engine = queue.engine
-    config = queue.config
+    engine, config = queue.engine, queue.config
     may_fail = config.partition_backlog is not None or config.has_plans or callable(config.shares)
     read = partial(_read_settings, queue, job, may_fail and internals.is_continuing_work())
     if _must_join_transaction(engine.transaction_alias):
