@@ -24,7 +24,8 @@ import vtrr_django.checks
 from tests import services
 from tests.races.roles import Note
 from tests.sqlite_locks import assert_no_commit_is_lost
-from vtrr_django import get_queue
+from vtrr_django import conf, get_queue
+from vtrr_django.checks.settings import check_rates
 
 _numbers = itertools.count(1)
 GOOD_SQLITE = {
@@ -657,3 +658,8 @@ def test_w026_a_rate_that_no_queue_names(settings):
     settings.VTRR = {"RATES": rates, "QUEUES": {"a": {"RATE": "used"}, "b": {"RATE": "disabled"}}}
     message = only()
     assert (message.id, message.obj) == ("vtrr.W026", "settings.VTRR['RATES']['forgotten']")
+
+
+def test_w026_accepts_the_parsed_settings_of_standalone_queues(settings):
+    settings.VTRR = conf.parse({})
+    assert check_rates() == []

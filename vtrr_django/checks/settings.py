@@ -56,7 +56,8 @@ def check_middleware(**kwargs: Any) -> list[CheckMessage]:
 
 def check_rates(**kwargs: Any) -> list[CheckMessage]:
     """W026: No queue names an entry of ``RATES``."""
-    if not (queues := configured_queues()):
+    value = getattr(settings, "VTRR", None)
+    if not (isinstance(value, Mapping) and (queues := configured_queues())):
         return []
     used = {config.rate.bucket for _, config in queues if config.rate is not None}
     return [
@@ -66,7 +67,7 @@ def check_rates(**kwargs: Any) -> list[CheckMessage]:
             obj=f"settings.VTRR['RATES'][{name!r}]",
             id="vtrr.W026",
         )
-        for name, rate in (getattr(settings, "VTRR", None) or {}).get("RATES", {}).items()
+        for name, rate in value.get("RATES", {}).items()
         if f"rate:{name}" not in used and parsers.rate(rate, "RATES") is not None
     ]
 

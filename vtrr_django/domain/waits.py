@@ -23,9 +23,8 @@ class _Limited(list[LeasedJob]):
 
 
 def with_wait(jobs: list[LeasedJob], wait: Wait | None) -> list[LeasedJob]:
-    """Attach a wait to a lease's result. It replaces any other that is not for the whole queue."""
-    before = wait_of(jobs)
-    if wait is None or (before and before.whole_queue and before.seconds > wait.seconds):
+    """Attach a wait, if there is one, to a lease's result."""
+    if wait is None:
         return jobs
     limited = _Limited(jobs)
     limited.wait = wait._replace(seconds=max(0.0, wait.seconds))

@@ -63,6 +63,7 @@ class BaseQueue(TaskRegistry):
         self._fixed_config = config
         self._engine: Engine | None = None
         self._limiter: Limiter | None = None
+        self._others: dict[str, BaseQueue] = {}
         self._dispatcher: Dispatcher | None = None
         self._lock = threading.Lock()
         self.recorder = Recorder()
@@ -110,6 +111,14 @@ class BaseQueue(TaskRegistry):
         if limiter is None or limiter.engine is not engine:
             limiter = self._limiter = Limiter(engine, engine.config.rate)
         return limiter
+
+    def _engine_of(self, name: str) -> Engine:
+        """Return the engine of this queue, or of another one in the settings."""
+        if name == self.name:
+            return self.engine
+        if name not in self._others:
+            self._others[name] = type(self)(name)
+        return self._others[name].engine
 
     def open_listener(self, queues: Sequence[BaseQueue]) -> Listener | None:
         """Watch queues in this queue's store for new jobs, if possible. Workers call this."""

@@ -7,7 +7,6 @@ from decimal import Decimal
 from functools import partial
 
 from asgiref.sync import sync_to_async
-from django.utils.module_loading import import_string
 
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.rates import check_rate
@@ -53,17 +52,12 @@ class ControllableQueue(InspectableQueue):
         seconds, key = check_throttle(seconds), checked_key(partition_key)
         rate = self.config.rate
         names = rate.queues if rate is not None and key is None else ()
-        for queue in (self, *(self._sibling(name) for name in names if name != self.name)):
-            throttle(queue.engine, key, seconds)
+        for name in names or [self.name]:
+            throttle(self._engine_of(name), key, seconds)
 
     async def athrottle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
         """Asynchronous version of :meth:`throttle`."""
         await sync_to_async(self.throttle)(seconds, partition_key)
-
-    def _sibling(self, name: str) -> ControllableQueue:
-        """Return another queue. The registry of queues imports this module."""
-        queue: ControllableQueue = import_string("vtrr_django.queues.registry.get_queue")(name)
-        return queue
 
     def set_partition(
         self,

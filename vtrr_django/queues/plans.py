@@ -13,7 +13,7 @@ from typing import NamedTuple
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.per_tenant import Plan, read_setting
 from vtrr_django.domain.rates import Rate, check_rate
-from vtrr_django.domain.values import check_limit
+from vtrr_django.domain.values import check_limit, pluralize
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.tasks.validation import declared_shares
@@ -59,9 +59,9 @@ def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:
             errors[key] = error
     if first := next(iter(errors.values()), None):
         logger.error(
-            "Could not read the limits of %d of the tenants of queue %s. They keep their previous "
+            "Could not read the limits of %s in queue %s. They keep their previous "
             "limits. If they have none, their jobs wait until this is fixed. Error: %s",
-            len(errors),
+            pluralize(len(errors), "tenant"),
             engine.name,
             first,
             exc_info=first,

@@ -22,6 +22,9 @@ CALL: Final = "call"
 WAKEUP: Final = "vtrr_wakeup"
 """The header of a trigger for jobs that a rate limit held back. It identifies the trigger."""
 
+UNRECORDED: Final = 1
+"""The ``WAKEUP`` header of a trigger that is not recorded in the database."""
+
 OLD_START: Final = "is_start"
 """The keyword argument of some of vtrr-queue's triggers."""
 

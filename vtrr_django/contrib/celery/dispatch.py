@@ -16,6 +16,7 @@ from vtrr_django.contrib.celery.broker import (
     KIND,
     RETRY_POLICY,
     TRIGGER,
+    UNRECORDED,
     WAKEUP,
     acquire_producer,
     count_triggers,
@@ -144,7 +145,7 @@ class TriggerSender(ABC):
             task = self.task()
             with acquire_producer(task.app) as producer:
                 if self._capacity(producer, task.app) > 0:
-                    self._apply(task, producer, wakeup=1)
+                    self._apply(task, producer, wakeup=UNRECORDED)
         except Exception as error:  # noqa: BLE001 - the running trigger still sends its successor
             self._log_error(error)
 

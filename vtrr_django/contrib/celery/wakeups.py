@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 
 from django.db import Error
 
-from vtrr_django.contrib.celery.broker import WAKEUP
+from vtrr_django.contrib.celery.broker import UNRECORDED, WAKEUP
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.runner import TASK
 from vtrr_django.domain.rates import SECOND
@@ -53,7 +53,7 @@ class Wakeups:
         try:
             stamp, delay = row.change(partial(_claim, delay=delay, own=own))
         except (StoreUnavailable, Error):
-            stamp = 1  # An extra trigger is harmless, and maintenance reports the outage.
+            stamp = UNRECORDED  # An extra trigger is harmless, and maintenance reports the outage.
         sender = cast("TriggerSender", self._queue.dispatcher)
         due = now + delay
         if stamp is None or sender.send_later(max(0.0, due - time.monotonic()), wakeup=stamp):

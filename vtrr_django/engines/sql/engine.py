@@ -411,9 +411,6 @@ class SQLEngine(Engine):
         dues = inspect.dues(store, {engine.name: engine.config for engine in engines}, known)
         return [dues[engine.name] for engine in engines]
 
-    def partition_limit(self, partition_key: str) -> int | None:
-        return self._partitions.get(partition_key).effective_limit(self.config)
-
     def is_limited(self, partition_key: str) -> bool:
         until, now = inspect.throttle(self.store, self.name)
         row = self._partitions.get(partition_key)
