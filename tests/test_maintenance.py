@@ -12,6 +12,8 @@ from vtrr_django.maintenance import MaintenanceThread
 
 def test_every_queue_is_reclaimed_before_history_is_written():
     queues = mock.Mock(**{"a.config": QueueConfig(), "b.config": QueueConfig()})
+    queues.a.scheduler = None
+    queues.b.scheduler.tick.return_value = 5.0
     trackers = [LeaseTracker(queue, "worker", NoHooks()) for queue in (queues.a, queues.b)]
     thread = MaintenanceThread(trackers[0])
     for tracker in trackers:
@@ -20,7 +22,7 @@ def test_every_queue_is_reclaimed_before_history_is_written():
     thread.tick()
 
     calls = [name for name, _, _ in queues.mock_calls]
-    assert calls[:4] == ["a.reclaim", "b.reclaim", "a.archive", "b.archive"]
+    assert calls[:5] == ["a.reclaim", "b.reclaim", "b.scheduler.tick", "a.archive", "b.archive"]
 
 
 def test_a_worker_leases_only_after_its_first_reclaim(monkeypatch):

@@ -12,24 +12,25 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.source import JobSource
-from vtrr_django.execution.threads import BackgroundThread
+from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 
 STEPS: Final = {
     "reclaim": "reclaiming leases",
+    "fire": "firing schedules",
     "archive": "saving history",
     "measure": "saving statistics",
     "prune": "pruning history",
 }
-"""The steps in order. Each is named after the ``Queue`` method that does the work."""
+"""The steps in order. Only a queue with schedules has "fire"."""
 
-OPTIONAL_STEPS: Final = {"measure"}
+OPTIONAL_STEPS: Final = {"fire", "measure"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
 # Seconds. The RECLAIM_INTERVAL setting controls reclaiming.
@@ -39,8 +40,25 @@ PRUNE_INTERVAL = 60.0
 FIRST_MEASURE = 1.0
 FIRST_PRUNE = 5.0
 
+STOP_SECONDS: Final = 3.0
+"""How long a process that is stopping waits for a schedule to enqueue its jobs."""
+
 BEAT_INTERVAL: Final = 60.0
 """How often Celery beat maintains the queues that ``vtrr_worker`` runs."""
+
+
+class Scheduler(Protocol):
+    """What fires a queue's schedules. See ``queues.schedules.scheduler``."""
+
+    @property
+    def is_busy(self) -> bool: ...
+    def tick(self) -> float: ...
+    def close(self, timeout: float) -> None: ...
+
+
+def scheduler_of(queue: object) -> Scheduler | None:
+    """Return a queue's scheduler, if it has schedules. Remote queues have none."""
+    return getattr(queue, "scheduler", None)
 
 
 @dataclass
@@ -95,10 +113,16 @@ def create_steps(
         "measure": (measure, FIRST_MEASURE, MEASURE_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
     }
-    steps = {}
-    for name, description in STEPS.items():
+    steps: dict[str, Step] = {}
+    if (scheduler := scheduler_of(queue)) is not None:
+
+        def fire() -> None:
+            steps["fire"].due = scheduler.tick() + time.monotonic()
+
+        schedule["fire"] = (fire, 0.0, RETRY_SECONDS)
+    for name in filter(schedule.__contains__, STEPS):
         action, first_delay, interval = schedule[name]
-        outage = Outage(f"{description} for queue {queue.name}", extra, logging.WARNING)
+        outage = Outage(f"{STEPS[name]} for queue {queue.name}", extra, logging.WARNING)
         steps[name] = Step(action, interval, now + first_delay, outage, hooks)
     return steps
 
@@ -114,12 +138,13 @@ class MaintenanceThread(BackgroundThread):
     """Runs steps when they are due, and runs ``final_steps`` once more when it stops.
 
     Attributes:
-        first_reclaim_done: Set when the first reclaim of every queue has succeeded or failed.
+        first_reclaim_done: Set after every queue's first reclaim and first check of schedules.
     """
 
     def __init__(self, tracker: LeaseTracker, final_steps: Sequence[str] = ()) -> None:
         super().__init__(f"vtrr-maintenance-{tracker.name}", tracker.hooks, tracker.worker_id)
         self._queues: list[dict[str, Step]] = []
+        self._schedulers: list[tuple[Scheduler, Outage]] = []
         self._final_steps = final_steps
         self.first_reclaim_done = threading.Event()
 
@@ -133,11 +158,27 @@ class MaintenanceThread(BackgroundThread):
             log_extra=tracker.log_extra,
         )
         self._queues.append(steps)
+        if (scheduler := scheduler_of(tracker.source)) is not None:
+            self._schedulers.append((scheduler, steps["fire"].outage))
         return steps
+
+    @property
+    def is_firing(self) -> bool:
+        """Whether a schedule is enqueuing jobs in this process."""
+        return any(scheduler.is_busy for scheduler, _ in self._schedulers)
+
+    def stop_firing(self) -> None:
+        """Wait briefly for those schedules, and then leave them to other workers."""
+        deadline = time.monotonic() + STOP_SECONDS
+        for scheduler, outage in self._schedulers:
+            try:
+                scheduler.close(deadline - time.monotonic())
+            except Exception as error:  # noqa: BLE001 - the claim expires instead
+                outage.failed(error)
 
     def _steps(self, names: Iterable[str] = STEPS) -> list[Step]:
         """Order by step, then by queue, so that slow history writes delay no queue's reclaim."""
-        return [steps[name] for name in names for steps in self._queues]
+        return [steps[name] for name in names for steps in self._queues if name in steps]
 
     def tick(self) -> float:
         for name in STEPS:
@@ -145,10 +186,11 @@ class MaintenanceThread(BackgroundThread):
                 if step.is_due and not self.stopping:
                     self.busy_since = time.monotonic()
                     step.try_run()
-            if name == "reclaim":
+            if name == "fire":
                 self.first_reclaim_done.set()
         return min(step.due for step in self._steps())
 
     def finalize(self) -> None:
         for step in self._steps(self._final_steps):
             step.try_run()
+        self.stop_firing()

@@ -24,7 +24,7 @@ EXPECTED = {
         WORK + "print('scheduled', queue.stats()['scheduled'])",
         (
             "Processing c.pdf for acme\nInvoicing Decimal('0.10') by 2030\n"
-            "Emailing ann@example.com\nscheduled 1"
+            "Emailing ann@example.com\nscheduled 2"
         ),
     ),
     "tenants": (
@@ -48,9 +48,11 @@ EXPECTED = {
     ),
     "periodic-jobs": (
         "import celery\n"
-        "entry = settings.CELERY_BEAT_SCHEDULE['nightly']\n"
+        "entry = settings.CELERY_BEAT_SCHEDULE['weekly']\n"
+        "from vtrr_django.testing import fire_schedule\n"
+        "fire_schedule('cleanup')\n"
         "celery.current_app.tasks[entry['task']].apply(kwargs=entry['kwargs']).get()\n" + WORK,
-        "Processing nightly.csv for globex",
+        "Processing trash for \nProcessing weekly.csv for acme\nProcessing weekly.csv for globex",
     ),
     "monitoring": (
         "print(client.get('/health/').json(), 'vtrr_store_up' in client.get('/metrics/').text)",

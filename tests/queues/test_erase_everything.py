@@ -12,8 +12,10 @@ from django.contrib.auth.models import User
 from tests.admin.helpers import log_in, run
 from tests.contract.jobs import end, job, put
 from tests.contract.stores import every_store
+from tests.races.roles import Note
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
+from vtrr_django.queues.schedules.run import Run
 
 TENANT, NEIGHBOR = "erased-tenant", "its-neighbor"
 
@@ -80,6 +82,10 @@ def use_everything(store, queue, key, admin):
         assert end(engine, with_result, result=json.dumps(key))
         assert queue.fail(failed, ValueError(key))
 
+    name = f"schedule{len(queue.schedules)}"
+    schedule = queue.schedule(name, Note(), every=60, tenants=lambda: {key: "Not/A_Zone"})
+    schedule.run_now()
+    Run(schedule)()
     queue.set_partition(key, share=2, limit=50, rate="1000/s")
     finish_jobs("archived-")
     queue.archive()

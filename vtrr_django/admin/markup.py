@@ -40,9 +40,10 @@ _STATES: Final = {
     "no_workers": gettext_lazy("No workers"),
     "blocked": gettext_lazy("Blocked"),
     "active": gettext_lazy("Active"),
+    "overdue": gettext_lazy("Overdue"),
 }
 _STATE_CLASSES: Final = {
-    **dict.fromkeys(["unavailable", "no_workers", "failed"], "vtrr-is-bad"),
+    **dict.fromkeys(["unavailable", "no_workers", "failed", "overdue"], "vtrr-is-bad"),
     **dict.fromkeys(["paused", "blocked"], "vtrr-is-paused"),
     "rate_limited": "vtrr-is-limited",
     "idle": "vtrr-is-idle",

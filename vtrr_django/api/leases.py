@@ -70,6 +70,10 @@ def finish(call: ApiCall) -> Any:
         done, jobs = _finish(queue, outcomes), lease()
     else:
         queue.dispatch_after(outcomes, done)
+        try:
+            jobs = queue.startable(jobs)
+        except StoreUnavailable:
+            jobs = []  # Their leases will expire.
     retry_after = None
     if not jobs and claim.get("wait"):
         jobs, retry_after = polls.poll(queue, lease, claim["wait"], call.request)

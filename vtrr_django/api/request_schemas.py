@@ -12,6 +12,7 @@ from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
 from vtrr_django.domain import http_protocol, values
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job_options import ITEM_KEYS
+from vtrr_django.domain.unique import PREFIXES
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
 from vtrr_django.queues.queue import BATCH
@@ -111,6 +112,16 @@ _ITEM_FIELDS = {
         "An idempotency key. If a job with this key is waiting, running or in the history, its "
         "id is returned and no job is added. All tenants and tasks of the queue share these keys.",
     ),
+    "unique": choice(
+        PREFIXES,
+        "Add no job if the tenant has one with the same task and arguments that has not started, "
+        "or has not finished. Its id is returned instead. Cannot be combined with msg_id.",
+    ),
+    "unique_on": Field(
+        {"type": "array", "items": {"type": "string"}},
+        description="The keyword arguments that unique and debounce compare. Default: all.",
+    ),
+    "debounce": seconds("A delay that also makes the job unique until it starts."),
     "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
     "id": _key(schema.JOB_ID, f"{schema.JOB_ID['description']} Default: a new UUIDv7."),
 }

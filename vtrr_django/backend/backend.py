@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from django.apps import apps
@@ -20,7 +21,7 @@ from vtrr_django.backend.compat import DEFAULT, calling_package, framework_of, g
 from vtrr_django.backend.lookup import find_job, new_result_id
 from vtrr_django.backend.metadata import dump_metadata, import_task, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
-from vtrr_django.backend.task import FairTask, fair_class, with_options
+from vtrr_django.backend.task import FairTask, call_signature, fair_class, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
 from vtrr_django.domain.current_tenant import current_tenant
 from vtrr_django.domain.job_status import JobStatus
@@ -29,8 +30,14 @@ from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, Valida
 from vtrr_django.queues.atomic import require_database
 from vtrr_django.queues.backlog import check_backlog
 from vtrr_django.queues.enqueue import store
+from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
+from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.task import Runnable
 from vtrr_django.tasks.validation import new_jobs
+
+_RARE = ("expires", "unique", "unique_on", "debounce")
+_NO_OPTIONS = TaskOptions()
 
 
 class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
@@ -99,20 +106,11 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         now = timezone.now()
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, fresh_id, args, kwargs, now)
-        item = {
-            "task": task.module_path,
-            "partition_key": key,
-            "args": result.args,
-            "kwargs": result.kwargs,
-            "priority": int(task.priority),
-            "scheduled_at": task.run_after,
-            "weight": getattr(task, "weight", 1),
-            "msg_id": getattr(task, "msg_id", None),
-        }
-        if (expires := getattr(task, "expires", None)) is not None:
-            item["expires"] = expires
+        item = job_item(result) | {"partition_key": key}
         with queue.capture_context([item]) as context:
-            [job] = new_jobs([item], max_bytes=max_bytes, context=context)
+            is_unique = "unique" in item or "debounce" in item
+            resolve = partial(describe_task, queue, task) if is_unique else lambda name: None
+            [job] = new_jobs([item], max_bytes=max_bytes, context=context, resolve=resolve)
             check_backlog(queue.engine, [job])
             payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
             [job_id] = store(queue, [job._replace(id=fresh_id, payload=payload)], None)
@@ -156,6 +154,30 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Run the system checks of this backend, once even if both packages call this."""
         return check_backend(self.alias, self._params) if self._package == DEFAULT.package else []
+
+
+def job_item(result: Any) -> dict[str, Any]:
+    """Return the item for ``new_jobs()`` that a new ``TaskResult`` describes, without a tenant."""
+    task = result.task
+    item = {
+        "task": task.module_path,
+        "args": result.args,
+        "kwargs": result.kwargs,
+        "priority": int(task.priority),
+        "scheduled_at": task.run_after,
+        "weight": getattr(task, "weight", 1),
+        "msg_id": getattr(task, "msg_id", None),
+    }
+    return item | {
+        name: value for name in _RARE if (value := getattr(task, name, None)) is not None
+    }
+
+
+def describe_task(queue: Queue, task: Any, name: str) -> Runnable:
+    """Return what ``new_jobs()`` needs to compare the arguments of a unique job."""
+    runnable = Runnable(queue, name, _NO_OPTIONS)
+    runnable.call_signature, runnable.atomic = call_signature(task), getattr(task, "atomic", False)
+    return runnable
 
 
 def _declare_outdated_task(**fields: Any) -> FairTask:

@@ -13,6 +13,7 @@ from vtrr_django.backend.compat import task_package
 from vtrr_django.backend.task import FairMixin, with_options
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.unique import is_unique
 
 
 def import_task(path: str) -> Any:
@@ -54,6 +55,6 @@ def load_task(job: LeasedJob | JobStatus, metadata: dict[str, Any], backend: str
         run_after=run_after and datetime.fromisoformat(run_after),
         partition_key=job.partition_key or None,
         weight=job.weight,
-        msg_id=job.msg_id,
+        msg_id=None if is_unique(job.msg_id) else job.msg_id,
         atomic=metadata.get("atomic", False),
     )

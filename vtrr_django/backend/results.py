@@ -79,7 +79,7 @@ def add_earlier_attempts(result: Any, job: LeasedJob | JobStatus, count: int) ->
 def add_attempt(result: Any, worker_id: str, started_at: datetime) -> None:
     """Record the start of an attempt."""
     # The times come from different clocks, but must stay in order.
-    started_at = max(_project_time(started_at), _project_time(result.enqueued_at))
+    started_at = max(project_time(started_at), project_time(result.enqueued_at))
     result.worker_ids.append(worker_id)
     update(result, started_at=result.started_at or started_at, last_attempted_at=started_at)
 
@@ -93,7 +93,7 @@ def add_error(result: Any, error_class: str, traceback: str) -> None:
 
 def set_finished_at(result: Any, finished_at: datetime) -> None:
     """Record the end of the last attempt."""
-    finished_at = _project_time(finished_at)
+    finished_at = project_time(finished_at)
     update(result, finished_at=max(finished_at, result.last_attempted_at or finished_at))
 
 
@@ -108,7 +108,7 @@ def update(result: Any, **values: Any) -> None:
         object.__setattr__(result, name, value)
 
 
-def _project_time(value: datetime) -> datetime:
+def project_time(value: datetime) -> datetime:
     """Return a datetime that is aware or naive, like ``timezone.now()``."""
     if timezone.is_aware(value) == bool(settings.USE_TZ):
         return value

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, fields, make_dataclass, replace
 from datetime import datetime, timedelta
 from functools import cache
+from inspect import Signature
 from typing import Any, Self, cast
 
 from django.utils import timezone
@@ -13,6 +15,8 @@ from django.utils import timezone
 from vtrr_django.backend.compat import DEFAULT, framework_of
 from vtrr_django.domain import values
 from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.domain.parameters import task_signature
+from vtrr_django.domain.unique import Unique, check_unique, check_unique_on
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 
@@ -27,6 +31,9 @@ class Options:
         msg_id: An idempotency key. Repeating it returns the first job's result.
         atomic: Whether the task's writes and the job's completion are one transaction.
         expires: A duration or an aware datetime after which the task fails instead of starting.
+        unique: "until_started" or "until_finished", to merge a tenant's identical jobs.
+        unique_on: The parameters that decide whether jobs are identical. Defaults to all.
+        debounce: A delay during which identical calls are merged into the job.
     """
 
     partition_key: Key | None = None
@@ -34,6 +41,9 @@ class Options:
     msg_id: Key | None = None
     atomic: bool = False
     expires: Duration | datetime | None = None
+    unique: Unique | None = None
+    unique_on: Sequence[str] | None = None
+    debounce: Duration | None = None
 
 
 _NAMES = tuple(option.name for option in fields(Options))
@@ -47,6 +57,10 @@ class FairMixin(Options):
         try:
             values.check_weight(self.weight, "weight")
             object.__setattr__(self, "msg_id", values.check_msg_id(self.msg_id, "msg_id"))
+            check_unique(self.unique, "unique")
+            if self.unique_on is not None:
+                names = check_unique_on(self.unique_on, "unique_on", call_signature(self))
+                object.__setattr__(self, "unique_on", names)  # A task must be hashable.
             if (key := self.partition_key) is not None:
                 key = values.check_partition_key(key, "partition_key", required=False)
                 object.__setattr__(self, "partition_key", key)
@@ -86,6 +100,11 @@ class FairMixin(Options):
 @dataclass(frozen=True, kw_only=True)
 class FairTask(FairMixin, DEFAULT.base.Task):  # type: ignore[misc,name-defined]
     """A task with the options of a fair queue."""
+
+
+def call_signature(task: Any) -> Signature:
+    """Return the parameters that a task's jobs have arguments for."""
+    return task_signature(task.func, task.name, bind=task.takes_context)
 
 
 @cache

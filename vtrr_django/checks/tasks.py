@@ -21,6 +21,7 @@ from django.utils.module_loading import module_has_submodule
 
 from vtrr_django.checks.fair_celery import check_fair_celery
 from vtrr_django.checks.leases import check_time_limits
+from vtrr_django.checks.schedules import check_schedules
 from vtrr_django.checks.utils import configured_queues
 from vtrr_django.conf import get_config
 from vtrr_django.conf.task_backends import fair_backends, outdated_backport
@@ -41,6 +42,7 @@ def check_tasks(
     if wanted:
         messages += _check_queues()
     messages += check_fair_celery()
+    messages += check_schedules()
     return [*messages, *_check_bases(), *_check_backport(), *check_time_limits()]
 
 

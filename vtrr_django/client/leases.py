@@ -138,6 +138,10 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
             raise ValidationError("atomic", "A remote queue cannot run atomic tasks.")
         super()._register(runnable)
 
+    def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
+        """Return the job. The server has already decided that it may start."""
+        return job
+
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         """Do nothing. Remote queues don't send signals."""
 

@@ -214,6 +214,7 @@ class RemoteQueue(RemoteLeases):
                 task=task,
                 partition_key=key,
                 context=context,
+                resolve=self.resolve,
             )
             return (yield from self._send_jobs(jobs, path))
 

@@ -9,10 +9,12 @@ the clock goes back, ids run ahead of the clock instead of repeating.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import threading
 import time
 from collections.abc import Callable
+from datetime import datetime
 from struct import unpack
 
 from vtrr_django.domain.forks import at_fork
@@ -69,6 +71,13 @@ def _format(number: int) -> str:
 _generator = IdGenerator()
 
 at_fork(after_in_child=_generator.after_fork)
+
+
+def derived_job_id(at: datetime, seed: str) -> str:
+    """Return an id with this timestamp, which is always the same for the same arguments."""
+    digest = hashlib.sha256(f"{at.timestamp()}\0{seed}".encode()).digest()
+    bits = int.from_bytes(digest[:10], "big") >> 80 - _RANDOM_BITS
+    return _format(int(at.timestamp() * 1000) << _RANDOM_BITS | bits)
 
 
 def new_job_id() -> str:

@@ -172,8 +172,8 @@ class Outcome:
 
     @property
     def is_unstarted(self) -> bool:
-        """Whether a worker is releasing a job that it never started. Rates don't count those."""
-        return self.kind is OutcomeKind.RELEASE and self.runtime == 0
+        """Whether a worker is returning a job that it never started. Rates don't count those."""
+        return self.kind in (OutcomeKind.RELEASE, OutcomeKind.SNOOZE) and self.runtime == 0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Final, TypedDict
 
+from vtrr_django.domain.unique import Unique
 from vtrr_django.domain.values import Duration, Key, Timestamp
 
 
@@ -19,6 +21,9 @@ class JobOptions(TypedDict, total=False):
     delay: Duration | None
     scheduled_at: Timestamp | None
     expires: Duration | datetime | None
+    unique: Unique | None
+    unique_on: Sequence[str] | None
+    debounce: Duration | None
 
 
 class UsingOptions(JobOptions, total=False):

@@ -100,6 +100,9 @@ class Parameters:
             )
             if "expires" in kwargs and "expires" not in self._signature.parameters:
                 hint += " To let the job expire, use task.using(expires=...).enqueue(...)."
+            for name in ("unique", "unique_on", "debounce"):
+                if name in kwargs and name not in self._signature.parameters:
+                    hint += f" To set the job's option, use task.using({name}=...).enqueue(...)."
             if self._bind and not hint:
                 hint = " The function's first parameter is self, which is passed automatically."
             problem = str(error)[:_MAX_PROBLEM]  # It can quote the name of an argument.

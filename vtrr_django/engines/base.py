@@ -68,6 +68,9 @@ class Engine(ABC):
     limits_rates: bool = False
     """Whether :meth:`set_rate`, :meth:`declare` and :meth:`throttle` are implemented."""
 
+    has_unique_jobs: bool = False
+    """Whether it has :meth:`take_msg_id`, and keys from ``domain.unique`` match only live jobs."""
+
     on_reclaimed: Callable[[Sequence[Reclaimed]], None]
     """Called after the commit whenever expired leases are reclaimed."""
 
@@ -113,6 +116,14 @@ class Engine(ABC):
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
         """Like :meth:`known`, but return None for jobs that :meth:`enqueue` would run again."""
         return self.known(jobs)
+
+    def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
+        """Replace a leased job's ``msg_id``. Return False if another leased job has the new one.
+
+        If a waiting job has it, that job gets ``spare`` followed by its own id instead. This also
+        returns False if the token is outdated.
+        """
+        self._unsupported("unique jobs")
 
     @abstractmethod
     def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:

@@ -13,6 +13,7 @@ from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.current_tenant import set_job_tenant
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Outcome, OutcomeKind
 from vtrr_django.domain.payload import dump_result
+from vtrr_django.domain.unique import WAITING
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import (
     Discard,
@@ -52,7 +53,9 @@ class Runner:
             runnable = self.resolve(lease)
             if runnable is None:
                 lease.outcome = postpone(lease, UNKNOWN_TASK)
-            elif lease.job.options is None or _decode_arguments(lease):
+            elif (lease.job.options is None or _decode_arguments(lease)) and (
+                lease.job.msg_id is None or _start_unique(lease)
+            ):
                 context = self.make_context(runnable, lease)
                 # Context variables, such as Django's active language, must not reach the next job.
                 lease.outcome = copy_context().run(self._attempt, lease, runnable, context)
@@ -230,6 +233,20 @@ def _decode_arguments(lease: Lease) -> bool:
         lease.job = lease.job.decoded()
     except ValidationError as error:
         lease.outcome = fail(lease, error)
+    return lease.outcome is None
+
+
+def _start_unique(lease: Lease) -> bool:
+    """Let the next ``until_started`` job be enqueued. If this one must wait, return False."""
+    if str(lease.job.msg_id).startswith(WAITING):
+        try:
+            with lease.tracker.store_connections():
+                started = lease.tracker.source.start_unique(lease.job)
+        except Exception as error:  # noqa: BLE001 - it must not use up one of the job's retries
+            lease.tracker.outage.failed(error)
+            started = postpone(lease, error_text.reason(error))
+        if isinstance(started, Outcome):
+            lease.outcome = started
     return lease.outcome is None
 
 

@@ -19,7 +19,7 @@ def beat_finding(probe: Probe, totals: Totals) -> Finding | None:
     """Return the "beat" finding, or None if the queue doesn't rely on beat."""
     celery = probe.queue.config.celery_queue is not None
     age = None if totals.beat_at is None else (totals.now - totals.beat_at).total_seconds()
-    limit, interval, error = overdue_after(probe), None, ""
+    limit, interval, error = overdue_after(probe.queue), None, ""
     if not celery or age is None or age > limit:
         intervals, error = probe.session.beat_intervals
         task = reclaim_task(probe.queue.name) if celery else MAINTENANCE_TASK

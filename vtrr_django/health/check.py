@@ -12,6 +12,7 @@ from vtrr_django.health.beat import beat_finding
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
+from vtrr_django.health.schedules import schedules_finding
 from vtrr_django.health.workers import workers_finding
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
@@ -22,7 +23,7 @@ MAX_OUTBOX_JOBS: Final = 10_000
 
 
 def check_health(queues: Iterable[Queue] | None = None) -> HealthReport:
-    """Check each queue's store, workers, backlog, reclaim and Celery beat.
+    """Check each queue's store, workers, backlog, reclaim, schedules and Celery beat.
 
     An unavailable store or database is reported as a finding and never raises an exception. The
     check waits for each one only once, until its client times out.
@@ -62,6 +63,7 @@ def _run_checks(
         yield _outbox(probe, depth)
     if totals is not None and not probe.queue.holds_for:
         yield beat_finding(probe, totals)
+        yield schedules_finding(probe, totals.now)
 
 
 def _store(probe: Probe) -> Finding:
@@ -131,7 +133,7 @@ def _age(probe: Probe, depth: QueueStats) -> Finding | None:
 def _outbox(probe: Probe, depth: QueueStats) -> Finding | None:
     if depth.outbox is None:
         return None
-    count, seconds, limit = depth.outbox, depth.outbox_seconds, overdue_after(probe)
+    count, seconds, limit = depth.outbox, depth.outbox_seconds, overdue_after(probe.queue)
     facts: dict[str, Fact] = {"jobs": count, "oldest_seconds": seconds, "limit_seconds": limit}
     if not count:
         return finding(

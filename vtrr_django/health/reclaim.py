@@ -9,6 +9,7 @@ from vtrr_django.domain.job import JobInfo, QueueStats
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Fact, Finding, finding
 from vtrr_django.health.workers import runnable_waits, since_resume
+from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.reader import Totals
 
 MAX_MISSED_RUNS: Final = 3
@@ -20,15 +21,15 @@ MIN_OVERDUE_SECONDS: Final = 180.0
 _MAX_JOBS, _MAX_TENANTS = 100, 10
 
 
-def overdue_after(probe: Probe) -> float:
+def overdue_after(queue: Queue) -> float:
     """Return the number of seconds after which maintenance is overdue."""
-    return max(MAX_MISSED_RUNS * probe.queue.config.reclaim_interval, MIN_OVERDUE_SECONDS)
+    return max(MAX_MISSED_RUNS * queue.config.reclaim_interval, MIN_OVERDUE_SECONDS)
 
 
 def reclaim_finding(probe: Probe, depth: QueueStats, totals: Totals) -> Finding:
     """Return the "reclaim" finding."""
     # HEALTH_MAX_WAIT allows for longer gaps, such as between --burst runs from cron.
-    limit, age = max(overdue_after(probe), probe.queue.config.health_max_wait or 0.0), None
+    limit, age = max(overdue_after(probe.queue), probe.queue.config.health_max_wait or 0.0), None
     if totals.reclaimed_at is None:
         last = "Reclaim has not run yet."
     else:

@@ -9,10 +9,12 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.unique import is_unique
 from vtrr_django.domain.values import Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store, in_transaction, is_manual
 from vtrr_django.engines.sql.transactions import after_commit, allow_on_commit
+from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.logs import job_label
 from vtrr_django.queues import events
 from vtrr_django.queues.atomic import require_database
@@ -21,6 +23,7 @@ from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.dispatch import dispatch_on_commit
 from vtrr_django.queues.pending import PendingEnqueue
 from vtrr_django.queues.plans import Declared, read_declared
+from vtrr_django.queues.unique import Commit, repeat_after_commit
 from vtrr_django.tasks.task import Task
 from vtrr_django.tasks.validation import new_jobs
 
@@ -50,6 +53,7 @@ def enqueue(
             task=task,
             partition_key=partition_key,
             context=context,
+            resolve=queue.resolve,
         )
         if not jobs:
             return []
@@ -121,7 +125,13 @@ def _store_later(
     queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], declared: Declared
 ) -> list[str]:
     """Store after the commit of the default database's transaction; return the ids now."""
-    pending = PendingEnqueue(queue.name, jobs, lambda: store_now(queue, engine, jobs, declared))
+    commit = Commit.of(connections[DEFAULT_DB_ALIAS])
+
+    def store_rest() -> None:
+        if rest := commit.unhandled(queue.name, jobs):
+            store_now(queue, engine, rest, declared)
+
+    pending = PendingEnqueue(queue.name, jobs, store_rest)
     ids = pending.ids(engine.duplicates(jobs))
     # Don't pass robust=True, because the caller must learn that the jobs were not stored.
     transaction.on_commit(pending)
@@ -132,10 +142,14 @@ def store_now(
     queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], declared: Declared
 ) -> list[str]:
     """Like :func:`store`, but never wait for a commit."""
+    keyed = any(job.msg_id is not None for job in jobs)
+    if keyed and not engine.has_unique_jobs and any(is_unique(job.msg_id) for job in jobs):
+        raise ConfigurationError(f"The ENGINE of queue {queue.name!r} doesn't support unique jobs.")
     if declared.plans:  # This locks tenants, so it must not join the caller's transaction.
         after_commit(engine.transaction_alias, lambda: engine.declare(declared.plans))
     ids = engine.enqueue(jobs, declared.shares)
-    if any(job.msg_id is not None for job in jobs):
+    if keyed:
+        repeat_after_commit(engine, jobs, ids, lambda new: store_now(queue, engine, new, declared))
         _warn_of_conflicts(queue, jobs, ids)
         ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.
     events.enqueued(queue, jobs, ids, engine.transaction_alias)
@@ -158,7 +172,9 @@ def _warn_of_conflicts(queue: BaseQueue, jobs: Sequence[NewJob], ids: Sequence[s
             owners[job_id] = job_id.owner
         elif job_id == job.id:
             owners[job_id] = own
-        if job_id is not None and job.msg_id is not None and owners.get(job_id, own) != own:
+        if job_id is None or job.msg_id is None or is_unique(job.msg_id):
+            continue
+        if owners.get(job_id, own) != own:
             conflicts.append((job, job_id, owners[job_id]))
     if not conflicts:
         return

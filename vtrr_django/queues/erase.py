@@ -10,6 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
+from django.db.models import F
 from django.db.transaction import TransactionManagementError
 from django.http import QueryDict
 
@@ -22,7 +23,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.erase import BATCH_SIZE
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, count_progress
-from vtrr_django.models import BulkAction
+from vtrr_django.models import BulkAction, ScheduleState
 from vtrr_django.stats.erase import erase_attempts, erase_samples
 
 _PASSES = 3
@@ -98,6 +99,10 @@ def _batches(
     yield from erase_samples(store, engine.name, key)
     yield from erase_attempts(store, engine)
     store.with_retries(lambda: _erase_bulk_actions(store, engine.name, key))
+    errors = ScheduleState.objects.using(store.alias).filter(
+        queue=engine.name, reason__contains=key
+    )
+    store.with_retries(lambda: errors.update(reason=F("error_class")))
 
 
 def _running(engine: Engine, key: str) -> tuple[str, ...]:

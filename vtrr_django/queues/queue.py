@@ -23,7 +23,9 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.propagation import Propagator
+from vtrr_django.domain.unique import Unique
 from vtrr_django.domain.values import Duration, Key, Timestamp
+from vtrr_django.domain.waits import wait_of, with_wait
 from vtrr_django.exceptions import (
     ValidationError,
 )
@@ -36,7 +38,9 @@ from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store_each, st
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.plans import update_plans
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
+from vtrr_django.queues.schedules.queue import SchedulingQueue
 from vtrr_django.queues.throttles import apply_deferred_throttles
+from vtrr_django.queues.unique import start_unique
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
 from vtrr_django.tasks.messages import message_item
 from vtrr_django.tasks.task import Task
@@ -53,7 +57,7 @@ BATCH = 500
 """The number of jobs that :meth:`Queue.put_each` stores at a time."""
 
 
-class Queue(ControllableQueue, FinishMixin):
+class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.
@@ -80,13 +84,16 @@ class Queue(ControllableQueue, FinishMixin):
         id: Key | None = None,
         on_commit: bool | None = None,
         expires: Duration | datetime | None = None,
+        unique: Unique | None = None,
+        unique_on: Sequence[str] | None = None,
+        debounce: Duration | None = None,
     ) -> str:
         """Enqueue a dataclass instance for its handler and return the job's id.
 
         Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
         See :meth:`Task.enqueue` and :meth:`Task.using` for the other arguments and the exceptions.
         """
-        options = {
+        options: dict[str, Any] = {
             "partition_key": partition_key,
             "weight": weight,
             "priority": priority,
@@ -96,8 +103,8 @@ class Queue(ControllableQueue, FinishMixin):
             "parent_id": parent_id,
             "id": id,
         }
-        if expires is not None:
-            options["expires"] = expires
+        rare = {"expires": expires, "unique": unique, "unique_on": unique_on, "debounce": debounce}
+        options |= {name: value for name, value in rare.items() if value is not None}
         item = message_item(message, options, self.config.max_payload_bytes)
         return enqueue(self, [item], on_commit=on_commit)[0]
 
@@ -133,7 +140,8 @@ class Queue(ControllableQueue, FinishMixin):
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
         with self.capture_context(named) as context:
-            jobs = new_jobs(named, max_bytes=self.config.max_payload_bytes, context=context)
+            max_bytes = self.config.max_payload_bytes
+            jobs = new_jobs(named, max_bytes=max_bytes, context=context, resolve=self.resolve)
             return store_each(self, jobs, BATCH)
 
     def put_all(
@@ -176,7 +184,21 @@ class Queue(ControllableQueue, FinishMixin):
         else:
             _, jobs = limiter.finish_and_lease([], n, worker_id=worker_id, lease_seconds=seconds)
         self.recorder.leased(jobs, worker_id, seconds)
-        return jobs
+        startable = self.startable(jobs)
+        if jobs and not startable:  # Other jobs may be waiting behind the postponed ones.
+            return self.lease(n, worker_id, lease_seconds=lease_seconds)
+        return startable
+
+    def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
+        """Call :meth:`start_unique` for a caller that won't, and postpone jobs that must wait."""
+        started = [self.start_unique(job) for job in jobs]
+        if postponed := [one for one in started if isinstance(one, Outcome)]:
+            self.finish(postponed)
+        return with_wait([one for one in started if isinstance(one, LeasedJob)], wait_of(jobs))
+
+    def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
+        """Return a job that may start, or else the outcome that postpones it. Workers call this."""
+        return start_unique(self.engine, job)
 
     def _lease_seconds(self, given: Duration | None) -> float:
         if given is None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 
 from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.unique import check_unique, check_unique_on
 from vtrr_django.domain.values import (
     MAX_INT32,
     as_seconds,
@@ -24,7 +25,7 @@ from vtrr_django.exceptions import ValidationError
 
 DEFAULT_MAX_RETRIES = 3
 DEFAULT_RETRY_DELAY = 180.0
-OWN_OPTIONS = ("store_result", "atomic", "bind", "name", "aliases")
+OWN_OPTIONS = ("store_result", "atomic", "bind", "name", "aliases", "unique", "unique_on")
 """The options that are not passed on to Celery."""
 
 _RETRY_KWARGS = ("max_retries", "countdown")
@@ -58,6 +59,8 @@ class TaskOptions:
         bind: Whether the function's first argument is ``self``.
         name: The name that is stored with jobs. Defaults to the function's dotted path.
         aliases: Other names whose jobs this task runs, such as its name before it was moved.
+        unique: "until_started" or "until_finished", to merge a tenant's identical jobs.
+        unique_on: The parameters that decide whether jobs are identical. Defaults to all.
         given: The names of the explicit options. The others may come from ``base``.
     """
 
@@ -78,6 +81,8 @@ class TaskOptions:
     bind: bool = True
     name: str | None = None
     aliases: tuple[str, ...] = ()
+    unique: str | None = None
+    unique_on: tuple[str, ...] | None = None
     given: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
@@ -86,6 +91,7 @@ class TaskOptions:
         self._check_limits()
         self._check_retries()
         self._check_names()
+        self._check_unique()
         for name in _FLAGS:
             object.__setattr__(self, name, _boolean(getattr(self, name), name))
 
@@ -95,6 +101,14 @@ class TaskOptions:
         aliases = enumerate(_as_tuple(self.aliases or ()))
         checked = [check_task_name(alias, f"aliases[{index}]") for index, alias in aliases]
         object.__setattr__(self, "aliases", tuple(checked))
+
+    def _check_unique(self) -> None:
+        if self.unique_on is not None:
+            if self.unique is None:
+                raise ValidationError("unique_on", "Also specify unique.")
+            names = check_unique_on(self.unique_on, "unique_on", None)
+            object.__setattr__(self, "unique_on", names)
+        object.__setattr__(self, "unique", check_unique(self.unique, "unique") or None)
 
     def _check_limits(self) -> None:
         for name in ("soft_time_limit", "time_limit"):

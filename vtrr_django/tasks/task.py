@@ -18,6 +18,7 @@ from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS, UsingOptions
 from vtrr_django.domain.messages import check_message, decode
 from vtrr_django.domain.parameters import Parameters, task_signature
 from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.unique import check_unique_on
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution import coroutines
@@ -85,6 +86,7 @@ class Runnable:
 
     time_limit: Any = _QueueLimit()
     soft_time_limit: Any = _QueueLimit()
+    call_signature: inspect.Signature | None = None
 
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue
@@ -153,12 +155,15 @@ class Task(Runnable, Generic[P, R]):
     task directly runs the function immediately, without the queue.
     """
 
+    call_signature: inspect.Signature
+
     def __init__(self, queue: Owner, function: Callable[..., Any], options: TaskOptions) -> None:
         name = options.name or f"{function.__module__}.{function.__qualname__}"
         super().__init__(queue, name, options)
         self.function = function
         self._call = synchronous(function, self.name)
         self.call_signature = task_signature(function, self.name, bind=options.bind)
+        check_unique_on(options.unique_on or (), "unique_on", self.call_signature)
         self._parameters = Parameters(
             self.name,
             self.call_signature,
@@ -204,8 +209,10 @@ class Task(Runnable, Generic[P, R]):
         Its ``enqueue()`` passes every argument to the task, so type checkers can check them.
 
         Args:
-            options: Those of :meth:`enqueue`, and ``expires``: a duration or an aware datetime
-                after which the job fails instead of starting.
+            options: Those of :meth:`enqueue`, and these. ``expires`` is a duration or an aware
+                datetime after which the job fails instead of starting. ``unique`` and ``unique_on``
+                replace the task's options. ``debounce`` delays the job by this duration, and merges
+                identical calls into it until it starts.
         """
         return TaskWithOptions(self, options)
 
@@ -331,6 +338,7 @@ class Handler(Runnable):
         self.function = function
         self._call = synchronous(function, self.name)
         self._policy = policy
+        check_unique_on(options.unique_on or (), "unique_on", inspect.signature(self.message_type))
         functools.update_wrapper(self, function)
 
     def __repr__(self) -> str:

@@ -18,10 +18,13 @@ from vtrr_django.domain.payload import dump_payload, pack_context
 from vtrr_django.domain.per_tenant import read_setting
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.tasks.task import Task
+from vtrr_django.tasks.task import Runnable, Task
+from vtrr_django.tasks.unique import with_unique_key
 
 _COMMON_KEYS = frozenset(("task", "partition_key", "args", "kwargs", "weight", "priority"))
 """Most items have only these keys, and skip the slower checks."""
+
+_UNIQUE_KEYS = frozenset(("unique", "unique_on", "debounce"))
 
 
 def new_jobs(
@@ -32,6 +35,7 @@ def new_jobs(
     task: Task | None = None,
     partition_key: Key = "",
     context: Mapping[str, Any] | None = None,
+    resolve: Callable[[str], Runnable | None] = lambda name: None,
 ) -> list[NewJob]:
     """Validate items and build their jobs. Every way to enqueue, local or remote, calls this.
 
@@ -43,6 +47,7 @@ def new_jobs(
         task: The task of all items. Their arguments must match its signature.
         partition_key: The tenant of all items, which is required with ``task``.
         context: The captured context, for items that don't have their own.
+        resolve: Finds the task of an item that has a name, because the task may be unique.
     """
     shared = None
     if context:
@@ -68,9 +73,13 @@ def new_jobs(
         payload = dump_payload(args, kwargs, max_bytes=max_bytes, path=item_path, options=options)
         if jobs and payload == jobs[-1].payload:
             payload = jobs[-1].payload  # Jobs for many tenants share one copy.
-        jobs.append(_new_job(job_id, name, payload, key, item=item, prefix=prefix))
+        job = _new_job(job_id, name, payload, key, item=item, prefix=prefix)
         if task is not None:
             task.check_call(args, kwargs, item_path)
+        runnable = task or resolve(name)
+        if (runnable and runnable.options.unique) or not _UNIQUE_KEYS.isdisjoint(item):
+            job = with_unique_key(job, item, runnable, prefix)
+        jobs.append(job)
     return jobs
 
 
@@ -140,8 +149,8 @@ def _check_expires(item: Mapping[str, Any], prefix: str) -> float | str:
         stored = checks.check_seconds(value, path, 0.001, checks.MAX_DELAY)
         deadline = now + timedelta(seconds=stored)
     due_at = now
-    if item.get("delay") is not None:
-        due_at += timedelta(seconds=checks.check_delay(item["delay"], prefix + "delay"))
+    if name := next((name for name in ("delay", "debounce") if item.get(name) is not None), None):
+        due_at += timedelta(seconds=checks.check_delay(item[name], prefix + name))
     elif item.get("scheduled_at") is not None:
         due_at = _check_due_at(item["scheduled_at"], prefix + "scheduled_at")
     if now < deadline <= due_at:

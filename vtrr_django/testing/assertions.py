@@ -79,8 +79,7 @@ def assert_enqueued(
         )
     if times is not None:
         times = check_integer(times, "times", 0, sys.maxsize)
-    more.pop("on_commit", None)  # It is not stored with the job.
-    given = {name: more.pop(name) for name in JOB_OPTIONS if name in more}
+    given = _stored_options(more)
     [checked] = new_jobs([{"task": task.name, **given}], max_bytes=sys.maxsize)
     options = {name: _expected_option(checked, name) for name in given}
     if partition_key is not None:
@@ -106,6 +105,14 @@ def assert_enqueued(
         f"Expected {count} matching {_format(task.name, args, kwargs, options)}, but found "
         f"{len(found)}.\n{_listing(queue, waiting, ['partition_key', *options])}"
     )
+
+
+def _stored_options(keywords: dict[str, Any]) -> dict[str, Any]:
+    """Remove the job options from ``keywords``, and return those that a stored job has."""
+    given = {name: keywords.pop(name) for name in (*JOB_OPTIONS, "on_commit") if name in keywords}
+    if "debounce" in given:
+        given["delay"] = given.pop("debounce")
+    return {name: given[name] for name in given if name not in ("on_commit", "unique", "unique_on")}
 
 
 class _DjangoTask:

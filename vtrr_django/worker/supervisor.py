@@ -65,6 +65,7 @@ class Supervisor:
         self.trackers = trackers
         self.fetcher = fetcher
         self.mailbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self._burst = burst
         self._replace_grace = replace_grace
         self._heartbeat = heartbeat
         self._parent = parent
@@ -115,9 +116,11 @@ class Supervisor:
                 try:
                     self._start([*self._background, *self._listeners])
                     self._wait_for_first_reclaim()
+                    self._wait_for_schedules(FIRST_RECLAIM_SECONDS)
                     self._start(self._executors)
                     self._supervise()
                     self._flush()
+                    self._wait_for_schedules(math.inf)
                     break
                 except KeyboardInterrupt:  # No signal handlers are installed.
                     self.fetcher.stopping = True
@@ -199,6 +202,14 @@ class Supervisor:
         for thread in self._maintenance:
             if not self.fetcher.stopping:
                 thread.first_reclaim_done.wait(max(0.0, deadline - time.monotonic()))
+
+    def _wait_for_schedules(self, seconds: float) -> None:
+        """Let a burst run the jobs that schedules are enqueuing, or at least store them."""
+        deadline = time.monotonic() + seconds
+        while self._burst and any(thread.is_firing for thread in self._maintenance):
+            if self._stop_requested or self.aborted or time.monotonic() > deadline:
+                return
+            self._handle(self._next_message(0.02))
 
     def _supervise(self) -> None:
         while not self._is_drained() and not self.aborted:

@@ -23,6 +23,7 @@ from vtrr_django.admin.queues.job_list import JobListView
 from vtrr_django.admin.queues.purge import PurgeView
 from vtrr_django.admin.queues.queue_detail import QueueDetailView
 from vtrr_django.admin.queues.queue_list import queue_list_context
+from vtrr_django.admin.queues.schedules import ScheduleActionView
 from vtrr_django.admin.queues.tenant_detail import TenantDetailView
 from vtrr_django.admin.rendering import render
 from vtrr_django.connections import outside_transactions
@@ -65,6 +66,7 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/job/<str:quoted_id>/", JobDetailView, "job"),
             url("<slug:name>/purge/", PurgeView, "purge"),
             url("<slug:name>/erase/", EraseView, "erase"),
+            url("<slug:name>/schedule/", ScheduleActionView, "schedule"),
             url("<slug:name>/do/<slug:verb>/", ActionView, "do"),
             url("<slug:object_id>/history/", self.history_view, "history"),
             url("<slug:quoted_name>/change/", self.change_redirect, "change"),

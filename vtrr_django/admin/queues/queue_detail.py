@@ -17,6 +17,7 @@ from vtrr_django.admin.markup import EMPTY, number
 from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.queue_list import Stat, summarize
+from vtrr_django.admin.queues.schedules import schedule_row
 from vtrr_django.admin.queues.tenant_rows import tenant_rows
 from vtrr_django.admin.queues.tenant_table import TenantTable
 from vtrr_django.domain.job import PartitionStats
@@ -24,6 +25,7 @@ from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, is_active
+from vtrr_django.health.schedules import schedule_statuses
 from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS, Overview, count_history
@@ -53,6 +55,7 @@ class QueueDetailView(QueueView):
     last_hour: Mapping[str, Tenant] = {}
     workers: Sequence[SeenWorker] = ()
     active_workers: Sequence[SeenWorker] = ()
+    schedules: Sequence[dict[str, Any]] = ()
 
     def get(self, request: HttpRequest) -> HttpResponse:
         name, names = self.queue.name, self.names
@@ -89,6 +92,7 @@ class QueueDetailView(QueueView):
                 charts.worker_time(rows, self.last_hour, names),
             ],
             "table": table,
+            "schedules": self.schedules,
             "max_tenants": number(MAX_TENANTS) if self.truncated else "",
             "workers": activity
             and [_worker_row(w, activity.now) for w in self.workers[:MAX_WORKERS]],
@@ -134,6 +138,8 @@ class QueueDetailView(QueueView):
         activity.workers = len(self.active_workers)
         activity.worker_seen_at = self.workers[0].seen_at if self.workers else None
         overview.activity = activity
+        statuses = schedule_statuses(self.queue, activity.now)
+        self.schedules = [schedule_row(self.request, one, activity.now) for one in statuses]
 
     def _paused_note(self, paused: Sequence[PartitionStats], named: Sequence[str]) -> str:
         tenants = format_html_join(", ", "{}", ((self.names.html(key),) for key in named))

@@ -46,6 +46,8 @@ def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
     runnable = _find_task(queue, _required_string(options, "task"))
     item = {key: options[key] for key in _ITEM if key in options}
     item |= _checked_call(runnable, options.get("args", []), options.get("kwargs", {}))
+    if options.get("unique", runnable.options.unique) or options.get("debounce") is not None:
+        message_id = None  # A unique job cannot have a msg_id.
     jobs = [
         (key, item if message_id is None else {**item, "msg_id": _msg_id(message_id, key)})
         for key in _partition_keys(options, runnable)

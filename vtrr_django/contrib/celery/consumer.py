@@ -8,13 +8,15 @@ import signal
 import threading
 import time
 from functools import partial
-from typing import cast
+from typing import Any, cast
 
 from celery import signals
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils.module_loading import import_string
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery.dispatch import TriggerSender
+from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.contrib.celery.pool import SoftTimeLimitExceeded, is_prefork
 from vtrr_django.contrib.celery.runner import CeleryRunner
@@ -136,11 +138,31 @@ def _reset_after_fork() -> None:
     _consumers.clear()
 
 
+def _on_process_init(**kwargs: object) -> None:
+    _start_consumed(current_app())
+
+
+def _on_ready(sender: Any, **kwargs: object) -> None:
+    # The main process of a prefork pool runs no tasks, and must not fork with connections.
+    if not isinstance(sender.pool, import_string("celery.concurrency.prefork.TaskPool")):
+        _start_consumed(sender.app)
+
+
+def _start_consumed(app: Any) -> None:
+    """Start maintenance without waiting for a trigger, which only maintenance might send."""
+    for queue in {getattr(task, "vtrr_queue", None) for task in list(app.tasks.values())}:
+        if queue is not None and queue.config.celery_queue in app.amqp.queues.consume_from:
+            get_consumer(queue).start()
+
+
 def _on_shutdown(**kwargs: object) -> None:
     for consumer in list(_consumers.values()):
         consumer.flush()
+        consumer.maintenance.stop_firing()
 
 
 at_fork(after_in_child=_reset_after_fork)
+signals.worker_process_init.connect(_on_process_init, weak=False)
+signals.worker_ready.connect(_on_ready, weak=False)
 signals.worker_process_shutdown.connect(_on_shutdown, weak=False)
 signals.worker_shutdown.connect(_on_shutdown, weak=False)

@@ -65,6 +65,7 @@ class RedisEngine(Engine):
     """One queue in Redis, with its history in the database. ``client`` overrides CACHE and URL."""
 
     limits_rates = True
+    has_unique_jobs = True
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
@@ -157,6 +158,9 @@ class RedisEngine(Engine):
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
         queues = [engine.commands for engine in engines if isinstance(engine, RedisEngine)]
         return queues[0].subscribe({queue.keys["queue"]: queue.queue for queue in queues})
+
+    def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
+        return bool(int(self.commands.run("take_msg_id", job_id, token, msg_id, spare)))
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []

@@ -48,6 +48,7 @@ from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.unique import take_msg_id
 from vtrr_django.exceptions import VTRRError, count_progress
 
 _RECLAIMS_PER_LEASE = 200
@@ -73,6 +74,7 @@ class SQLEngine(Engine):
 
     counts_together = True
     limits_rates = True
+    has_unique_jobs = True
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
@@ -228,6 +230,10 @@ class SQLEngine(Engine):
     @classmethod
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
         return open_listener(engines[0].config.database, [engine.name for engine in engines])
+
+    def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
+        take = partial(take_msg_id, job_id=job_id, token=token, msg_id=msg_id, spare=spare)
+        return self.store.transact(partial(take, queue=self.name))
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         # A Celery task waits for this renewal before it starts, so it avoids a transaction.

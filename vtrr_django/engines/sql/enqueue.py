@@ -17,6 +17,7 @@ from django.db import IntegrityError
 
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
+from vtrr_django.domain.unique import is_unique
 from vtrr_django.engines.sql.cursor import Cursor, insert_batches, placeholders
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.lookups import Lookup
@@ -283,7 +284,8 @@ def find_existing(
     msg_ids = sorted({job.msg_id for job in jobs if job.msg_id is not None})
     for table in tables:
         msg_ids_only = rerun and table != JOB
-        for column, values in (("id", [] if msg_ids_only else ids), ("msg_id", msg_ids)):
+        wanted = [msg_id for msg_id in msg_ids if table == JOB or not is_unique(msg_id)]
+        for column, values in (("id", [] if msg_ids_only else ids), ("msg_id", wanted)):
             lookup = Lookup(table, column, "id, msg_id, partition_key, task_name, payload")
             existing.add(lookup.rows(cursor, queue, values), msg_ids_only=msg_ids_only)
     return existing

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 from django.core.management.base import CommandParser
@@ -17,6 +18,7 @@ from vtrr_django.management.commands._base import (
     prune_history,
     select_queues,
 )
+from vtrr_django.queues.discovery import load_schedules
 from vtrr_django.queues.queue import Queue
 
 
@@ -25,9 +27,9 @@ class Command(QueueCommand):
 
     help = (
         "Reclaims jobs whose leases have expired, makes due jobs ready, sends missing Celery "
-        "triggers, and writes history and statistics. Run it from cron if workers aren't always "
-        "running, or if you use Celery without beat. If one queue is unavailable, the others are "
-        "still processed and the exit status is 1."
+        "triggers, fires schedules, and writes history and statistics. Run it from cron if "
+        "workers aren't always running. If one queue is unavailable, the others are still "
+        "processed and the exit status is 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -39,9 +41,11 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
+        load_schedules()
         runner = MultiQueueRunner(select_queues(options["queue"]))
         actions: dict[str, tuple[Any, ...]] = {
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
+            "fire": (_fire,),
             "archive": (_archive,),
             "measure": (Queue.measure,),
             "prune": (lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS),
@@ -50,6 +54,7 @@ class Command(QueueCommand):
         for step in sorted(STEPS, key=lambda step: step in OPTIONAL_STEPS):
             if step != "prune" or options["prune"]:
                 runner.run(*actions[step])
+        runner.run(_wait_for_schedules)
         runner.raise_errors()
 
 
@@ -59,6 +64,17 @@ def _reclaim(queue: Queue) -> str:
         while found := queue.reclaim_and_dispatch():
             total += found
     return f"Reclaimed {pluralize(total, 'expired lease')} in queue {queue.name}."
+
+
+def _fire(queue: Queue) -> None:
+    if queue.scheduler is not None:
+        queue.scheduler.tick()
+
+
+def _wait_for_schedules(queue: Queue) -> None:
+    while queue.scheduler is not None and queue.scheduler.is_busy:
+        queue.scheduler.tick(renew_only=True)
+        time.sleep(0.2)
 
 
 def _archive(queue: Queue) -> None:

@@ -329,6 +329,8 @@ def _log_registered_tasks(queues: Sequence[Queue]) -> None:
                 "jobs. Define them in the tasks.py of an installed app.",
                 queue.name,
             )
+        if queue.schedules:
+            logger.info("Schedules for queue %s: %s.", queue.name, ", ".join(queue.schedules))
     for queue in known_queues():
         if queue.runnables:
             try:

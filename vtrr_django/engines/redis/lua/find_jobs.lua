@@ -16,7 +16,7 @@ for index = 2, #ARGV do
   if task then
     local meta = read_meta(id)
     found[#found + 1] = { index - 2, 'live', id, meta and meta.name or '', task }
-  elseif id then
+  elseif id and not (is_msg_id and is_unique(string.sub(name, 2))) then
     local ended = call('ZSCORE', key.finished, name)
     if ended or is_msg_id then found[#found + 1] = { index - 2, 'ended', id, '', ended or '' } end
   end

@@ -131,13 +131,15 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
     cost().charge(part, ran - charged)
     if kind ~= 'release' then cost().update_average(job, ran) end
   end
+  if part.limits and (kind == 'release' or kind == 'snooze') and tonumber(runtime) == 0 then
+    rates().refund(part, (lease_of(job)))
+  end
   if kind == 'ack' then
     end_job(job, ran, nil, json ~= '' and json or nil)
   elseif kind == 'fail' then
     end_job(job, ran, { 'error', reason, error_class, traceback })
   elseif kind == 'release' then
     put_back(job, true)
-    if part.limits and tonumber(runtime) == 0 then rates().refund(part, (lease_of(job))) end
   else
     if kind == 'retry' then count_attempts(job) end
     if json ~= '' then

@@ -39,7 +39,7 @@ local function find_conflict(index, id, given, msg_id, ignored, rerun)
     other = call('HGET', key.msg_id, msg_id)
     if other then
       live = is_live(other)
-      if not live and ignored[other] then other = nil end
+      if not live and (ignored[other] or is_unique(msg_id)) then other = nil end
     end
     ended = not live and call('ZSCORE', key.finished, 'm' .. msg_id)
   end

@@ -30,6 +30,11 @@ local function read_meta(id)
   return meta and read(id, meta)
 end
 
+-- Return whether a msg_id only matches live jobs. See domain/unique.py.
+local function is_unique(msg_id)
+  return string.sub(msg_id, 1, 12) == 'vtrr-unique/'
+end
+
 local function priority_of(job)
   return job.position and 100 - tonumber(string.sub(job.position, 1, 2), 16) or 0
 end

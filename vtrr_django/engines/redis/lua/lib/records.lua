@@ -64,10 +64,10 @@ local function write_details(id, details)
 end
 
 -- Release a job's custom id and msg_id. If `ended` is the time of its outbox entry, they are kept
--- in `finished` until the job is archived.
+-- in `finished` until the job is archived, unless the msg_id is the key of a unique job.
 local function release_ids(id, details, ended)
   if details.msg_id ~= '' then
-    if ended then
+    if ended and not is_unique(details.msg_id) then
       call('ZADD', key.finished, text(ended), 'm' .. details.msg_id)
     elseif call('HGET', key.msg_id, details.msg_id) == id then
       call('HDEL', key.msg_id, details.msg_id)

@@ -1,0 +1,72 @@
+"""The table of schedules on a queue's page, and its buttons."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from django.contrib import messages
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.permissions import SEE_PAYLOADS, STEER, has_perm
+from vtrr_django.admin.queues.actions import BaseActionView
+from vtrr_django.admin.rendering import report_unchanged
+from vtrr_django.health.schedules import ScheduleStatus
+from vtrr_django.queues.discovery import load_schedules
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+
+
+def schedule_row(request: HttpRequest, status: ScheduleStatus, now: datetime) -> dict[str, Any]:
+    """Return the context of one row."""
+    schedule, row = status.schedule, status.row
+    zones = len([zone for zone in row.zones or () if zone])
+    return {
+        "name": schedule.name,
+        "task": markup.name(schedule.task_name),
+        "timing": schedule.timing,
+        "tenants": schedule.tenants is not None,
+        "zones": zones,
+        "state": markup.state_badge(status.state),
+        "paused": row.active_since is None,
+        "last_run": markup.absolute_time(row.last_run_at, now),
+        "next_run": markup.absolute_time(schedule.next_run(row), now),
+        "error": row.reason if has_perm(request, SEE_PAYLOADS) else row.error_class,
+    }
+
+
+class ScheduleActionView(BaseActionView):
+    """Pause or resume a schedule, or run it now."""
+
+    def has_permission(self) -> bool:
+        return super().has_permission() and has_perm(self.request, STEER)
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        # The login page redirects here if the session had expired.
+        messages.info(request, gettext("Nothing was changed. Click the button again."))
+        return self.redirect_back()
+
+    def post(self, request: HttpRequest) -> HttpResponse:
+        load_schedules()
+        name, verb = request.POST.get("schedule", ""), request.POST.get("action", "")
+        texts = {
+            "pause": gettext("Paused schedule {name}."),
+            "resume": gettext("Resumed schedule {name}."),
+            "run_now": gettext("Requested a run of schedule {name}."),
+        }
+        if name not in self.queue.schedules or verb not in texts:
+            raise Http404(gettext("Unknown schedule or action."))
+        schedule, detail = self.queue.schedules[name], ""
+        if verb == "run_now":
+            detail = gettext("A worker will enqueue its jobs within a few seconds.")
+            if schedule.spread:
+                text = gettext("They are spread over %s.")
+                detail += " " + text % markup.duration(schedule.spread)
+        try:
+            getattr(schedule, verb)()
+        except OUTAGE_ERRORS as error:
+            report_unchanged(request, error)
+        else:
+            self.changed(texts[verb].format(name=name), detail)
+        return self.redirect_back()

@@ -1,0 +1,62 @@
+"""The keys of unique jobs. They are ``msg_id`` values that never match a finished job.
+
+An ``until_started`` job exchanges its WAITING key for a RUNNING key before it starts. That lets one
+more job be enqueued, which cannot start while the first is running.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from inspect import Parameter, Signature
+from typing import Final, Literal, TypeAlias
+
+from vtrr_django.domain.values import describe
+from vtrr_django.exceptions import ValidationError
+
+Unique: TypeAlias = Literal["until_started", "until_finished", False]
+
+PREFIX: Final = "vtrr-unique/"
+WAITING: Final = PREFIX + "waiting/"
+RUNNING: Final = PREFIX + "running/"
+
+PREFIXES: Final = {"until_started": WAITING, "until_finished": PREFIX + "live/"}
+
+
+def is_unique(msg_id: str | None) -> bool:
+    """Return whether a ``msg_id`` is the key of a unique job."""
+    return msg_id is not None and msg_id.startswith(PREFIX)
+
+
+def start_keys(msg_id: str) -> tuple[str, str]:
+    """Return the RUNNING key for a WAITING key, and the start of the keys of waiting retries."""
+    digest = msg_id.removeprefix(WAITING).partition("/")[0]
+    return RUNNING + digest, f"{WAITING}{digest}/"
+
+
+def check_unique(value: object, path: str) -> str:
+    """Return the kind of uniqueness, or "" for None and False."""
+    if value is None or value is False:
+        return ""
+    if not (isinstance(value, str) and value in PREFIXES):
+        raise ValidationError(
+            path, f'Must be "until_started", "until_finished" or False, not {describe(value)}.'
+        )
+    return value
+
+
+def check_unique_on(value: object, path: str, signature: Signature | None) -> tuple[str, ...]:
+    """Return the names of the parameters that identify a job."""
+    names = [value] if isinstance(value, str) else value
+    if not (isinstance(names, Collection) and all(isinstance(name, str) for name in names)):
+        raise ValidationError(path, f"Must be a list of parameter names, not {describe(value)}.")
+    known = {} if signature is None else signature.parameters
+    if signature is not None and not _takes_any_keyword(known.values()):
+        for name in names:
+            if name not in known:
+                problem = f"The task has no parameter {describe(name)}. Its parameters are"
+                raise ValidationError(path, f"{problem}: {', '.join(known) or 'none'}.")
+    return tuple(names)
+
+
+def _takes_any_keyword(parameters: Iterable[Parameter]) -> bool:
+    return any(parameter.kind is Parameter.VAR_KEYWORD for parameter in parameters)

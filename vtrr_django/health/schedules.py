@@ -1,0 +1,75 @@
+"""Check that a queue's schedules fire."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from typing import TYPE_CHECKING
+
+from vtrr_django.health.probe import Probe
+from vtrr_django.health.reclaim import overdue_after
+from vtrr_django.health.report import Finding, finding
+from vtrr_django.queues.discovery import load_schedules
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.schedules.schedule import Schedule, schedule_rows
+
+if TYPE_CHECKING:
+    from vtrr_django.models import ScheduleState
+
+
+@dataclass
+class ScheduleStatus:
+    """``state`` is "active", "paused", "failed", "overdue", or "no_workers" if none has seen it."""
+
+    schedule: Schedule
+    row: ScheduleState
+    state: str
+
+
+def schedule_statuses(queue: Queue, now: datetime) -> list[ScheduleStatus]:
+    """Return the status of each schedule. A queue without schedules needs no query."""
+    load_schedules()
+    if not queue.schedules:
+        return []
+    query = schedule_rows(queue.config.database, queue.name)
+    store = next(iter(queue.schedules.values())).store
+    rows = {row.name: row for row in store.with_retries(lambda: list(query.all()))}
+    # HEALTH_MAX_WAIT allows for longer gaps, such as between --burst runs from cron.
+    limit = max(overdue_after(queue), queue.config.health_max_wait or 0.0)
+    statuses = []
+    for name, schedule in sorted(queue.schedules.items()):
+        row = rows.get(name) or schedule.new_row(now)
+        if name not in rows:
+            state = "no_workers"
+        elif row.error_class and (row.active_since or schedule.next_work(row)):
+            state = "failed"
+        elif (now - (schedule.next_work(row) or now)).total_seconds() > limit:
+            state = "overdue"
+        else:
+            state = "active" if row.active_since else "paused"
+        statuses.append(ScheduleStatus(schedule, row, state))
+    return statuses
+
+
+def schedules_finding(probe: Probe, now: datetime) -> Finding | None:
+    """Return the "schedules" finding, if the queue has any."""
+    query = partial(schedule_statuses, probe.queue, now)
+    if not (statuses := probe.query_database(query, "reading schedules")):
+        return None
+    failed = [one.schedule.name for one in statuses if one.state == "failed"]
+    late = [one.schedule.name for one in statuses if one.state in ("overdue", "no_workers")]
+    problems = [f"Failed: {', '.join(failed)}. See the admin or the log."] if failed else []
+    if late:
+        problems.append(
+            f"Overdue or not started: {', '.join(late)}. Check that a worker or vtrr_reclaim is "
+            "running, and that tenants functions return."
+        )
+    return finding(
+        "schedules",
+        "warning" if problems else "ok",
+        " ".join([f"Schedules: {len(statuses):,}.", *(problems or ["None is overdue."])]),
+        schedules=len(statuses),
+        failed=len(failed),
+        overdue=len(late),
+    )

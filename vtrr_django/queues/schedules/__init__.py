@@ -1,0 +1,1 @@
+"""Jobs that workers enqueue periodically, above the engines."""

@@ -1,0 +1,32 @@
+"""Fire a schedule without waiting for it."""
+
+from __future__ import annotations
+
+from vtrr_django.conf import DEFAULT_QUEUE
+from vtrr_django.domain.ids import new_job_id
+from vtrr_django.queues.discovery import load_schedules
+from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.schedules.run import Run
+from vtrr_django.testing.isolation import warn_unless_isolated
+
+
+def fire_schedule(name: str, queue: Queue | str = DEFAULT_QUEUE) -> list[str]:
+    """Enqueue a schedule's jobs for all of its tenants, without a spread, and return their ids.
+
+    Unlike a worker, this raises any error from ``tenants``, and ignores whether it is paused.
+    """
+    load_schedules()
+    queue = get_queue(queue) if isinstance(queue, str) else queue
+    if (schedule := queue.schedules.get(name)) is None:
+        known = ", ".join(queue.schedules) or "none"
+        raise LookupError(f"Queue {queue.name!r} has no schedule {name!r}. Its schedules: {known}.")
+    warn_unless_isolated(queue)
+    run, now = Run(schedule), schedule.now()
+    tenants, skipped = run.load()
+    if skipped is not None:
+        raise skipped
+    jobs = schedule.jobs([(tenant, now) for tenant in tenants], None)
+    stored = run.prepare([job._replace(id=new_job_id()) for job in jobs])()  # Time may be frozen.
+    schedule.target.stored(stored, now)
+    return [job.id for job in stored]
