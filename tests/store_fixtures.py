@@ -83,13 +83,17 @@ def disposable_redis(_private_redis):
 @pytest.fixture
 def make_queue(store, settings):
     """A function that configures a new queue in the store and returns it."""
+    queues = []
 
     def make(**config):
         name = store.new_name()
         settings.VTRR = {"QUEUES": {name: store.settings(**config)}}
-        return get_queue(name)
+        queues.append(get_queue(name))
+        return queues[-1]
 
-    return make
+    yield make
+    for queue in queues:  # The system checks would report them.
+        queue.schedules.clear()
 
 
 @pytest.fixture

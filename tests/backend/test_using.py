@@ -54,3 +54,13 @@ def test_mistakes():
         using(tasks.foreign, wieght=2)
     with pytest.raises(TypeError, match="@task"):
         using(tasks.undecorated, weight=2)
+
+
+@pytest.mark.stores("sqlite")
+def test_a_unique_task_returns_the_waiting_result(queue):
+    task = using(tasks.foreign, backend="default", queue_name=queue.name, unique="until_started")
+    first = task.enqueue()
+    assert task.enqueue().id == using(task, debounce=5).enqueue().id == first.id
+    work(queue, first)
+    assert task.enqueue().id != first.id
+    assert get_result(first.id).task.msg_id is None

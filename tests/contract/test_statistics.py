@@ -96,6 +96,7 @@ def use(store, engine):
     """Call everything that a busy producer or worker calls."""
     for batch in (1, 5):
         first, *others = take(engine, batch)
+        assert engine.take_msg_id(first.id, first.token, "running", "spare")
         for runtime in (None, 0.0):
             renewal = Renewal(job_id=first.id, token=first.token, runtime=runtime)
             engine.renew([renewal], lease_seconds=LEASE_SECONDS)

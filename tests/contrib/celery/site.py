@@ -51,6 +51,8 @@ class Site:
         for process in self._processes:
             process.kill()
         self._clear_servers()
+        for queue in self.plan.queues:  # The system checks would report them.
+            self.queue(queue).schedules.clear()
         self.app.close()
         _state._tls.current_app = self._current
         self.journal.close()

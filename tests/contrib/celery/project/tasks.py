@@ -527,6 +527,8 @@ def _declare(queue: str) -> Any:
 
 
 TASKS = {queue: _declare(queue) for queue in plan.queues if not queue.startswith("django")}
+if task := TASKS.get("scheduled"):
+    task.owner.schedule("yearly", task, args=["yearly"], cron="@yearly", tenants=lambda: [1, 2])
 
 
 class JournalHandler(logging.Handler):

@@ -1,0 +1,51 @@
+"""The schedules on a queue's page."""
+
+import pytest
+
+from tests.admin.helpers import PERMISSIONS, get_page, log_in, logged, post_forms, queue_url
+from tests.races.roles import Note
+from tests.schedules.helpers import tick
+from vtrr_django.admin import markup
+
+pytestmark = pytest.mark.stores("sqlite")
+
+NAME = "<b>nightly</b>"
+
+
+def test_the_buttons_pause_run_and_resume(queue, staff):
+    client = staff("view_queuestate", "steer_queues")
+    schedule = queue.schedule(NAME, Note(), cron="@yearly")
+
+    def click(action):
+        [form] = get_page(client, queue_url(queue)).select("#schedules form")
+        assert form.select("button", value=action)
+        client.post(queue_url(queue, "schedule"), form.fields | {"action": action})
+        tick(queue)
+        return client.get(queue_url(queue)).text
+
+    next_run = markup.timestamp(schedule.timetable.first(schedule.now(), schedule.zone))
+    assert next_run not in click("pause")
+    text = click("run_now")
+    assert markup.timestamp(schedule.rows.get().last_run_at) in text
+    assert (queue.depth().ready, NAME in text) == (1, False)
+    assert next_run in click("resume")
+    assert [NAME in entry for entry in logged()] == [True] * 3
+
+
+def test_permissions_protect_the_buttons_and_the_error_message(queue, staff, root):
+    schedule = queue.schedule(NAME, Note(), every=3600, tenants=lambda: int("private"))
+    schedule.run_now()
+    tick(queue)
+    url, data = queue_url(queue, "schedule"), {"schedule": NAME, "action": "pause"}
+    viewer = staff("view_queuestate")
+    assert post_forms(get_page(viewer, queue_url(queue))) == []
+    text = viewer.get(queue_url(queue)).text
+    assert ("ValueError" in text, "private" in text) == (True, False)
+    assert "private" in root.get(queue_url(queue)).text
+    for missing in ("steer_queues", "view_queuestate"):
+        assert staff(*PERMISSIONS - {missing}).post(url, data).status_code == 403
+    assert log_in(root.user, enforce_csrf_checks=True).post(url, data).status_code == 403
+    assert root.get(url, data).status_code == 302
+    for wrong in ({"action": "read"}, {"schedule": "other"}):
+        assert root.post(url, data | wrong).status_code == 404
+    assert schedule.rows.get().active_since is not None

@@ -1,0 +1,22 @@
+"""A Celery worker maintains its queues without beat, and without having received a trigger."""
+
+import pytest
+
+from tests.races.waiting import until
+
+pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+
+
+@pytest.mark.parametrize(
+    "pool", ["prefork", "threads", pytest.param("solo", marks=pytest.mark.slow)]
+)
+def test_an_idle_worker_replaces_lost_triggers_and_fires_schedules(open_site, pool):
+    queues = {"plain": {"RECLAIM_INTERVAL": 0.2}, "scheduled": {"RECLAIM_INTERVAL": 3600}}
+    with open_site("redis", "redis", queues) as site:
+        site.enqueue("plain", "lost")
+        site.purge_triggers("plain")
+        site.queue("scheduled").schedules["yearly"].run_now()
+        site.worker("--pool", pool, "--concurrency", "2")
+        site.heard("start", "lost")
+        site.heard("start", "yearly", count=2)
+        until(lambda: site.queue("scheduled").stats()["completed"] == 2, "both jobs to end")
