@@ -38,7 +38,7 @@ def work(part):
         while not part.sees("finish"):
             time.sleep(0.01)
 
-    part.queue.worker(concurrency=2).run()
+    part.queue.worker(concurrency=2, worker_id="w").run()
 
 
 @pytest.mark.stores("redis", slow=["sqlite", "postgres", "mariadb"])
@@ -53,7 +53,7 @@ def test_a_killed_worker_leaves_no_key_blocked(store, make_queue, make_process_g
     until(lambda: queue.depth().scheduled == jobs - 1, "the idle thread to postpone the next job")
     group.kill(worker)
     assert (len(ids), group.heard("started")) == (jobs, [(first,)])
-    store.advance(queue.name, 3600)
+    store.lapse(queue.name, "w")
     group.flag("finish")
     group.start(f"{__name__}:work")
     until(lambda: all(queue.find(one).status == "completed" for one in ids), "the jobs to end")

@@ -35,7 +35,7 @@ def expected_times(zone, start, end):
 
 @pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 @pytest.mark.parametrize("day", [(3, 28), (10, 24)])
-def test_three_workers_and_frequent_kills_across_a_clock_change(make_queue, clock, monkeypatch, day):
+def test_three_workers_are_killed_across_a_clock_change(make_queue, clock, monkeypatch, day):
     name, rng = make_queue().name, random.Random(day[0])
     start = clock.now = datetime(2026, *day, 12, tzinfo=UTC)
     countdown, kills, jobs = [0], Counter(), Counter()

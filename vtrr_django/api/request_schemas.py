@@ -117,9 +117,8 @@ _ITEM_FIELDS = {
         "Add no job if the tenant has one with the same task and arguments that has not started, "
         "or has not finished. Its id is returned instead. Cannot be combined with msg_id.",
     ),
-    "unique_on": Field(
-        {"type": "array", "items": {"type": "string"}},
-        description="The keyword arguments that unique and debounce compare. Default: all.",
+    "unique_on": array(
+        text("A keyword argument."), 0, 100, "What unique and debounce compare. Default: all."
     ),
     "debounce": seconds("A delay that also makes the job unique until it starts."),
     "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
@@ -137,10 +136,25 @@ _JOB = _component(
         ),
     ),
 )
-# Both keys may be present as long as one of them is null.
+_CONFLICTS = (
+    *(("delay", "scheduled_at"), ("debounce", "delay"), ("debounce", "scheduled_at")),
+    *(("msg_id", "unique"), ("msg_id", "debounce")),
+)
+
+
+def _having(*names: str, **others: Schema) -> Schema:
+    """Return a schema for jobs that have these keys. A key that is null doesn't count."""
+    given = {name: {"not": {"type": "null"}} for name in names}
+    return {"required": list(names), "properties": given | others}
+
+
+_NULL, _FILLED = {"type": "null"}, {"type": "array", "minItems": 1}
 REQUEST_SCHEMAS["Job"]["not"] = {
-    "required": ["delay", "scheduled_at"],
-    "properties": {"delay": {"type": "number"}, "scheduled_at": {"type": ["string", "number"]}},
+    "anyOf": [
+        *(_having(*pair) for pair in _CONFLICTS),
+        _having("unique_on", unique=_NULL, debounce=_NULL),
+        _having("unique_on", "args", unique_on=_FILLED, args=_FILLED),
+    ]
 }
 _JOBS = _component("Jobs", Object(["jobs"], jobs=array(_JOB, 1, BATCH, "The jobs to enqueue.")))
 PUBLISH = fields.one_of(

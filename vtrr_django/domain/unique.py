@@ -6,7 +6,7 @@ more job be enqueued, which cannot start while the first is running.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Sequence, Set
 from inspect import Parameter, Signature
 from typing import Final, Literal, TypeAlias
 
@@ -47,7 +47,7 @@ def check_unique(value: object, path: str) -> str:
 def check_unique_on(value: object, path: str, signature: Signature | None) -> tuple[str, ...]:
     """Return the names of the parameters that identify a job."""
     names = [value] if isinstance(value, str) else value
-    if not (isinstance(names, Collection) and all(isinstance(name, str) for name in names)):
+    if not (isinstance(names, Sequence | Set) and all(isinstance(name, str) for name in names)):
         raise ValidationError(path, f"Must be a list of parameter names, not {describe(value)}.")
     known = {} if signature is None else signature.parameters
     if signature is not None and not _takes_any_keyword(known.values()):
