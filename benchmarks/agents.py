@@ -47,6 +47,11 @@ class Agent:
     def megabytes(self) -> float:
         return resident_megabytes(self._process.pid)
 
+    def peak_megabytes(self) -> float:
+        """Return the most resident memory that the process has had. This needs Linux."""
+        status = Path(f"/proc/{self._process.pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) / 1024
+
     def cpu_seconds(self) -> float:
         """Return the CPU time that the process has used. This needs Linux."""
         fields = Path(f"/proc/{self._process.pid}/stat").read_text().rpartition(")")[2].split()

@@ -6,12 +6,14 @@ enqueues jobs of 1 ms. Each neighbor gets a new database.
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from benchmarks import crashes
 from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, per_second
-from benchmarks.results import Result, compare, milliseconds, p99, rate
+from benchmarks.results import BenchmarkFailed, Result, compare, megabytes, milliseconds, p99, rate
 
 LIBRARY = Library("vtrr-django", "neighbors")
 
@@ -22,6 +24,8 @@ SMALL_JOBS, PAUSE, JOB_SECONDS = 50, 0.1, 0.001
 RATE_SECONDS = 3
 
 LIMITED_TENANTS, LIMITED_INTERVALS = 1000, (60, 10)
+
+SCHEDULE_SECONDS = 300
 
 
 class Run:
@@ -40,9 +44,9 @@ class Run:
     def start_small_tenant(self) -> None:
         self.call("trickle", n=self._small_jobs, pause=PAUSE, seconds=JOB_SECONDS)
 
-    def waits(self, neighbor: str) -> Result:
+    def waits(self, neighbor: str, jobs: int = 0) -> Result:
         """Wait for the small tenant's jobs, and report how long they waited."""
-        waits = self.deployment.all_reports(1 + self._small_jobs, name="waits")[1:]
+        waits = self.deployment.all_reports(1 + (jobs or self._small_jobs), name="waits")[1:]
         text = f"p99 {milliseconds(p99(waits))}, {self.call('failed_jobs')} failed"
         return Result(f"small tenant {neighbor}", text)
 
@@ -145,6 +149,30 @@ def _rate_limited(run: Run) -> Iterator[Result]:
     yield Result(f"empty poll beside {tenants:,} rate-limited tenants", f"{statements} statements")
 
 
+def _schedule(run: Run, spread: int) -> Iterator[Result]:
+    """The small tenant enqueues jobs for as long as the schedule does."""
+    deployment, schedule = run.deployment, {"n": run.flood, "spread": spread}
+    with deployment.worker(schedule=schedule) as worker:
+        run.wait_for_worker()
+        run.call("run_schedule", **schedule)
+        deadline = deployment.all_reports(1)[0] + SCHEDULE_SECONDS
+        sent: list[float] = []
+        while len(sent) < 2 or (len(deployment.reports(0, 0)) < 2 and time.time() < deadline):
+            sent.append(time.time())
+            run.call("send_timed", tenant="small", seconds=JOB_SECONDS)
+            time.sleep(PAUSE * random.uniform(0.5, 1.5))
+        began, ended, *_ = deployment.all_reports(2, seconds=0)
+        yield run.waits(f"beside a schedule with spread={spread}", len(sent))
+        waits = deployment.reports(0, 0, "waits")[1:]
+        started = sum(at + wait < ended for at, wait in zip(sent, waits, strict=True))
+        created = run.call("waiting_jobs") + len(deployment.reports(0, 0, "periodic"))
+        if created != run.flood:
+            raise BenchmarkFailed(f"The schedule created {created:,} jobs, not {run.flood:,}.")
+        yield Result(f"that schedule enqueues {created:,} jobs", f"{ended - began:.1f} s")
+        yield Result("small tenant's jobs that started meanwhile", f"{started} of {len(sent)}")
+        yield Result("worker's peak memory", megabytes(worker.peak_megabytes()))
+
+
 NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
     "alone": _alone,
     "flood": _flood,
@@ -153,6 +181,8 @@ NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
     "payloads": _beside("1 MB payloads", "flood_uploads", 600),
     "tenants": _many_tenants,
     "rate-limited": _rate_limited,
+    "schedule-spread": partial(_schedule, spread=3600),
+    "schedule-at-once": partial(_schedule, spread=0),
 }
 
 

@@ -13,6 +13,7 @@ from benchmarks.sites import jobs, vtrr
 from benchmarks.sites.stores import redis_client
 from benchmarks.sites.vtrr import clear, no_op, queue, send_timed
 from vtrr_django.models import Job, Partition
+from vtrr_django.queues.schedules.schedule import Schedule
 
 __all__ = ["clear", "send_timed"]
 
@@ -32,7 +33,14 @@ def punctual(self: Any, due_at: float) -> None:
     jobs.report(time.time() - due_at, "delays")
 
 
-def work() -> None:
+@queue.task
+def periodic(self: Any) -> None:
+    jobs.report(time.time(), "periodic")
+
+
+def work(schedule: dict[str, int] | None = None) -> None:
+    if schedule:
+        _declare_schedule(**schedule)
     # Format the warnings about retries, but don't print them.
     logger = logging.getLogger("vtrr_django")
     logger.propagate = False
@@ -99,6 +107,31 @@ def flood_limited(n: int, tenants: int, seconds: int) -> None:
     for number, key in enumerate(keys):
         queue.throttle(max(0.0, begins + seconds * number / tenants - time.time()), key)
     time.sleep(max(0.0, begins - time.time()))
+
+
+def _declare_schedule(n: int, spread: int) -> Schedule:
+    """A run reports the time when it loads its tenants, and when it logs its result."""
+
+    def tenants() -> list[str]:
+        jobs.stamp()
+        return [f"tenant {tenant}" for tenant in range(n)]
+
+    logger = logging.getLogger("vtrr_django.schedules")
+    logger.setLevel(logging.INFO)
+    logger.addFilter(lambda record: jobs.stamp() or True)
+    return queue.schedule("yearly", periodic, every=365 * 86400, tenants=tenants, spread=spread)
+
+
+def run_schedule(n: int, spread: int) -> None:
+    _declare_schedule(n, spread).run_now()
+
+
+def waiting_jobs() -> int:
+    """Pause the queue, let the running job finish, and count the rest."""
+    queue.pause()
+    time.sleep(1)
+    stats = queue.engine.stats()
+    return stats.ready + stats.scheduled
 
 
 def statements_of_empty_poll() -> int:
