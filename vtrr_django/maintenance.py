@@ -43,6 +43,9 @@ FIRST_PRUNE = 5.0
 STOP_SECONDS: Final = 3.0
 """How long a process that is stopping waits for a schedule to enqueue its jobs."""
 
+MAX_FIRING_SECONDS: Final = 600.0
+"""How long a burst or ``vtrr_reclaim`` waits for that."""
+
 BEAT_INTERVAL: Final = 60.0
 """How often Celery beat maintains the queues that ``vtrr_worker`` runs."""
 
@@ -167,9 +170,9 @@ class MaintenanceThread(BackgroundThread):
         """Whether a schedule is enqueuing jobs in this process."""
         return any(scheduler.is_busy for scheduler, _ in self._schedulers)
 
-    def stop_firing(self) -> None:
+    def stop_firing(self, timeout: float = STOP_SECONDS) -> None:
         """Wait briefly for those schedules, and then leave them to other workers."""
-        deadline = time.monotonic() + STOP_SECONDS
+        deadline = time.monotonic() + timeout
         for scheduler, outage in self._schedulers:
             try:
                 scheduler.close(deadline - time.monotonic())

@@ -6,12 +6,13 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from django.core.management import call_command
-from django.db import connection
+from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.backend import tasks as django_tasks
 from tests.contract.jobs import put
 from tests.contract.stores import every_store
+from tests.queues.test_unique import elsewhere
 from tests.races.roles import Note
 from tests.schedules.helpers import fired, tick
 from vtrr_django import Queue
@@ -94,6 +95,29 @@ def test_a_tenant_with_an_unfinished_job_or_a_full_backlog_is_skipped(make_queue
         assert fired(queue) == [("broken", f"01 12:{minute}")]
     queue.resume("busy")
     assert fired(queue) == [("busy", "01 12:01")]
+
+
+def test_a_schedule_shares_no_key_with_other_schedules_or_requests(queue, clock):
+    task = queue.task(lambda self: None, unique="until_started")
+    for name, skip in (("one", True), ("two", True), ("three", False)):
+        queue.schedule(name, task, every=60, partition_key="a", skip_if_running=skip).read()
+    for _ in range(2):
+        clock.advance(minutes=1)
+        tick(queue)
+        task.enqueue(partition_key="a")
+    assert queue.depth().ready == 4
+
+
+@pytest.mark.stores("postgres")
+def test_an_open_transaction_with_a_jobs_key_does_not_block_maintenance(queue, clock):
+    task = queue.task(lambda self: None, unique="until_finished")
+    queue.schedule("s", task, every=60, partition_key="a").read()
+    clock.advance(minutes=1)
+    with transaction.atomic(using=queue.config.database):
+        task.enqueue(partition_key="a")
+        elsewhere(queue.scheduler.tick)
+        assert queue.scheduler.is_busy
+    assert len(fired(queue)) == 1
 
 
 def test_a_spread_gives_each_tenant_the_same_delay_every_time(queue, clock):

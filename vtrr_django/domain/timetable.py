@@ -36,6 +36,10 @@ class Timetable:
         """Validate the arguments of ``Queue.schedule()``."""
         if (cron is None) == (every is None):
             raise ValidationError("cron", "Specify either cron or every.")
+        if isinstance(every, str):
+            raise ValidationError(
+                "every", f"Must be seconds or a timedelta, not {describe(every)}."
+            )
         if every is not None:
             return cls(every=timedelta(seconds=check_seconds(every, "every", 1, MAX_DELAY)))
         fields = _NICKNAMES.get(cron.strip().lower(), cron).split() if isinstance(cron, str) else []

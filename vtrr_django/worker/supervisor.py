@@ -19,7 +19,7 @@ from vtrr_django.execution.run import Runner
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.maintenance import MaintenanceThread, log_reclaimed
+from vtrr_django.maintenance import MAX_FIRING_SECONDS, MaintenanceThread, log_reclaimed
 from vtrr_django.worker.executor import Executor, ParentLink
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
@@ -120,7 +120,7 @@ class Supervisor:
                     self._start(self._executors)
                     self._supervise()
                     self._flush()
-                    self._wait_for_schedules(math.inf)
+                    self._wait_for_schedules(MAX_FIRING_SECONDS)
                     break
                 except KeyboardInterrupt:  # No signal handlers are installed.
                     self.fetcher.stopping = True

@@ -20,3 +20,13 @@ def test_an_idle_worker_replaces_lost_triggers_and_fires_schedules(open_site, po
         site.heard("start", "lost")
         site.heard("start", "yearly", count=2)
         until(lambda: site.queue("scheduled").stats()["completed"] == 2, "both jobs to end")
+
+
+@pytest.mark.slow
+def test_a_process_that_is_being_replaced_finishes_its_run(open_site):
+    with open_site("redis", "redis", {"sleepy": {}}) as site:
+        site.enqueue("sleepy", "the last task")
+        site.queue("sleepy").schedules["s"].run_now()
+        site.worker("--concurrency", "1", "--max-tasks-per-child", "1")
+        site.heard("start", "s")
+        assert site.journal.said("log") == []

@@ -21,17 +21,16 @@ from vtrr_django.queues.overview import OUTAGE_ERRORS
 def schedule_row(request: HttpRequest, status: ScheduleStatus, now: datetime) -> dict[str, Any]:
     """Return the context of one row."""
     schedule, row = status.schedule, status.row
-    zones = len([zone for zone in row.zones or () if zone])
     return {
         "name": schedule.name,
         "task": markup.name(schedule.task_name),
         "timing": schedule.timing,
         "tenants": schedule.tenants is not None,
-        "zones": zones,
+        "zones": any(row.zones or ()),
         "state": markup.state_badge(status.state),
         "paused": row.active_since is None,
-        "last_run": markup.absolute_time(row.last_run_at, now),
-        "next_run": markup.absolute_time(schedule.next_run(row), now),
+        "last_run": markup.relative_time(row.last_run_at, now),
+        "next_run": markup.relative_time(schedule.next_run(row), now),
         "error": row.reason if has_perm(request, SEE_PAYLOADS) else row.error_class,
     }
 

@@ -18,7 +18,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
-from vtrr_django.contrib.celery.pool import SoftTimeLimitExceeded, is_prefork
+from vtrr_django.contrib.celery.pool import SoftTimeLimitExceeded, is_prefork, is_shutting_down
 from vtrr_django.contrib.celery.runner import CeleryRunner
 from vtrr_django.contrib.celery.shared import SharedRunner
 from vtrr_django.contrib.celery.wakeups import Wakeups
@@ -28,7 +28,7 @@ from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.worker_id import new_worker_id
-from vtrr_django.maintenance import MaintenanceThread
+from vtrr_django.maintenance import STOP_SECONDS, MaintenanceThread
 from vtrr_django.queues.queue import Queue
 
 
@@ -158,7 +158,11 @@ def _start_consumed(app: Any) -> None:
 def _on_shutdown(**kwargs: object) -> None:
     for consumer in list(_consumers.values()):
         consumer.flush()
-        consumer.maintenance.stop_firing()
+        # A process that is being replaced waits longer, because its successor may live no longer.
+        replaced = is_prefork() and not is_shutting_down()
+        consumer.maintenance.stop_firing(
+            consumer.tracker.config.lease_seconds if replaced else STOP_SECONDS
+        )
 
 
 at_fork(after_in_child=_reset_after_fork)

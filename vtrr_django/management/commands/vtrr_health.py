@@ -61,4 +61,4 @@ def _format_report(report: HealthReport) -> str:
 
 
 def _format_finding(finding: Finding) -> str:
-    return f"  {finding.status:<8}  {finding.id:<8}  {finding.sentence}"
+    return f"  {finding.status:<8}  {finding.id:<9}  {finding.sentence}"

@@ -9,7 +9,7 @@ from django.core.management.base import CommandParser
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import count_progress
-from vtrr_django.maintenance import OPTIONAL_STEPS, STEPS
+from vtrr_django.maintenance import MAX_FIRING_SECONDS, OPTIONAL_STEPS, STEPS
 from vtrr_django.management.commands._base import (
     PRUNE_PROGRESS,
     MultiQueueRunner,
@@ -72,9 +72,12 @@ def _fire(queue: Queue) -> None:
 
 
 def _wait_for_schedules(queue: Queue) -> None:
-    while queue.scheduler is not None and queue.scheduler.is_busy:
-        queue.scheduler.tick(renew_only=True)
-        time.sleep(0.2)
+    if (scheduler := queue.scheduler) is not None:
+        deadline = time.monotonic() + MAX_FIRING_SECONDS
+        while scheduler.is_busy and time.monotonic() < deadline:
+            scheduler.tick(renew_only=True)
+            time.sleep(0.2)
+        scheduler.close(0)
 
 
 def _archive(queue: Queue) -> None:

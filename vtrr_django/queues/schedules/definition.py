@@ -24,6 +24,8 @@ from vtrr_django.tasks.validation import new_jobs
 OPTIONS: Final = ("partition_key", "weight", "priority", "expires", "unique", "unique_on")
 """The job options that make sense for every run."""
 
+_UNITS: Final = {"d": 86_400, "h": 3600, "min": 60}
+
 _MAX_BYTES: Final = 2**28
 """The limit at import time, when the queue's settings must not be read yet."""
 
@@ -81,6 +83,15 @@ class Definition:
     def _resolve(self, name: str) -> Runnable | None:
         return self.target.runnable or self.queue.resolve(name)
 
+    def _unique(self, item: Mapping[str, Any]) -> object:
+        runnable = self._resolve(self.task_name)
+        return item.get("unique", runnable and runnable.options.unique)
+
+    @property
+    def may_block(self) -> bool:
+        """Whether a run may wait for ``tenants``, or for a transaction that has a job's key."""
+        return self.tenants is not None or bool(self._unique(self._item))
+
     @property
     def zone(self) -> str:
         """The time zone of tenants that have none."""
@@ -91,7 +102,9 @@ class Definition:
         """A description of the due times."""
         if self.timetable.cron:
             return f"{self.timetable.cron} ({self.zone})"
-        return f"every {str(self.timetable.every).removesuffix(', 0:00:00')}"
+        seconds = self.timetable.every.total_seconds()
+        unit = next((unit for unit, size in _UNITS.items() if not seconds % size), "s")
+        return f"every {seconds / _UNITS.get(unit, 1):.12g} {unit}"
 
     def jobs(self, due: Sequence[tuple[Tenant, datetime]], elapsed: float | None) -> list[NewJob]:
         """Build a job for each tenant and due time. Building one again gives it the same id.
@@ -113,4 +126,10 @@ class Definition:
                 item["expires"] = min(delay + self._expires, checks.MAX_DELAY)
             items.append(item)
         jobs = new_jobs(items, max_bytes=self.queue.config.max_payload_bytes, resolve=self._resolve)
+        if self._unique(self.target.item) != "until_finished":
+            # A job that waits for its spread must not absorb other requests, or be absorbed.
+            jobs = [
+                job._replace(msg_id=job.msg_id and f"{job.msg_id}/{tenant.digest}")
+                for job, (tenant, _) in zip(jobs, due, strict=True)
+            ]
         return [self.target.prepare(job, at) for job, (_, at) in zip(jobs, due, strict=True)]

@@ -89,7 +89,7 @@ class Run:
                 if skipped is not None:
                     self._log_error(skipped)
                 return
-            if schedule.tenants is None:
+            if not schedule.may_block:
                 return  # Another worker has the row. The maintenance thread must not wait.
             until = row.run_until
             if schedule.store.dialect.serial or not saved:  # SQLite's writers poll for the lock.

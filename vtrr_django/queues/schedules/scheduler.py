@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.execution.threads import StoreThread
-from vtrr_django.queues.schedules.run import Run
+from vtrr_django.queues.schedules.run import Run, logger
 from vtrr_django.queues.schedules.schedule import Schedule, schedule_rows
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class Scheduler:
             return POLL_SECONDS
         if (start := max(work, row.retry_at or work)) > now:
             return (start - now).total_seconds()
-        if schedule.tenants is None:
+        if not schedule.may_block:
             Run(schedule)()
         elif (row.claimed_until or now) > now:
             return 2 * BUSY_POLL_SECONDS
@@ -100,4 +100,7 @@ class Scheduler:
             thread.join(max(0.0, deadline - time.monotonic()))
             if thread.is_alive():
                 thread.work.stopping = True
-                thread.work.schedule.update(lambda row, now: {"claimed_until": None})
+                thread.join(BUSY_POLL_SECONDS)  # Its current batch has locked the row.
+                schedule = thread.work.schedule
+                schedule.save(schedule.read()[0], claimed_until=None)
+                logger.warning("Left the run of schedule %s to another worker.", schedule.name)

@@ -36,10 +36,12 @@ def tenants_function(value: object) -> Any:
         function = import_string(value) if isinstance(value, str) else value
     except ImportError as error:
         raise ValidationError("tenants", f"Could not import {value!r}: {error}.") from error
-    if not callable(function) or inspect.iscoroutinefunction(function):
+    if inspect.iscoroutinefunction(function):
+        raise ValidationError("tenants", "Must not be an async function.")
+    if not callable(function):
         kind = type(function).__name__  # The repr() of a QuerySet would run its query.
         raise ValidationError(
-            "tenants", f"Must be a synchronous function or its dotted path, not a {kind}."
+            "tenants", f'Must be a function or its dotted path. Put "lambda:" before the {kind}.'
         )
     return function
 

@@ -529,6 +529,8 @@ def _declare(queue: str) -> Any:
 TASKS = {queue: _declare(queue) for queue in plan.queues if not queue.startswith("django")}
 if task := TASKS.get("scheduled"):
     task.owner.schedule("yearly", task, args=["yearly"], cron="@yearly", tenants=lambda: [1, 2])
+if task := TASKS.get("sleepy"):
+    task.owner.schedule("s", task, args=["s"], cron="@yearly", tenants=lambda: time.sleep(5) or [1])
 
 
 class JournalHandler(logging.Handler):
