@@ -1,5 +1,7 @@
 """A Celery worker maintains its queues without beat, and without having received a trigger."""
 
+import sys
+
 import pytest
 
 from tests.races.waiting import until
@@ -20,6 +22,8 @@ def test_an_idle_worker_replaces_lost_triggers_and_fires_schedules(open_site, po
         site.heard("start", "lost")
         site.heard("start", "yearly", count=2)
         until(lambda: site.queue("scheduled").stats()["completed"] == 2, "both jobs to end")
+        if pool == "prefork" and sys.platform == "linux":
+            assert min(site.heard("pipe")) > (110_000,)  # A failure's result is about this large.
 
 
 @pytest.mark.slow

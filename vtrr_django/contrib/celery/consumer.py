@@ -16,7 +16,7 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery.dispatch import TriggerSender
-from vtrr_django.contrib.celery.internals import current_app
+from vtrr_django.contrib.celery.internals import current_app, widen_result_pipe
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.contrib.celery.pool import SoftTimeLimitExceeded, is_prefork, is_shutting_down
 from vtrr_django.contrib.celery.runner import CeleryRunner
@@ -139,6 +139,7 @@ def _reset_after_fork() -> None:
 
 
 def _on_process_init(**kwargs: object) -> None:
+    widen_result_pipe()
     _start_consumed(current_app())
 
 

@@ -8,13 +8,14 @@ from __future__ import annotations
 import inspect
 import weakref
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, cast
 
 from billiard import common
 from billiard.einfo import ExceptionWithTraceback
+from billiard.process import current_process
 from celery import _state
 from celery.app import trace
 from celery.worker import state
@@ -190,3 +191,15 @@ def has_own_call(task: Any) -> bool:
 def rebuild_tracer(task: Any, hostname: str) -> None:
     """Make Celery use a ``__call__()`` that was added to a task's class after the worker began."""
     task.__trace__ = trace.build_tracer(task.name, task, task.app.loader, hostname, app=task.app)
+
+
+def widen_result_pipe() -> None:
+    """Make room in a pool process's pipe for a result that has a traceback, on Linux.
+
+    A worker that is stopping never reads the result of a task that it has only just handed over. If
+    that doesn't fit in the pipe, the process blocks, and the worker waits for it forever.
+    """
+    with suppress(AttributeError, ImportError, OSError):  # Another pool or system, or a quota.
+        import fcntl  # noqa: PLC0415 - Windows doesn't have it
+
+        fcntl.fcntl(current_process().outq._writer, fcntl.F_SETPIPE_SZ, 256 * 1024)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import logging
 import os
 import signal
@@ -16,6 +17,7 @@ from typing import Any
 from unittest import mock
 
 from asgiref.sync import sync_to_async
+from billiard.process import current_process
 from celery import Task
 from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
 from celery.signals import (
@@ -527,6 +529,14 @@ def _declare(queue: str) -> Any:
 
 
 TASKS = {queue: _declare(queue) for queue in plan.queues if not queue.startswith("django")}
+if "scheduled" in TASKS and hasattr(fcntl, "F_GETPIPE_SZ"):
+
+    @task_postrun.connect(weak=False)
+    def report_pipe(**kwargs):
+        if results := getattr(current_process(), "outq", None):
+            say("pipe", fcntl.fcntl(results._writer, fcntl.F_GETPIPE_SZ))
+
+
 if task := TASKS.get("scheduled"):
     task.owner.schedule("yearly", task, args=["yearly"], cron="@yearly", tenants=lambda: [1, 2])
 if task := TASKS.get("sleepy"):
