@@ -44,7 +44,7 @@ __all__ = [
 
 
 class ScheduleState(models.Model):
-    """How far workers have got with a schedule. The schedule itself is declared in code."""
+    """The progress of a schedule. The schedule itself is declared in code."""
 
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
     name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)

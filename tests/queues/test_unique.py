@@ -108,6 +108,15 @@ def test_a_pending_retry_neither_absorbs_nor_delays_nor_overlaps_a_new_job(store
     assert not queue.engine.take_msg_id(first, "old token", "key", "spare")
 
 
+def test_leasing_returns_although_postponed_jobs_keep_becoming_ready(make_queue, monkeypatch):
+    monkeypatch.setattr("vtrr_django.queues.unique.MAX_WAIT", 0)
+    queue = make_queue()
+    task = declare(queue, unique="until_started")
+    for expected in (1, 0):
+        task.enqueue(7)
+        assert len(queue.lease()) == expected
+
+
 def test_a_worker_frees_the_key_before_the_task_starts(make_queue):
     queue, ids = make_queue(), []
 

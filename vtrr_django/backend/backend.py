@@ -36,7 +36,7 @@ from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Runnable
 from vtrr_django.tasks.validation import new_jobs
 
-_RARE = ("expires", "unique", "unique_on", "debounce")
+_OPTIONAL = ("expires", "unique", "unique_on", "debounce")
 _NO_OPTIONS = TaskOptions()
 
 
@@ -169,7 +169,7 @@ def job_item(result: Any) -> dict[str, Any]:
         "msg_id": getattr(task, "msg_id", None),
     }
     return item | {
-        name: value for name in _RARE if (value := getattr(task, name, None)) is not None
+        name: value for name in _OPTIONAL if (value := getattr(task, name, None)) is not None
     }
 
 

@@ -50,6 +50,9 @@ from vtrr_django.worker.worker import Worker
 MAX_PER_LEASE = 1000
 MAX_PER_REQUEUE = 1_000_000
 
+MAX_LEASE_ATTEMPTS = 20
+"""How often :meth:`Queue.lease` tries again if it only gets unique jobs that must wait."""
+
 MAX_PLAN_UPDATES = 1000
 """The number of tenants with the most ready jobs whose plans are read again every minute."""
 
@@ -103,8 +106,13 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
             "parent_id": parent_id,
             "id": id,
         }
-        rare = {"expires": expires, "unique": unique, "unique_on": unique_on, "debounce": debounce}
-        options |= {name: value for name, value in rare.items() if value is not None}
+        optional = {
+            "expires": expires,
+            "unique": unique,
+            "unique_on": unique_on,
+            "debounce": debounce,
+        }
+        options |= {name: value for name, value in optional.items() if value is not None}
         item = message_item(message, options, self.config.max_payload_bytes)
         return enqueue(self, [item], on_commit=on_commit)[0]
 
@@ -179,18 +187,22 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
         else:
             worker_id = checks.check_worker_id(worker_id, "worker_id")
         seconds = self._lease_seconds(lease_seconds)
+        for _ in range(MAX_LEASE_ATTEMPTS):
+            leased = self._lease(n, worker_id, seconds)
+            if (jobs := self.startable(leased)) or not leased:
+                break
+        return jobs
+
+    def _lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
         if (limiter := self.limiter) is None:
             jobs = self.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
         else:
             _, jobs = limiter.finish_and_lease([], n, worker_id=worker_id, lease_seconds=seconds)
         self.recorder.leased(jobs, worker_id, seconds)
-        startable = self.startable(jobs)
-        if jobs and not startable:  # Other jobs may be waiting behind the postponed ones.
-            return self.lease(n, worker_id, lease_seconds=lease_seconds)
-        return startable
+        return jobs
 
     def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
-        """Call :meth:`start_unique` for a caller that won't, and postpone jobs that must wait."""
+        """Return the leased jobs that may start, and postpone the unique jobs that must wait."""
         started = [self.start_unique(job) for job in jobs]
         if postponed := [one for one in started if isinstance(one, Outcome)]:
             self.finish(postponed)

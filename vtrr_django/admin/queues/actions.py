@@ -101,7 +101,16 @@ class BaseActionView(QueueView):
         return HttpResponseRedirect(url)
 
 
-class ActionView(BaseActionView):
+class ButtonView(BaseActionView):
+    """A view that handles a button and has no page of its own."""
+
+    def get(self, request: HttpRequest, **kwargs: str) -> HttpResponse:
+        # The login page redirects here if the session had expired.
+        messages.info(request, gettext("Nothing was changed. Click the button again."))
+        return self.redirect_back()
+
+
+class ActionView(ButtonView):
     """Run an action that needs no confirmation."""
 
     def has_permission(self) -> bool:
@@ -109,11 +118,6 @@ class ActionView(BaseActionView):
         if verb not in ACTION_PERMISSIONS:
             raise Http404(gettext("Unknown action: %(action)s") % {"action": verb})
         return super().has_permission() and has_perm(self.request, ACTION_PERMISSIONS[verb])
-
-    def get(self, request: HttpRequest, verb: str) -> HttpResponse:
-        # The login page redirects here if the session had expired.
-        messages.info(request, gettext("Nothing was changed. Click the button again."))
-        return self.redirect_back()
 
     def post(self, request: HttpRequest, verb: str) -> HttpResponse:
         try:

@@ -5,13 +5,12 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from django.contrib import messages
 from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, STEER, has_perm
-from vtrr_django.admin.queues.actions import BaseActionView
+from vtrr_django.admin.queues.actions import ButtonView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.health.schedules import ScheduleStatus
 from vtrr_django.queues.discovery import load_schedules
@@ -35,16 +34,11 @@ def schedule_row(request: HttpRequest, status: ScheduleStatus, now: datetime) ->
     }
 
 
-class ScheduleActionView(BaseActionView):
+class ScheduleActionView(ButtonView):
     """Pause or resume a schedule, or run it now."""
 
     def has_permission(self) -> bool:
         return super().has_permission() and has_perm(self.request, STEER)
-
-    def get(self, request: HttpRequest) -> HttpResponse:
-        # The login page redirects here if the session had expired.
-        messages.info(request, gettext("Nothing was changed. Click the button again."))
-        return self.redirect_back()
 
     def post(self, request: HttpRequest) -> HttpResponse:
         load_schedules()
