@@ -1,6 +1,6 @@
 """Exceptions used by vtrr_django.
 
-Errors derive from :class:`VTRRError`. ``Snooze``, ``Discard``, ``Retry`` and
+Errors derive from :class:`VTRRError`. ``Snooze``, ``Discard``, ``Retry``, ``JobStopped`` and
 ``SoftTimeLimitExceeded`` control a running job and do not derive from it.
 """
 
@@ -174,3 +174,10 @@ class Retry(Exception):
 
 class SoftTimeLimitExceeded(Exception):
     """Raised inside a job that ran longer than its ``soft_time_limit``."""
+
+
+class JobStopped(Exception):
+    """Raised inside a job that was asked to stop. The job fails without a retry."""
+
+    def __str__(self) -> str:
+        return super().__str__() or "The job was asked to stop."

@@ -25,12 +25,14 @@ STEPS: Final = {
     "reclaim": "reclaiming leases",
     "fire": "firing schedules",
     "archive": "saving history",
+    "stop": "reading stop requests",
+    "finish": "finishing batches",
     "measure": "saving statistics",
     "prune": "pruning history",
 }
-"""The steps in order. Only a queue with schedules has "fire"."""
+"""The steps in order. Only a queue with schedules has "fire", and only a worker has "stop"."""
 
-OPTIONAL_STEPS: Final = {"fire", "measure"}
+OPTIONAL_STEPS: Final = {"fire", "finish", "measure"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
 # Seconds. The RECLAIM_INTERVAL setting controls reclaiming.
@@ -39,6 +41,9 @@ MEASURE_INTERVAL = 10.0
 PRUNE_INTERVAL = 60.0
 FIRST_MEASURE = 1.0
 FIRST_PRUNE = 5.0
+
+BATCH_SECONDS: Final = 0.5
+"""How long one step works on batches, so that it doesn't delay the others."""
 
 STOP_SECONDS: Final = 3.0
 """How long a process that is stopping waits for a schedule to enqueue its jobs."""
@@ -100,13 +105,16 @@ def create_steps(
     *,
     reclaim: Callable[[], object],
     measure: Callable[[], object],
+    stop: Callable[[], object] | None = None,
+    wake: Callable[[], object] = lambda: None,
     hooks: WorkerHooks | None = None,
     log_extra: dict[str, str] | None = None,
 ) -> dict[str, Step]:
     """Return a queue's steps by name, in order.
 
     The caller provides ``reclaim`` and ``measure``, because each kind of process has its own way
-    to start reclaimed jobs and to identify itself in the statistics.
+    to start reclaimed jobs and to identify itself in the statistics. ``stop`` reads stop requests,
+    and ``wake`` is called after callbacks of batches were enqueued.
     """
     now = time.monotonic()
     extra = log_extra or {"queue": queue.name}
@@ -117,6 +125,20 @@ def create_steps(
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
     }
     steps: dict[str, Step] = {}
+    if (finish_batches := getattr(queue, "finish_batches", None)) is not None:  # It is not remote.
+
+        def finish(changed_only: bool = False) -> None:
+            if finish_batches(changed_only=changed_only, seconds=BATCH_SECONDS):
+                wake()
+
+        def archive() -> None:
+            queue.archive()
+            finish(changed_only=True)  # This makes no query unless members have ended.
+
+        schedule["archive"] = (archive, 0.0, ARCHIVE_INTERVAL)
+        schedule["finish"] = (finish, 0.0, queue.config.reclaim_interval)
+        if stop is not None:
+            schedule["stop"] = (stop, 0.0, queue.config.reclaim_interval)
     if (scheduler := scheduler_of(queue)) is not None:
 
         def fire() -> None:
@@ -151,12 +173,19 @@ class MaintenanceThread(BackgroundThread):
         self._final_steps = final_steps
         self.first_reclaim_done = threading.Event()
 
-    def add_queue(self, tracker: LeaseTracker, reclaim: Callable[[], object]) -> dict[str, Step]:
+    def add_queue(
+        self,
+        tracker: LeaseTracker,
+        reclaim: Callable[[], object],
+        wake: Callable[[], object] = lambda: None,
+    ) -> dict[str, Step]:
         """Maintain a worker's queue, and return its steps."""
         steps = create_steps(
             tracker.source,
             reclaim=reclaim,
             measure=partial(tracker.source.measure, self.worker_id),
+            stop=tracker.monitor.poll,
+            wake=wake,
             hooks=self.hooks,
             log_extra=tracker.log_extra,
         )

@@ -49,6 +49,9 @@ class Links:
     def job(self, queue: str, job_id: str) -> str:
         return self.url(QueueState, "job", queue, quote_job_id(job_id))
 
+    def batch(self, queue: str, batch_id: str) -> str:
+        return self.url(QueueState, "batch", queue, batch_id)
+
     def finished_job(self, model: type[Model], queue: str, job_id: str) -> str:
         return self.url(model, "change", quote(job_key(queue, job_id)))
 

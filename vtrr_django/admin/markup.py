@@ -41,12 +41,17 @@ _STATES: Final = {
     "blocked": gettext_lazy("Blocked"),
     "active": gettext_lazy("Active"),
     "overdue": gettext_lazy("Overdue"),
+    "stop_requested": gettext_lazy("Stop requested"),
+    "stopped": gettext_lazy("Stopped"),
+    "cancelling": gettext_lazy("Cancelling"),
+    "cancelled": gettext_lazy("Cancelled"),
+    "finished": gettext_lazy("Finished"),
 }
 _STATE_CLASSES: Final = {
     **dict.fromkeys(["unavailable", "no_workers", "failed", "overdue"], "vtrr-is-bad"),
-    **dict.fromkeys(["paused", "blocked"], "vtrr-is-paused"),
+    **dict.fromkeys(["paused", "blocked", "stop_requested", "cancelling"], "vtrr-is-paused"),
     "rate_limited": "vtrr-is-limited",
-    "idle": "vtrr-is-idle",
+    **dict.fromkeys(["idle", "stopped", "cancelled"], "vtrr-is-idle"),
 }
 
 _JOINERS: Final = "\u200c\u200d"
@@ -115,6 +120,17 @@ def percent(part: float | None) -> str:
     if 0 < part < 0.01:
         return "< 1 %"
     return f"{part * 100:.0f} %"
+
+
+def progress_bar(done: float, total: float | None) -> str:
+    """Return a bar with ``3 / 10`` after it, or only the first number if there is no total."""
+    if not total:
+        return number(done)
+    return format_html(
+        '<span class="vtrr-progress"><progress value="{}" max="{}" aria-label="{}"></progress> '
+        "{} / {}</span>",
+        *(str(done), str(total), gettext("Progress"), number(done), number(total)),
+    )
 
 
 def duration(seconds: float | None) -> str:

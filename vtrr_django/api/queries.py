@@ -5,11 +5,13 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any, Final
 
-from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.api.endpoint import ApiCall, logger
 from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http_protocol import with_unix_times
+from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.payload import load_result
+from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
@@ -18,6 +20,7 @@ from vtrr_django.redact import redact_result
 JOB_FIELDS: Final = (
     *("id", "queue", "status", "partition_key", "delivery_count", "timeouts", "worker_id"),
     *("enqueued_at", "started_at", "finished_at", "has_result", "error_class"),
+    *("stop_requested", "stopped", "batch_id"),
 )
 MINUTE_FIELDS: Final = (
     *("at", "leases", "completed", "failed", "ready", "leased", "scheduled", "oldest_wait"),
@@ -71,6 +74,7 @@ def job(call: ApiCall) -> Any:
     if found is None:
         raise ApiError(404, f"Job {call.data['id']} was not found in queue {call.queue.name}.")
     data = {name: getattr(found, name) for name in JOB_FIELDS} | {"task": found.task_name}
+    data |= {"progress": _progress(call, found)}
     if not call.may_see_payloads:
         hidden = {"reason": found.reason and HIDDEN, "result": HIDDEN if found.has_result else None}
         return data | hidden
@@ -78,6 +82,19 @@ def job(call: ApiCall) -> Any:
     if found.result_json is not None:
         result = redact_result(found.task_name, load_result(found.result_json)["value"])
     return data | {"reason": found.reason, "result": result}
+
+
+def _progress(call: ApiCall, job: JobStatus) -> dict[str, Any] | None:
+    try:
+        progress = job.progress
+    except StoreUnavailable as error:  # Redis has answered, so the rest is still useful.
+        logger.warning("Could not read the progress of job %s: %s", job.id, error)
+        return None
+    if progress is None:
+        return None
+    return asdict(progress) | (
+        {"text": HIDDEN} if progress.text and not call.may_see_payloads else {}
+    )
 
 
 def partitions(call: ApiCall) -> Any:

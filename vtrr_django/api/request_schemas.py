@@ -12,6 +12,7 @@ from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
 from vtrr_django.domain import http_protocol, values
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job_options import ITEM_KEYS
+from vtrr_django.domain.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
 from vtrr_django.domain.unique import PREFIXES
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
@@ -244,6 +245,18 @@ RENEW = _component(
         visibility_timeout=_VISIBILITY_TIMEOUT,
     ),
 )
+_REPORT = Object(
+    ["id", "token"],
+    id=_LEASE["id"],
+    token=TOKEN,
+    done=seconds("The amount of work that is done. Without it, nothing is saved.", 0, MAX_AMOUNT),
+    total=seconds("The whole amount. Default: unknown.", 0, MAX_AMOUNT),
+    text=text(f"A description. Truncated to {MAX_TEXT_LENGTH} characters."),
+)
+REPORTS = _component(
+    "Reports",
+    Object(["jobs"], jobs=array(_REPORT, 1, http_protocol.MAX_RENEWALS, "Your running jobs.")),
+)
 
 
 def _action(name: str, **extra: Field) -> Field:
@@ -315,3 +328,12 @@ def _select_requeue(body: dict[str, Any]) -> Field:
 
 
 REQUEUE = _component("Requeue", fields.one_of(_BY_IDS, _OLDEST, select=_select_requeue))
+
+_BATCH_ID = _key(_LOOKUP_ID.schema, "The batch's id.", values.check_lookup_id)
+STOP = _component("Stop", Object(["id"], id=_LOOKUP_ID))
+CANCEL_BATCH = _component("CancelBatch", Object(["id"], id=_BATCH_ID))
+BATCHES = Object(
+    partition_key=PARTITIONS.fields["partition_key"],
+    before=Field(schema.JOB_ID, values.check_job_id, "The last id of the previous page."),
+    limit=integer(1, 1000, "The maximum number of batches.", default=20),
+)

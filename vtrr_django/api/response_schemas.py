@@ -151,7 +151,41 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         result=doc({}, "The redacted return value, or null. Staff need see_payloads to see it."),
         error_class=doc(_TEXT, "The class of the exception that failed the job, or empty."),
         reason=doc(_TEXT, "Why the job failed, or empty. Staff need see_payloads to see it."),
+        progress=doc(nullable(ref("Progress")), "What the job last reported, if anything."),
+        stop_requested=doc(_BOOLEAN, "Whether the job was asked to stop while it was running."),
+        stopped=doc(_BOOLEAN, "Whether it has then failed with JobStopped."),
+        batch_id=doc(nullable(_TEXT), "The job's batch, if any."),
     ),
+    "Progress": _object(
+        done=doc(_NUMBER, "The amount of work that is done."),
+        total=doc(nullable(_NUMBER), "The whole amount, if known."),
+        text=doc(_TEXT, "Untrusted text. Staff need see_payloads to see it."),
+        updated_at=doc(_TIME, "When it was saved."),
+    ),
+    "Stopping": _object(
+        stop=doc({"type": "array", "items": _BOOLEAN}, "Whether each job should stop, in order.")
+    ),
+    "Stopped": _object(
+        result=doc(
+            {"enum": ["cancelled", "requested", None]},
+            "Whether the job was waiting, is running, or is neither.",
+        )
+    ),
+    "Batch": _object(
+        id=doc(_TEXT, "The batch's id, which is also the id of its callback's job."),
+        queue=QUEUE_NAME,
+        partition_key=PARTITION_KEY,
+        callback=doc(nullable(_TEXT), "The task of its callback, if any."),
+        total=doc(_COUNT, "The number of members."),
+        completed=doc(_COUNT, "Members that completed."),
+        failed=doc(_COUNT, "Members that failed or were stopped."),
+        cancelled=doc(_COUNT, "Members that were removed while they were waiting."),
+        pending=doc(_COUNT, "Members that are waiting or running."),
+        created_at=doc(_TIME, "When the batch was stored."),
+        cancel_requested_at=doc(nullable(_TIME), "When it was cancelled, if it was."),
+        finished_at=doc(nullable(_TIME), "When it finished, if it has."),
+    ),
+    "Batches": _object(batches=_list_of("Batch", "Batches, newest first.")),
     "Claimed": _claim_result(),
     "Finished": _claim_result(done=_DONE_EACH),
     "Queue": _object(

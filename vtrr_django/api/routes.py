@@ -6,11 +6,12 @@ from typing import Any, Final
 
 from django.utils.module_loading import import_string
 
-from vtrr_django.api import leases, queries, queue_actions, request_schemas
+from vtrr_django.api import batches, leases, queries, queue_actions, request_schemas
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import ApiCall, Endpoint
 from vtrr_django.api.responses import ApiError
 from vtrr_django.domain.http_protocol import QUOTA_STATUS
+from vtrr_django.domain.progress import STOPPED
 from vtrr_django.health.views import health_response
 
 METRICS: Final = "vtrr_django.contrib.prometheus.metrics"
@@ -36,6 +37,7 @@ def metrics(call: ApiCall) -> Any:
 
 
 _LEASE_LOST: Final = {409: "You no longer hold the lease. Stop working on the job."}
+_NO_BATCH: Final = {404: "The queue or the batch does not exist."}
 
 ENDPOINTS: Final = (
     Endpoint(
@@ -97,7 +99,7 @@ ENDPOINTS: Final = (
         name="job",
         handler=queries.job,
         permission=VIEW,
-        summary="Get a job's status and result.",
+        summary="Get a job's status, progress and result.",
         response="JobStatus",
         errors={404: "The queue or the job does not exist."},
     ),
@@ -129,6 +131,58 @@ ENDPOINTS: Final = (
         summary="Renew several leases.",
         body=request_schemas.RENEW,
         response="DoneEach",
+    ),
+    Endpoint(
+        method="POST",
+        path="/{queue}/progress",
+        name="progress",
+        handler=batches.progress,
+        summary="Report the progress of running jobs, and check whether they should stop.",
+        description=f"Fail a job that stops with the error_class {STOPPED}.",
+        body=request_schemas.REPORTS,
+        response="Stopping",
+    ),
+    Endpoint(
+        method="POST",
+        path="/{queue}/stop",
+        name="stop",
+        handler=batches.stop,
+        permission="vtrr_django.purge_queues",
+        summary="Cancel a waiting job, or ask a running one to stop.",
+        body=request_schemas.STOP,
+        response="Stopped",
+    ),
+    Endpoint(
+        method="GET",
+        path="/{queue}/batches",
+        name="batches",
+        handler=batches.batches,
+        permission=VIEW,
+        summary="List batches with their counts, newest first.",
+        response="Batches",
+        query=request_schemas.BATCHES,
+    ),
+    Endpoint(
+        method="GET",
+        path="/{queue}/batches/{id}",
+        name="batch",
+        handler=batches.batch,
+        permission=VIEW,
+        summary="Get a batch's counts.",
+        response="Batch",
+        errors=_NO_BATCH,
+    ),
+    Endpoint(
+        method="POST",
+        path="/{queue}/cancel_batch",
+        name="cancel_batch",
+        handler=batches.cancel_batch,
+        permission="vtrr_django.purge_queues",
+        summary="Cancel a batch's waiting jobs, and ask its running jobs to stop.",
+        description="Its callback still runs.",
+        body=request_schemas.CANCEL_BATCH,
+        response="Batch",
+        errors=_NO_BATCH,
     ),
     Endpoint(
         method="GET",

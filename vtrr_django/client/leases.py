@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from itertools import compress
 from typing import Any
 
 from vtrr_django.client.serialization import batches, dump, dump_list
@@ -12,9 +14,11 @@ from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.domain import http_protocol as limits
 from vtrr_django.domain.http_protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
+from vtrr_django.domain.progress import MAX_TEXT_LENGTH, Report
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
 from vtrr_django.domain.waits import wait_of
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
+from vtrr_django.execution.error_text import storable
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
 from vtrr_django.tasks.registry import TaskRegistry
@@ -144,6 +148,28 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         """Do nothing. Remote queues don't send signals."""
+
+    def save_progress(self, reports: Sequence[Report]) -> None:
+        """Report the progress of running jobs."""
+        items = [
+            {"id": job_id, "token": token, "done": done, "total": total, "text": text}
+            for job_id, token, _, _, (done, total, raw) in reports
+            for text in [storable(raw, MAX_TEXT_LENGTH)]
+        ]
+        self._transport.run(self._report(items))
+
+    def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
+        """Return the ``enqueued_at`` of those running jobs that should stop, by id."""
+        stop = self._transport.run(self._report([{"id": j.id, "token": j.token} for j in jobs]))
+        return {job.id: job.enqueued_at for job in compress(jobs, stop)}
+
+    def _report(self, items: Sequence[dict[str, Any]]) -> Flow[list[bool]]:
+        stop: list[bool] = []
+        for batch in batches(list(map(dump, items)), limits.MAX_RENEWALS):
+            content = dump_list("jobs", batch)
+            body = yield from self._transport.request("progress", content, retry=False)
+            stop += body.get_list("stop", bool, len(batch))
+        return stop
 
     def reclaim(self) -> int:
         """Do nothing. The server does all maintenance."""

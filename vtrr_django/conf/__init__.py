@@ -116,6 +116,7 @@ COMMON: Mapping[str, Parser] = {
     "MAX_PAYLOAD_BYTES": parsers.integer(100),
     "MAX_RESULT_BYTES": parsers.integer(100),
     "RESULT_TTL": parsers.seconds(1, optional=True),
+    "BATCH_TTL": parsers.seconds(1, optional=True),
 }
 """Keys that apply to all queues, and that a queue can override."""
 

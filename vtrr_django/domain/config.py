@@ -57,6 +57,7 @@ class QueueConfig:
     rerun_finished_ids: bool = False
     max_payload_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
     result_ttl: float | None = 86_400.0
+    batch_ttl: float | None = 7 * 86_400.0
     max_result_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
     time_limit: float | None = None
     soft_time_limit: float | None = None

@@ -12,9 +12,11 @@ from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
 from vtrr_django.domain.attempts import Attempt
+from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.payload import restore_arguments, same_arguments
+from vtrr_django.domain.progress import LISTENERS, check_progress
 from vtrr_django.domain.states import State
-from vtrr_django.exceptions import DuplicateJobError
+from vtrr_django.exceptions import DuplicateJobError, JobStopped
 
 
 class NewJob(NamedTuple):
@@ -99,6 +101,33 @@ class LeasedJob:
     metadata: dict[str, Any] | None = None
     earlier_attempts: tuple[Attempt, ...] = ()
     options: dict[str, Any] | None = None
+
+    @property
+    def batch_id(self) -> str | None:
+        """The id of the batch that this job is a member or the callback of, if any."""
+        return self.options.get(BATCH_OPTION) if isinstance(self.options, dict) else None
+
+    @property
+    def stopping(self) -> bool:
+        """Whether the running job has been asked to stop. If it then returns, it has stopped."""
+        listener = LISTENERS.get(self.token)
+        return listener is not None and listener.report(self, None)
+
+    def progress(self, done: float, total: float | None = None, text: str = "") -> None:
+        """Report how far the running job is. This makes no query, and does nothing outside workers.
+
+        Args:
+            done: The amount of work that is done, in any unit.
+            total: The whole amount, if it is known.
+            text: A description. It is truncated to 200 characters.
+
+        Raises:
+            JobStopped: The job has been asked to stop.
+            ValidationError: An amount is negative or not a number.
+        """
+        values, listener = check_progress(done, total, text), LISTENERS.get(self.token)
+        if listener is not None and listener.report(self, values):
+            raise JobStopped
 
     def decoded(self) -> LeasedJob:
         """Return the job with arguments such as UUIDs as they were passed, instead of as strings.

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
 from vtrr_django.domain.attempts import Attempt
+from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.payload import load_result
+from vtrr_django.domain.payload import load_options, load_payload, load_result, restore_arguments
+from vtrr_django.domain.progress import STOPPED, Progress, has_stop_option
 from vtrr_django.domain.states import State
 from vtrr_django.domain.typed_values import unpack
 
@@ -48,6 +50,37 @@ class JobStatus:
     error_class: str = ""
     traceback: str = ""
     earlier_attempts: tuple[Attempt, ...] = ()
+    progress_source: Any = field(default=None, repr=False, compare=False)
+
+    @property
+    def progress(self) -> Progress | None:
+        """What the job last reported, if anything. The first access makes a query."""
+        return self.progress_source and self.progress_source.progress  # type: ignore[no-any-return]
+
+    @property
+    def stop_requested(self) -> bool:
+        """Whether the job was asked to stop while it was running. See also :attr:`stopped`."""
+        return has_stop_option(load_options(self.payload), self.enqueued_at)
+
+    @property
+    def stopped(self) -> bool:
+        """Whether the job has failed with ``JobStopped``."""
+        return self.error_class == STOPPED
+
+    @property
+    def batch_id(self) -> str | None:
+        """The id of the batch that this job is a member or the callback of, if any."""
+        return load_options(self.payload).get(BATCH_OPTION)
+
+    @property
+    def args(self) -> list[Any]:
+        """The task's positional arguments."""
+        return restore_arguments(*load_payload(self.payload), load_options(self.payload))[0]
+
+    @property
+    def kwargs(self) -> dict[str, Any]:
+        """The task's keyword arguments, or the message's fields."""
+        return restore_arguments(*load_payload(self.payload), load_options(self.payload))[1]
 
     @property
     def has_result(self) -> bool:

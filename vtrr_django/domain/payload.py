@@ -142,6 +142,19 @@ def add_metadata(payload: str, metadata: dict[str, Any]) -> str:
     return f'{payload[:-1]},"metadata":{_encode(metadata)}}}'
 
 
+def add_option(payload: str, name: str, value: str) -> str:
+    """Set one of the options of a stored payload."""
+    if '"options":' not in payload:
+        return f'{payload[:-1]},"options":{_encode({name: value})}}}'
+    body = json.loads(payload)
+    return _encode(body | {"options": body.get("options", {}) | {name: value}})
+
+
+def with_arguments(payload: str, args: list[Any]) -> str:
+    """Replace a stored payload's positional arguments with plain JSON values."""
+    return _encode(json.loads(payload) | {"args": args})
+
+
 def dump_result(value: object, *, max_bytes: int) -> str:
     """Return a task's return value as JSON text, by the rules of :func:`dump_payload`."""
     if value is None:

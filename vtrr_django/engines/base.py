@@ -71,6 +71,12 @@ class Engine(ABC):
     has_unique_jobs: bool = False
     """Whether it has :meth:`take_msg_id`, and keys from ``domain.unique`` match only live jobs."""
 
+    has_batches: bool = False
+    """Whether it keeps its history in SQL, and updates the members of batches there."""
+
+    changed_batches: set[str]
+    """The ids of batches whose members have ended in this process. The queue removes them."""
+
     on_reclaimed: Callable[[Sequence[Reclaimed]], None]
     """Called after the commit whenever expired leases are reclaimed."""
 
@@ -86,6 +92,7 @@ class Engine(ABC):
     def __init__(self, name: str, config: QueueConfig) -> None:
         self.name = name
         self.config = config
+        self.changed_batches = set()
         self.on_reclaimed = lambda reclaimed: None
         self.on_left_undone = lambda error: None
         self.shares_of = lambda partition_keys: NO_SHARES
@@ -168,6 +175,14 @@ class Engine(ABC):
         This includes expired leases until they are reclaimed. An empty prefix matches nothing.
         """
         return {}
+
+    def lease_tokens(self, ids: Sequence[str]) -> dict[str, str]:
+        """Map the ids of those jobs that are leased to their tokens."""
+        self._unsupported("progress")
+
+    def replace_payload(self, job: JobInfo, payload: str) -> bool:
+        """Change a leased job's payload, for its later leases. Return False if it is not leased."""
+        self._unsupported("stopping running jobs")
 
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         """Reclaim these leases now, and skip those with outdated tokens.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import islice
@@ -10,7 +11,7 @@ from typing import Any, Protocol, cast
 
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.values import Duration, as_seconds
-from vtrr_django.exceptions import Retry, ValidationError, VTRRError
+from vtrr_django.exceptions import JobStopped, Retry, ValidationError, VTRRError
 from vtrr_django.execution.celery_exceptions import catchable
 
 
@@ -80,6 +81,14 @@ class TaskRequest:
         return getattr(self, key, default)
 
 
+def report_state(job: LeasedJob, meta: object) -> None:
+    """Report the ``meta`` of Celery's ``update_state()`` as progress, if it has the usual keys."""
+    if isinstance(meta, Mapping):
+        done: Any = meta.get("current", meta.get("done"))
+        with suppress(JobStopped, ValidationError):  # Celery's method raises neither.
+            job.progress(done, meta.get("total"), meta.get("status", meta.get("description", "")))
+
+
 class TaskContext:
     """A task's first argument. One is created for every job, so ``request`` is lazy."""
 
@@ -105,6 +114,21 @@ class TaskContext:
         """An exception that fails the job without a retry, as when no retry is left."""
         self.pending_retry: BaseException | None = None
         """The first retry that was requested. As in Celery, catching it doesn't cancel it."""
+
+    @property
+    def stopping(self) -> bool:
+        """Whether the job has been asked to stop. If it then returns, it has stopped."""
+        return self.job.stopping
+
+    def progress(self, done: float, total: float | None = None, text: str = "") -> None:
+        """Report how far the job is, and raise ``JobStopped`` if it has been asked to stop."""
+        self.job.progress(done, total, text)
+
+    def update_state(
+        self, task_id: object = None, state: object = None, meta: object = None, **kwargs: object
+    ) -> None:
+        """Accept Celery's call, and report ``meta`` as progress if possible."""
+        report_state(self.job, meta)
 
     @property
     def name(self) -> str:

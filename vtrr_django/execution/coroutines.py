@@ -1,4 +1,4 @@
-"""Run async tasks, and interrupt a thread or its coroutine at a soft time limit.
+"""Run async tasks, and interrupt a thread or its coroutine at a soft time limit or a stop.
 
 ``async_to_sync`` runs a coroutine in another thread while the job's thread waits and serves its
 ``sync_to_async`` calls. An exception in the waiting thread would leave the coroutine running. The
@@ -18,11 +18,14 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from operator import itemgetter
-from typing import Any
+from typing import Any, cast
 
 from asgiref.sync import async_to_sync
 
+from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.exceptions import JobStopped
 from vtrr_django.execution.interruptions import can_raise
 
 JUMPS = 10
@@ -34,6 +37,25 @@ _set_async_exc.argtypes = (ctypes.c_ulong, ctypes.py_object)
 _set_async_exc.restype = ctypes.c_int
 
 
+class _Stopped(JobStopped, asyncio.CancelledError):
+    """Raised at an ``await``. Libraries clean up after it as they do after any cancellation."""
+
+
+class _Stoppable:
+    """Awaits a coroutine, and lets its owner replace the exceptions that asyncio throws into it."""
+
+    def __init__(self, awaitable: Any, convert: Callable[[Any], Any]) -> None:
+        steps = awaitable.__await__()
+        self.send, self.close = steps.send, steps.close
+        self.throw = lambda error, *details: steps.throw(convert(error))
+
+    def __await__(self) -> Any:
+        return self
+
+    def __next__(self) -> Any:
+        return self.send(None)
+
+
 class _Coroutine:
     """A coroutine that can be interrupted at any time, even before its loop starts."""
 
@@ -41,7 +63,8 @@ class _Coroutine:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._task: asyncio.Task[Any] | None = None
         self._exception: type[BaseException] | None = None
-        self._cancelled = self._ended = False
+        self._cancelled = self._ended = self._stopping = False
+        self.job = CURRENT_JOB.get()
 
     async def run(
         self, function: Callable[..., Awaitable[object]], args: Any, kwargs: Any
@@ -53,7 +76,9 @@ class _Coroutine:
             # Cancelling immediately would also cancel a task that finishes without awaiting.
             self._loop.call_soon(self._cancel)
         try:
-            return await function(*args, **kwargs)
+            return await _Stoppable(function(*args, **kwargs), self._convert)
+        except _Stopped as error:
+            raise JobStopped from error
         except asyncio.CancelledError as error:
             if self._cancelled and self._exception is not None:
                 raise self._exception from error
@@ -67,6 +92,21 @@ class _Coroutine:
         if self._loop is not None:
             with suppress(RuntimeError):  # the loop is closed: the coroutine has ended
                 self._loop.call_soon_threadsafe(self._cancel)
+
+    def stop(self) -> None:
+        """Raise ``JobStopped`` at the coroutine's next ``await``. This is safe in any thread."""
+        with suppress(RuntimeError):  # the loop is closed: the coroutine has ended
+            cast("asyncio.AbstractEventLoop", self._loop).call_soon_threadsafe(self._stop)
+
+    def _stop(self) -> None:
+        if self._task is not None and not (self._cancelled or self._ended):
+            self._stopping = self._task.cancel()
+
+    def _convert(self, error: BaseException) -> BaseException:
+        if not (self._stopping and self._task and isinstance(error, asyncio.CancelledError)):
+            return error
+        self._stopping = False
+        return error if self._task.uncancel() else _Stopped()
 
     def _cancel(self) -> None:
         if self._task is not None and not (self._cancelled or self._ended):
@@ -111,6 +151,12 @@ def run(function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any
     finally:
         if coroutine in thread.stack:
             thread.stack.remove(coroutine)
+
+
+def running_jobs() -> list[tuple[LeasedJob, Callable[[], None]]]:
+    """Return each job that has a running coroutine, and the function that stops it."""
+    running = [one for thread in _threads.copy().values() for one in thread.stack[:]]
+    return [(one.job, one.stop) for one in running if one.job is not None and one._loop is not None]
 
 
 def depth() -> int:

@@ -18,6 +18,7 @@ from vtrr_django.domain.waits import Wait, wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
+from vtrr_django.execution.monitor import Monitor
 from vtrr_django.execution.rejection import fallback_outcome
 from vtrr_django.execution.source import JobSource
 
@@ -112,6 +113,7 @@ class LeaseTracker:
         self.on_wait: Callable[[Wait], object] = lambda wait: None
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
+        self.monitor = Monitor(source, hooks, worker_id, self.log_extra)
         self._lock = threading.Lock()
         self._held: set[Lease] = set()
         self._pending: deque[Lease] = deque()

@@ -13,11 +13,13 @@ from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.current_tenant import set_job_tenant
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Outcome, OutcomeKind
 from vtrr_django.domain.payload import dump_result
+from vtrr_django.domain.progress import LISTENERS
 from vtrr_django.domain.unique import WAITING
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import (
     Discard,
     JobExpired,
+    JobStopped,
     Retry,
     Snooze,
     SoftTimeLimitExceeded,
@@ -75,6 +77,7 @@ class Runner:
         call_hook(tracker.hooks.before_job, tracker.worker_id, job)
         set_job_tenant(job.partition_key)
         CURRENT_JOB.set(job)
+        LISTENERS[job.token] = monitor = tracker.monitor
         restored = RestoredContext(lease) if tracker.propagators else None
         try:
             return self._decide(lease, runnable, context, restored)
@@ -82,6 +85,12 @@ class Runner:
             if restored is not None:
                 restored.leave()
             call_hook(tracker.hooks.after_job, tracker.worker_id, job)
+            try:
+                if monitor.watches:
+                    token = None if lease.saved and not lease.lost else job.token
+                    monitor.end(job, token, tracker.store_connections)
+            finally:
+                LISTENERS.pop(job.token, None)
 
     def _decide(
         self,
@@ -131,6 +140,8 @@ class Runner:
                 if not (runnable.atomic and is_celery(exc, "Ignore")):
                     raise
                 value = None  # Ignore completes the job, so its writes must be committed.
+            if lease.tracker.monitor.has_noticed(lease.job):
+                raise JobStopped
             if context.pending_retry is not None:
                 raise context.pending_retry
             if lease.overdue:
@@ -165,6 +176,8 @@ class Runner:
                 extra=lease.log_extra,
             )
             return None
+        if isinstance(exc, JobStopped) or lease.tracker.monitor.should_stop(lease.job):
+            return _stopped(lease, exc)
         try:
             if outcome := _requested_outcome(lease, context.pending_retry or exc, runnable):
                 return outcome
@@ -251,8 +264,9 @@ def _start_unique(lease: Lease) -> bool:
 
 
 def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
-    """Report that the job is starting, unless it has expired."""
-    if lease.job.options is not None:
+    """Report that the job is starting, unless it has expired or been stopped."""
+    if lease.job.options is not None or lease.tracker.monitor.requests:
+        lease.tracker.monitor.begin(lease.job)
         check_expiry(lease)
     try:
         lease.tracker.source.job_started(lease.job, lease.tracker.worker_id)
@@ -309,6 +323,14 @@ def _celery_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | Non
         delay = runnable.default_retry_delay if exc.when is None else seconds_until(exc.when)
         return _retry(lease, exc.exc, check_delay(delay or 0, "Retry.when"))
     return None
+
+
+def _stopped(lease: Lease, exc: BaseException) -> Outcome:
+    """Fail a job that was asked to stop, whatever it raised."""
+    logger.warning("Job %s was stopped.", label(lease.job), extra=lease.log_extra)
+    stopped = JobStopped(*exc.args) if isinstance(exc, JobStopped) else JobStopped()
+    stopped.__cause__ = exc.__cause__ if isinstance(exc, JobStopped) else exc
+    return make_outcome(OutcomeKind.FAIL, lease, exc=stopped.with_traceback(exc.__traceback__))
 
 
 def _retry_delay(lease: Lease, exc: BaseException, runnable: Runnable) -> float | None:

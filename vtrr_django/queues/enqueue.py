@@ -21,7 +21,7 @@ from vtrr_django.queues.atomic import require_database
 from vtrr_django.queues.backlog import backlog_errors, check_backlog
 from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.dispatch import dispatch_on_commit
-from vtrr_django.queues.pending import PendingEnqueue
+from vtrr_django.queues.pending import OPEN_BATCH, PendingEnqueue
 from vtrr_django.queues.plans import Declared, read_declared
 from vtrr_django.queues.unique import Commit, repeat_after_commit
 from vtrr_django.tasks.task import Task
@@ -77,14 +77,21 @@ def store_each(queue: BaseQueue, jobs: Sequence[NewJob], batch_size: int) -> lis
 
 def store(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:
     """Store jobs atomically and notify Celery. Return their ids, or those of their duplicates."""
-    config, engine = queue.config, queue.engine
-    _ = queue.dispatcher  # Fail before the first write if Celery is missing.
-    if callable(config.shares) or config.has_plans:  # A function may query the database.
-        lock_for_writing(engine)
-    declared = read_declared(config, {job.partition_key for job in jobs})
-    if _must_wait(engine, config.enqueue_on_commit if on_commit is None else on_commit):
+    if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
+        return batch.add(queue, jobs)
+    declared, engine = prepare(queue, jobs), queue.engine
+    if must_wait(engine, engine.config.enqueue_on_commit if on_commit is None else on_commit):
         return _store_later(queue, engine, jobs, declared)
     return store_now(queue, engine, jobs, declared)
+
+
+def prepare(queue: BaseQueue, jobs: Sequence[NewJob]) -> Declared:
+    """Read the settings of these jobs' tenants. Call this before the first write."""
+    config = queue.config
+    _ = queue.dispatcher  # Fail now if Celery is missing.
+    if callable(config.shares) or config.has_plans:  # A function may query the database.
+        lock_for_writing(queue.engine)
+    return read_declared(config, {job.partition_key for job in jobs})
 
 
 def store_once(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:
@@ -105,7 +112,7 @@ def lock_for_writing(engine: Engine) -> None:
         Store(engine.transaction_alias).lock_for_writing()
 
 
-def _must_wait(engine: Engine, on_commit: bool) -> bool:
+def must_wait(engine: Engine, on_commit: bool) -> bool:
     """Return whether to store jobs only after the default database commits."""
     alias = engine.transaction_alias
     if not on_commit or (alias is not None and in_transaction(connections[alias])):
@@ -142,13 +149,24 @@ def store_now(
     queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], declared: Declared
 ) -> list[str]:
     """Like :func:`store`, but never wait for a commit."""
-    keyed = any(job.msg_id is not None for job in jobs)
-    if keyed and not engine.has_unique_jobs and any(is_unique(job.msg_id) for job in jobs):
-        raise ConfigurationError(f"The ENGINE of queue {queue.name!r} doesn't support unique jobs.")
+    return announce(queue, engine, jobs, insert(engine, jobs, declared), declared)
+
+
+def insert(engine: Engine, jobs: Sequence[NewJob], declared: Declared) -> list[str]:
+    """Do the first half of :func:`store_now`, which writes the jobs."""
+    if not engine.has_unique_jobs and any(is_unique(job.msg_id) for job in jobs):
+        problem = f"The ENGINE of queue {engine.name!r} doesn't support unique jobs."
+        raise ConfigurationError(problem)
     if declared.plans:  # This locks tenants, so it must not join the caller's transaction.
         after_commit(engine.transaction_alias, lambda: engine.declare(declared.plans))
-    ids = engine.enqueue(jobs, declared.shares)
-    if keyed:
+    return engine.enqueue(jobs, declared.shares)
+
+
+def announce(
+    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], ids: list[str], declared: Declared
+) -> list[str]:
+    """Do the second half, which sends signals and triggers. Return the ids for the caller."""
+    if any(job.msg_id is not None for job in jobs):
         repeat_after_commit(engine, jobs, ids, lambda new: store_now(queue, engine, new, declared))
         _warn_of_conflicts(queue, jobs, ids)
         ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.

@@ -24,6 +24,9 @@ from vtrr_django.engines.sql.erase import BATCH_SIZE
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.models import BulkAction, ScheduleState
+from vtrr_django.queues.base import BaseQueue
+from vtrr_django.queues.batches.finishing import Finisher
+from vtrr_django.queues.running_jobs import RunningJobs
 from vtrr_django.stats.erase import erase_attempts, erase_samples
 
 _PASSES = 3
@@ -33,14 +36,14 @@ _MAX_PAUSE = 0.25
 
 
 def erase(
-    engine: Engine, partition_key: Key, timeout: Duration | None, measure: Callable[[], None]
+    queue: BaseQueue, partition_key: Key, timeout: Duration | None, measure: Callable[[], None]
 ) -> Erasure:
     """See :meth:`Queue.erase`. ``measure`` saves this process's statistics."""
     key = checks.check_partition_key(partition_key, "partition_key", required=True)
     deadline = math.inf
     if timeout is not None:
         deadline = time.monotonic() + checks.check_seconds(timeout, "timeout", 0, checks.MAX_DELAY)
-    store = Store(engine.config.database)
+    engine, store = queue.engine, Store(queue.config.database)
     _check_caller(store, engine.name, key)
     deleted: Counter[str] = Counter()
     with count_progress(lambda: deleted.total() - deleted["results"]):
@@ -48,7 +51,7 @@ def erase(
             engine.pause(key)
             engine.reclaim()  # Jobs of dead workers are not running.
             was_running = _running(engine, key)
-            finished = _run(_batches(engine, store, key, measure), store, deleted, deadline)
+            finished = _run(_batches(queue, store, key, measure), store, deleted, deadline)
             if finished and not was_running and not engine.partitions(partition_key=key):
                 return Erasure(done=True, running=(), **deleted)
             if (running := _running(engine, key)) or not finished:
@@ -89,8 +92,10 @@ def _run(
 
 
 def _batches(
-    engine: Engine, store: Store, key: str, measure: Callable[[], None]
+    queue: BaseQueue, store: Store, key: str, measure: Callable[[], None]
 ) -> Iterator[Mapping[str, int]]:
+    engine = queue.engine
+    yield from Finisher(queue).erase(key)  # This comes first, or the batches would call back.
     for state in (State.SCHEDULED, State.READY):  # In this order, because jobs become due.
         for ids in _job_ids(engine, state, key):
             yield {"waiting": len(engine.cancel(ids))}
@@ -98,6 +103,7 @@ def _batches(
     measure()  # Otherwise a later call would save the tenant's key again.
     yield from erase_samples(store, engine.name, key)
     yield from erase_attempts(store, engine)
+    yield from RunningJobs(engine, store).erase(key)
     store.with_retries(lambda: _erase_bulk_actions(store, engine.name, key))
     errors = ScheduleState.objects.using(store.alias).filter(
         queue=engine.name, reason__contains=key

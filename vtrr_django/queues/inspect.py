@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
@@ -9,8 +11,10 @@ from asgiref.sync import sync_to_async
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import JobInfo, JobPage, PartitionStats, QueueStats
 from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.progress import Progress
 from vtrr_django.domain.states import State
 from vtrr_django.domain.values import Key
+from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.base import BaseQueue
 
@@ -21,6 +25,21 @@ if TYPE_CHECKING:
 MAX_PER_PAGE = 1000
 
 _LIVE_STATES = {state.name.lower(): state for state in (State.READY, State.SCHEDULED, State.LEASED)}
+
+
+@dataclass
+class _LazyProgress:
+    """Reads a job's progress on first use, so that other callers of ``find()`` save the query."""
+
+    alias: str
+    job: JobStatus
+
+    @cached_property
+    def progress(self) -> Progress | None:
+        from vtrr_django.queues.running_jobs import read_progress  # noqa: PLC0415 - models
+
+        job = self.job
+        return read_progress(Store(self.alias), job.queue, {job.id: job.enqueued_at}).get(job.id)
 
 
 class InspectableQueue(BaseQueue):
@@ -67,11 +86,14 @@ class InspectableQueue(BaseQueue):
 
         Return None if the job is unknown, was cancelled or discarded, or has been pruned.
         """
-        return self.engine.find(checks.check_lookup_id(job_id, "job_id"))
+        job = self.engine.find(checks.check_lookup_id(job_id, "job_id"))
+        return job and replace(job, progress_source=_LazyProgress(self.config.database, job))
 
     async def afind(self, job_id: Key) -> JobStatus | None:
-        """Asynchronous version of :meth:`find`."""
-        return await sync_to_async(self.find)(job_id)
+        """Asynchronous version of :meth:`find`. It also reads the job's ``progress``."""
+        if job := await sync_to_async(self.find)(job_id):
+            await sync_to_async(getattr)(job, "progress")
+        return job
 
     def depth(self) -> QueueStats:
         """Count ready, scheduled and running jobs, and the tenants that are waiting.

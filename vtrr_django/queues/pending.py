@@ -4,10 +4,23 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from typing import Any, Protocol
 
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from vtrr_django.domain.job import NewJob, check_same_job
+
+
+class OpenBatch(Protocol):
+    """Collects the jobs that are enqueued in a batch's ``with`` block."""
+
+    is_open: bool
+
+    def add(self, queue: Any, jobs: Sequence[NewJob]) -> list[str]: ...
+
+
+OPEN_BATCH: ContextVar[OpenBatch | None] = ContextVar("vtrr_batch", default=None)
 
 
 class PendingEnqueue:

@@ -13,7 +13,6 @@ from asgiref.sync import sync_to_async
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import enumerate_limited
 from vtrr_django.domain.current_tenant import CURRENT
 from vtrr_django.domain.erasure import Erasure
 from vtrr_django.domain.ids import new_job_ids
@@ -39,6 +38,7 @@ from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.plans import update_plans
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
 from vtrr_django.queues.schedules.queue import SchedulingQueue
+from vtrr_django.queues.stopping import StoppingQueue, checked_ids
 from vtrr_django.queues.throttles import apply_deferred_throttles
 from vtrr_django.queues.unique import start_unique
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
@@ -60,7 +60,7 @@ BATCH = 500
 """The number of jobs that :meth:`Queue.put_each` stores at a time."""
 
 
-class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
+class Queue(ControllableQueue, StoppingQueue, SchedulingQueue, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.
@@ -357,7 +357,10 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
 
     def prune(self) -> dict[str, int]:
         """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
-        return self.engine.prune()
+        pruned = self.engine.prune()
+        self._running_jobs().prune()
+        self._batches().prune()
+        return pruned
 
     def measure(self, worker_id: Key = "", *, beat: bool = False) -> None:
         """Save this process's statistics, and sample the queue's size once a minute.
@@ -398,14 +401,6 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
 
     # Administration
 
-    def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
-        """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
-        return self.engine.cancel(_checked_ids(ids))
-
-    def purge(self, partition_key: Key | None = None) -> int:
-        """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
-        return self.engine.purge(checked_key(partition_key))
-
     def erase(self, partition_key: Key, *, timeout: Duration | None = None) -> Erasure:
         """Permanently delete a tenant's jobs, history, results, statistics and settings.
 
@@ -423,7 +418,7 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
         """
         from vtrr_django.queues.erase import erase  # It imports models.
 
-        return erase(self.engine, partition_key, timeout, self.measure)
+        return erase(self, partition_key, timeout, self.measure)
 
     def requeue(
         self,
@@ -454,7 +449,7 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
         key = checked_key(partition_key)
         if ids is not None and key is not None:
             raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
-        requeued = requeue_failed(self, None if ids is None else _checked_ids(ids), limit, key)
+        requeued = requeue_failed(self, None if ids is None else checked_ids(ids), limit, key)
         if requeued and (dispatcher := self.dispatcher) is not None:
             self._after_commit(partial(dispatcher.dispatch, len(requeued)))
         return requeued
@@ -465,7 +460,7 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
         A job that is waiting or running again stays in the queue, and its id is not returned.
         The record of its earlier failure is deleted.
         """
-        return self.engine.discard(_checked_ids(ids))
+        return self.engine.discard(checked_ids(ids))
 
     def copy(self, ids: Key | Iterable[Key], *, once: Key | None = None) -> list[str]:
         """Enqueue copies of failed jobs and return the new ids. The failed jobs are kept.
@@ -484,7 +479,7 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
             ValidationError: A failed job's data is corrupt. Nothing was enqueued.
             DuplicateJobError: A failed job has changed since it was copied with this key.
         """
-        wanted = _checked_ids(ids)
+        wanted = checked_ids(ids)
         lock_for_writing(self.engine)
         live = self.engine.live_ids(wanted)
         failed = self.engine.dead_letters([job_id for job_id in wanted if job_id not in live])
@@ -493,14 +488,3 @@ class Queue(ControllableQueue, SchedulingQueue, FinishMixin):
             for job, fresh_id in zip(failed, new_job_ids(len(failed)), strict=True)
         ]
         return store_once(self, copies, None) if copies else []
-
-
-def _checked_ids(ids: object) -> list[str]:
-    # Iterating over bytes would yield integers, and those are valid ids.
-    text = isinstance(ids, (str, bytes, bytearray, memoryview))
-    given = ids if isinstance(ids, Iterable) and not text else [ids]
-    checked = [
-        checks.check_lookup_id(value, f"ids[{index}]")
-        for index, value in enumerate_limited(given, "ids")
-    ]
-    return list(dict.fromkeys(checked))

@@ -33,8 +33,8 @@ def run_jobs(
 ) -> WorkerSummary:
     """Run ready jobs in fair order until none are left, and return a summary.
 
-    Jobs complete, fail, retry and snooze as they do in a worker, but time limits are not
-    enforced. Emits ``NotIsolatedWarning`` if the queue is shared with other processes.
+    Jobs complete, fail, retry and snooze as they do in a worker, and batches call back, but time
+    limits are not enforced. Emits ``NotIsolatedWarning`` if other processes share the queue.
 
     Args:
         queue: The queue to run jobs from, or its name.
@@ -70,6 +70,8 @@ def run_jobs(
         # Signals are sent after the lease, so a receiver may have enqueued a job since.
         leases = finish_and_lease(finished) or finish_and_lease([])
         finished = []
+        if not leases and _finish_batches(source):
+            leases = finish_and_lease([])
         if skip_delays and engine is not None:
             leases = leases or _lease_without_waiting(source, engine, finish_and_lease)
         if not leases:
@@ -81,6 +83,15 @@ def run_jobs(
             finished = [lease]
     finish_and_lease(finished, 0)
     return summarize([tracker])
+
+
+def _finish_batches(queue: Queue) -> bool:
+    """Enqueue the callbacks that are due. Return whether a batch has finished."""
+    if not hasattr(queue, "finish_batches"):  # It is remote.
+        return False
+    with simulate_autocommit():
+        queue.archive()
+        return bool(queue.finish_batches())
 
 
 def _lease_without_waiting(

@@ -105,6 +105,8 @@ class Executor(threading.Thread):
                 leases = shared.finish_and_lease(tracker, finished, turn.count)
             else:
                 leases = tracker.finish_and_lease(finished, turn.count, stale=stale)
+            if self._fetcher.burst and not leases and tracker.monitor.has_run_members:
+                self._finish_batches(tracker)
         except BaseException as exc:  # noqa: BLE001 - the fetcher logs the outage
             self._stale = True
             self._fetcher.failed(turn, exc)
@@ -115,6 +117,14 @@ class Executor(threading.Thread):
         self._fetcher.succeeded(turn, len(leases), released=count_released(finished))
         if leases:
             self._run_batch(leases, turn)
+
+    def _finish_batches(self, tracker: LeaseTracker) -> None:
+        """Enqueue the callbacks that are due, so that a burst runs them before it ends."""
+        if (finish := getattr(tracker.source, "finish_batches", None)) is not None:
+            with tracker.store_connections():
+                tracker.source.archive()
+                if finish():
+                    self._fetcher.wake()
 
     def _run_batch(self, leases: list[Lease], turn: Turn) -> None:
         self._state.ran_jobs = True

@@ -124,7 +124,7 @@ class Fetcher:
         self._poll_interval = poll_interval
         self._backoff_interval = backoff_interval
         self._max_empty = max_empty
-        self._burst = burst
+        self.burst = burst
         self._budget = math.inf if max_jobs is None else max_jobs
         self._queues = [PollState(tracker, tracker.outage) for tracker in trackers]
         self._changed = threading.Condition()
@@ -237,7 +237,7 @@ class Fetcher:
         finally:
             with self._changed:
                 self._background_calls -= 1
-                if self._burst:
+                if self.burst:
                     self._changed.notify()
 
     @contextmanager
@@ -297,7 +297,7 @@ class Fetcher:
         self, executor: ExecutorState, queue: PollState, count: int, now: float, *, stale: bool
     ) -> Turn:
         is_due = not queue.active and not queue.polling and queue.due_at <= now
-        is_poll = count > 0 and (is_due or (self._burst and not queue.active and not queue.polling))
+        is_poll = count > 0 and (is_due or (self.burst and not queue.active and not queue.polling))
         turn = Turn(
             queue=queue,
             count=count,
@@ -349,7 +349,7 @@ class Fetcher:
             return True
         # A burst polls every queue again after its last job has finished.
         return (
-            self._burst
+            self.burst
             and self._busy == 0
             and queue.empty_epoch != self._epoch
             and not queue.outage.failures
@@ -367,7 +367,7 @@ class Fetcher:
             return False
         if self._budget <= 0:
             return True
-        if not self._burst or self._background_calls or not all(map(self._is_empty, self._queues)):
+        if not self.burst or self._background_calls or not all(map(self._is_empty, self._queues)):
             return False
         if self._epoch != self._final_epoch:  # Start the second round.
             self._epoch = self._final_epoch = self._epoch + 1

@@ -142,7 +142,9 @@ class Supervisor:
         final = ("archive", "measure", "prune") if burst else ("archive", "measure")
         thread = MaintenanceThread(trackers[0], final)
         for tracker in trackers:
-            thread.add_queue(tracker, partial(self._reclaim, tracker))
+            tracker.monitor.enabled = True
+            wake = partial(self.fetcher.wake, tracker)
+            thread.add_queue(tracker, partial(self._reclaim, tracker), wake)
         return thread
 
     # Other threads call the next four methods.
@@ -338,13 +340,14 @@ class Supervisor:
     def _stop_threads(self) -> None:
         """Stop all threads. Abandon those that are blocked in a store or a job."""
         self.fetcher.stop()
-        for thread in self._background:
+        background = [*self._background, *(tracker.monitor for tracker in self.trackers)]
+        for thread in background:
             thread.stop()
         for listener in self._listeners:
             listener.stop()
         timeout = JOIN_ABORTED_SECONDS if self.aborted else JOIN_SECONDS
         flushed = [flusher for flusher in self._flushers if flusher.done]
-        join_all([*self._exited, *self._background, *flushed], timeout)
+        join_all([*self._exited, *background, *flushed], timeout)
         join_all(self._listeners, JOIN_ABORTED_SECONDS)  # One may be waiting to connect.
         for shared in self._shared_stores.values():
             call_hook(shared.close, self._worker_id)

@@ -40,6 +40,8 @@ ACTION_PERMISSIONS: Final = {
     "rate": STEER,
     "requeue": REQUEUE,
     "cancel": PURGE,
+    "stop": PURGE,
+    "cancel_batch": PURGE,
 }
 """The methods of ``ActionView`` that a URL can name, and their permissions."""
 
@@ -245,6 +247,24 @@ class ActionView(ButtonView):
             self.changed(text % number(n), detail, result)
         else:
             self.notify(gettext("No jobs were cancelled.") + f" {detail}")
+
+    def stop(self) -> None:
+        job_id = self.request.POST.get("id", "")
+        if (result := self.queue.stop(job_id)) is None:
+            self.notify(gettext("The job had already ended."))
+        elif result == "cancelled":
+            self.changed(gettext("Cancelled 1 job."), ids=[job_id])
+        else:
+            detail = gettext("A job that doesn't check for this runs until it ends.")
+            self.changed(gettext("Asked a job to stop."), detail, [job_id])
+
+    def cancel_batch(self) -> None:
+        batch = self.queue.find_batch(self.request.POST.get("id", ""))
+        if batch is None or batch.finished_at is not None:
+            self.notify(gettext("The batch had already finished."))
+            return
+        self.attempt(lambda: self.queue.cancel_batch(batch.id))
+        self.changed(gettext("Cancelled batch {id}.").format(id=batch.id))
 
 
 def _count_failed(queue: Queue) -> int:

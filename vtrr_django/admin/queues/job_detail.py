@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from typing import Any, Final
@@ -22,14 +23,18 @@ from vtrr_django.admin.history_queries import FinishedJob, HistoryModel
 from vtrr_django.admin.links import job_key, unquote_job_id
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
+from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.payload import load_options
+from vtrr_django.domain.progress import STOPPED
 from vtrr_django.domain.states import State
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.models import CompletedJob, FailedJob, JobResult
+from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.redact import arguments_for_people, context_for_people
 
@@ -88,15 +93,32 @@ class JobDetailView(QueueView):
             fields = outcome_fields(job, now)
             if not isinstance(job, JobResult):  # A result can outlive its job's history row.
                 context["history_url"] = self.links.finished_job(type(job), name, job.id)
+        enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
+        options, badge = load_options(job.payload), state
+        if getattr(job, "error_class", "") == STOPPED:
+            badge = "stopped"
+        if progress := progress_cells(self, {job.id: enqueued_at}).get(job.id):
+            fields.insert(0, (gettext("Progress"), progress))
         return context | {
             "state": state,
-            "badge": markup.state_badge(state),
+            "badge": markup.state_badge(badge),
+            "stop_requested": badge != "stopped" and stop_badge(options, enqueued_at),
+            "batch": self._batch(options.get(BATCH_OPTION)),
             "task": markup.name(job.task_name),
             "tenant": TenantNames([key]).html(key),
             "tenant_url": self.links.tenant(name, key),
             "parent": job.parent_id and markup.name(job.parent_id),
             "fields": [*fields, *option_fields(job)],
         }
+
+    def _batch(self, batch_id: str | None) -> dict[str, str] | None:
+        """Return a link to a job's batch, which may belong to another queue."""
+        store = Store(self.queue.config.database)
+        names = Batch.objects.using(store.alias).filter(id=batch_id).values_list("queue", flat=True)
+        with suppress(*OUTAGE_ERRORS):  # The page reports the outage.
+            if batch_id and (name := store.with_retries(names.first)):
+                return {"id": batch_id, "url": self.links.batch(name, batch_id)}
+        return None
 
 
 def _unfinished_fields(job: JobInfo, now: datetime | None) -> list[tuple[str, str]]:

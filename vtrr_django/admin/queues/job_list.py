@@ -13,7 +13,9 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import number, state_label
 from vtrr_django.admin.permissions import PURGE, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.domain.job import JobInfo, JobPage
+from vtrr_django.domain.payload import load_options
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.overview import OUTAGE_ERRORS
@@ -47,6 +49,8 @@ class JobListView(QueueView):
         if key and not page.jobs and not message:
             notes += self.unknown_tenant_notes(key)
         self.names.load([key, *(job.partition_key for job in page.jobs)])
+        running = {job.id: job.enqueued_at for job in page.jobs if job.state is State.LEASED}
+        progress = progress_cells(self, running)
         url = partial(self.links.jobs, queue.name)
         context = {
             "title": _TITLES[state],
@@ -60,13 +64,14 @@ class JobListView(QueueView):
             "next_url": page.next and url(state, key, after=page.next),
             "error": message,
             "notes": notes,
-            "jobs": [self._row(job, now) for job in page.jobs],
+            "jobs": [self._row(job, now, progress) for job in page.jobs],
             "may_cancel": state != "leased" and has_perm(request, PURGE),
         }
         return self.render("jobs.html", context)
 
-    def _row(self, job: JobInfo, now: datetime | None) -> dict[str, Any]:
-        cells = {gettext("Priority"): number(job.priority), gettext("Weight"): number(job.weight)}
+    def _row(self, job: JobInfo, now: datetime | None, progress: dict[str, str]) -> dict[str, Any]:
+        cells = {gettext("Progress"): progress.get(job.id, markup.EMPTY)} if progress else {}
+        cells |= {gettext("Priority"): number(job.priority), gettext("Weight"): number(job.weight)}
         if job.state is State.LEASED:
             cells[gettext("Run time")] = markup.elapsed_time(job.leased_at, now)
             cells[gettext("Lease expires")] = markup.relative_time(job.lease_expires_at, now)
@@ -84,5 +89,6 @@ class JobListView(QueueView):
             "task": markup.name(job.task_name),
             "tenant": self.names.html(job.partition_key),
             "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
+            "stop_requested": stop_badge(load_options(job.payload), job.enqueued_at),
             "cells": cells,
         }

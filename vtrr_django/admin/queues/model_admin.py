@@ -17,6 +17,7 @@ from vtrr_django.admin.links import Links, admin_url
 from vtrr_django.admin.permissions import ReadOnlyMixin
 from vtrr_django.admin.queues.actions import ActionView
 from vtrr_django.admin.queues.base import configured_queue
+from vtrr_django.admin.queues.batches import BatchDetailView, BatchListView
 from vtrr_django.admin.queues.erase import EraseView
 from vtrr_django.admin.queues.job_detail import JobDetailView
 from vtrr_django.admin.queues.job_list import JobListView
@@ -64,6 +65,8 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/partition/", TenantDetailView, "partition"),
             url("<slug:name>/jobs/<slug:state>/", JobListView, "jobs"),
             url("<slug:name>/job/<str:quoted_id>/", JobDetailView, "job"),
+            url("<slug:name>/batches/", BatchListView, "batches"),
+            url("<slug:name>/batch/<str:batch_id>/", BatchDetailView, "batch"),
             url("<slug:name>/purge/", PurgeView, "purge"),
             url("<slug:name>/erase/", EraseView, "erase"),
             url("<slug:name>/schedule/", ScheduleActionView, "schedule"),

@@ -42,9 +42,9 @@ class CeleryMaintenanceThread(MaintenanceThread):
         self._resend_at = 0.0
         steps = self.add_queue(tracker, queue.reclaim_and_dispatch)
         # Pool processes can be short-lived, so these steps first wait for a full interval.
-        for name in ("reclaim", "archive", "measure"):
+        for name in ("reclaim", "archive", "stop", "finish", "measure"):
             steps[name].due = time.monotonic() + steps[name].interval
-        self.measure = steps["measure"]
+        self.archive, self.measure = steps["archive"], steps["measure"]
 
     def resend_trigger(self) -> None:
         """Send a trigger as soon as the broker is available."""
@@ -83,6 +83,7 @@ class Consumer:
             return
         with _lock:
             if self.renewer.ident is None:
+                self.tracker.monitor.enabled = True
                 self.renewer.start()
                 self.maintenance.start()
 
@@ -90,11 +91,14 @@ class Consumer:
         """Save what is pending and stop the threads."""
         self.flush()
         self.renewer.stop()
+        self.tracker.monitor.stop()
         self.maintenance.stop()
 
     def flush(self) -> None:
         """Save pending outcomes and statistics."""
         self.tracker.flush()
+        if self.tracker.monitor.has_run_members:  # A callback may be due.
+            self.maintenance.archive.try_run()
         self.maintenance.measure.try_run()
 
 

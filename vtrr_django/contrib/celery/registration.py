@@ -17,7 +17,12 @@ from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import on_every_app
 from vtrr_django.contrib.celery.request import TriggerRequest
-from vtrr_django.contrib.celery.task import SharedTrigger, TriggerTask, make_run_method
+from vtrr_django.contrib.celery.task import (
+    ProgressMixin,
+    SharedTrigger,
+    TriggerTask,
+    make_run_method,
+)
 from vtrr_django.domain.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import (
@@ -208,7 +213,7 @@ def make_task_class(base: Any) -> Any:
         request = import_string(request.replace(":", "."))
     if not issubclass(TriggerRequest, request):
         body["Request"] = type("TriggerRequest", (TriggerRequest, request), {})
-    return type(f"VTRR{base.__name__}", (TriggerTask, base), body)
+    return type(f"VTRR{base.__name__}", (TriggerTask, base, ProgressMixin), body)
 
 
 class RetryKwargs(Mapping[str, Any]):

@@ -2,8 +2,8 @@
 
 The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
 queue instead if the tenant has a concurrency limit, the queue has several tasks, the delay
-approaches the broker's visibility timeout, the broker is unavailable, or the job is a suspect that
-shares its process.
+approaches the broker's visibility timeout, the broker is unavailable, the job reports progress or
+is in a batch, or it is a suspect that shares its process.
 """
 
 from __future__ import annotations
@@ -160,6 +160,8 @@ def _send(
         (is_suspect(attempt.job, attempt.lease.tracker.config) and not is_prefork())
         # During a deployment, a worker without this task would discard the message.
         or attempt.task.shares_queue
+        # A job that waits in the queue can be cancelled.
+        or attempt.job.token in attempt.lease.tracker.monitor.watches
         or _has_limit(attempt)
     )
     if not attempt.retry_in_queue:

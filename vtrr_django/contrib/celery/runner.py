@@ -19,7 +19,8 @@ from vtrr_django.contrib.celery.pool import (
     soft_limit,
 )
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.exceptions import Retry
+from vtrr_django.domain.progress import STOPPED
+from vtrr_django.exceptions import JobStopped, Retry
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.error_text import describe_exception
 from vtrr_django.execution.hooks import call_hook
@@ -147,7 +148,8 @@ class CeleryRunner(Runner):
             raise retry from (None if isinstance(raised, (CeleryRetry, Retry)) else raised)
 
     def _send_retry(self, attempt: Attempt) -> BaseException | None:
-        if attempt.send_retry is not None and not attempt.lease.overdue:
+        ends = attempt.lease.overdue or attempt.lease.tracker.monitor.should_stop(attempt.job)
+        if attempt.send_retry is not None and not ends:
             send, attempt.send_retry = attempt.send_retry, None
             attempt.pending_retry = None  # If sending raises an exception, that is the job's.
             # The lease must not be extended in a transaction that the task left open.
@@ -188,6 +190,8 @@ class CeleryRunner(Runner):
         if isinstance(exc, SystemExit) and is_terminating():
             attempt.given_up = None  # The pool raised this, not the task.
         outcome = super().handle_exception(exc, lease, runnable, context)
+        if outcome and outcome.error_class == STOPPED and not isinstance(exc, JobStopped):
+            attempt.raised = JobStopped()  # Celery must not record a retry.
         if outcome and outcome.kind is OutcomeKind.RETRY and attempt.retry_cause is not None:
             # An exception that the task caught is recorded with the attempt, but not logged.
             details: dict[str, Any] = describe_exception(attempt.retry_cause)

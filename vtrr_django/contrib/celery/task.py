@@ -17,8 +17,32 @@ from vtrr_django.contrib.celery.retry import RetryMixin
 from vtrr_django.contrib.celery.runner import RUNNING
 from vtrr_django.contrib.celery.trigger import run_trigger
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.execution.context import report_state
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.task import Runnable
+
+
+def _running_job(task: object) -> LeasedJob | None:
+    attempt = RUNNING.get()
+    return attempt.job if attempt is not None and attempt.task is task else None
+
+
+class _Stopping:
+    """Like a property, but a project can still assign its own attribute of this name."""
+
+    def __get__(self, task: object, kind: type | None = None) -> bool:
+        return (job := _running_job(task)) is not None and job.stopping
+
+
+class ProgressMixin:
+    """The last base class of a queue's Celery task, so a project's own names take precedence."""
+
+    stopping = _Stopping()
+
+    def progress(self, done: float, total: float | None = None, text: str = "") -> None:
+        """Report how far the job is, and raise ``JobStopped`` if it has been asked to stop."""
+        if (job := _running_job(self)) is not None:
+            job.progress(done, total, text)
 
 
 class TriggerTask(RetryMixin):
@@ -52,6 +76,14 @@ class TriggerTask(RetryMixin):
         if attempt is not None and attempt.task is self and self.request_stack.top is None:
             return attempt.celery_request
         return super().request  # type: ignore[misc]
+
+    def update_state(
+        self, task_id: Any = None, state: Any = None, meta: Any = None, **kwargs: Any
+    ) -> Any:
+        """Report progress as under ``vtrr_worker``, and also call Celery's method."""
+        if (job := _running_job(self)) is not None:
+            report_state(job, meta)
+        return super().update_state(task_id, state, meta, **kwargs)  # type: ignore[misc]
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> object:
         request = self.request

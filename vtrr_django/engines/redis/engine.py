@@ -66,6 +66,7 @@ class RedisEngine(Engine):
 
     limits_rates = True
     has_unique_jobs = True
+    has_batches = True
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
@@ -73,7 +74,7 @@ class RedisEngine(Engine):
             client = config.options.get("CLIENT")  # from VTRRQueue
         self.commands = Commands(name, config, client)
         self.store = Store(config.database)
-        self._history = History(name, config, self.store)
+        self._history = History(name, config, self.store, self.changed_batches)
         self._outbox = Outbox(self.commands, self._history, self.store)
         self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)
         self._browser = Browser(self.commands)
@@ -193,6 +194,14 @@ class RedisEngine(Engine):
         tokens = inspect.read_hash(self.commands, "lease") if prefix else {}
         return {token: job_id for job_id, token in tokens.items() if token.startswith(prefix)}
 
+    def lease_tokens(self, ids: Sequence[str]) -> dict[str, str]:
+        tokens = self.commands.call("HMGET", self.commands.keys["lease"], *ids) if ids else ()
+        return {key: codec.text(token) for key, token in zip(ids, tokens, strict=True) if token}
+
+    def replace_payload(self, job: JobInfo, payload: str) -> bool:
+        task = codec.task_json(job.task_name, payload)
+        return bool(int(self.commands.run("replace_task", job.id, task)))
+
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         reclaimed: list[Reclaimed] = []
         with count_progress(lambda: len(reclaimed)):
@@ -272,7 +281,10 @@ class RedisEngine(Engine):
         removed: set[str] = set()
         with count_progress(lambda: len(removed)):
             for chunk in batched(ids, _CHUNK):
-                removed |= set(map(codec.text, self.commands.run("cancel", *chunk)))
+                deleted, members = self.commands.run("cancel", *chunk)
+                removed.update(map(codec.text, deleted))
+                if members := list(map(codec.text, members)):
+                    self.store.transact(partial(self._history.members.remove, ids=members))
         return [job_id for job_id in ids if job_id in removed]
 
     def purge(self, partition_key: str | None = None) -> int:

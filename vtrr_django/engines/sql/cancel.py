@@ -4,22 +4,28 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from vtrr_django.domain.batch_status import BATCH_MARK
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.lookups import Lookup, delete_jobs
+from vtrr_django.engines.sql.members import Members
 from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
 from vtrr_django.engines.sql.store import Store
 
 
 def delete_waiting(
-    cursor: Cursor, queue: str, ids: Sequence[str] | None, partition_key: str | None, limit: int
+    cursor: Cursor,
+    members: Members,
+    ids: Sequence[str] | None,
+    partition_key: str | None,
+    limit: int,
 ) -> dict[str, str]:
     """Delete one batch of jobs, and return their partition keys by id.
 
     With ``ids``, this waits for locks so that it can't miss a job that is being promoted.
     Otherwise it skips locked rows, which may belong to a long transaction.
     """
-    dialect = cursor.dialect
-    columns = "seq, id, partition_key"
+    dialect, queue = cursor.dialect, members.queue
+    columns = f"seq, id, partition_key, payload LIKE '%%{BATCH_MARK}%%'"
     if ids is None:
         where, params = _partition_filter(partition_key)
         rows = cursor.rows(
@@ -30,8 +36,9 @@ def delete_waiting(
     else:
         waiting = Lookup(JOB, "id", columns, f" AND state <> {LEASED}", lock=dialect.lock_wait)
         rows = waiting.rows(cursor, queue, ids)
-    delete_jobs(cursor, [seq for seq, _, _ in rows])
-    return {job_id: key for _, job_id, key in rows}
+    delete_jobs(cursor, [seq for seq, *_ in rows])
+    members.remove(cursor, [job_id for _, job_id, _, is_member in rows if is_member])
+    return {job_id: key for _, job_id, key, _ in rows}
 
 
 def has_waiting(store: Store, queue: str, partition_key: str | None) -> bool:

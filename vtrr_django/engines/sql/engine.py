@@ -75,6 +75,7 @@ class SQLEngine(Engine):
     counts_together = True
     limits_rates = True
     has_unique_jobs = True
+    has_batches = True
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
@@ -85,7 +86,7 @@ class SQLEngine(Engine):
             name, config, self.store, self._notifier, self._shares_of, self._on_unknown_plans
         )
         self.controls = Controls(name, self.store, self._partitions)
-        self._history = History(name, config, self.store)
+        self._history = History(name, config, self.store, self.changed_batches)
         self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
         self._leaser = Leaser(name, config)
         self._finisher = Finisher(name, config, self._history)
@@ -259,6 +260,13 @@ class SQLEngine(Engine):
             return {}
         return self.store.call(partial(self._reclaimer.leases_with_prefix, prefix=prefix))
 
+    def lease_tokens(self, ids: Sequence[str]) -> dict[str, str]:
+        return self.store.call(partial(self._finisher.tokens, ids=ids))
+
+    def replace_payload(self, job: JobInfo, payload: str) -> bool:
+        replace = partial(self._finisher.replace_payload, job_id=job.id, payload=payload)
+        return self.store.transact(replace)
+
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         if not expiries:
             return []
@@ -353,8 +361,9 @@ class SQLEngine(Engine):
         erase_partition(self.store, self.name, partition_key)
 
     def _remove(self, ids: Sequence[str] | None, partition_key: str | None) -> dict[str, str]:
+        members = self._history.members
         return self.store.transact(
-            lambda cursor: delete_waiting(cursor, self.name, ids, partition_key, _BATCH_SIZE)
+            lambda cursor: delete_waiting(cursor, members, ids, partition_key, _BATCH_SIZE)
         )
 
     def _update_partitions(self, keys: set[str]) -> None:

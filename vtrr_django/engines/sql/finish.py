@@ -17,6 +17,7 @@ from vtrr_django.engines.sql.lookups import (
     Lookup,
     delete_by_id,
     delete_jobs,
+    update_all,
     update_by_id,
     update_each,
 )
@@ -38,6 +39,7 @@ from vtrr_django.engines.sql.partition_rows import (
 _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
 _WITHOUT_PAYLOAD = ENDED_COLUMNS.replace("payload", "''")
 
+_TOKENS = Lookup(JOB, "id", "id, token", f" AND state + 0 = {LEASED}")
 _HAS_BUCKET = Lookup(PARTITION, "partition_key", "partition_key", " AND empty_at IS NOT NULL")
 
 
@@ -211,6 +213,14 @@ class Finisher:
         update_each(cursor, assignments, updates)
         self._charge(cursor, owed)
         return done
+
+    def tokens(self, cursor: Cursor, ids: Sequence[str]) -> dict[str, str]:
+        return dict(_TOKENS.rows(cursor, self.name, ids))
+
+    def replace_payload(self, cursor: Cursor, job_id: str, payload: str) -> bool:
+        seqs = [job.seq for job in self._lock(cursor, [job_id]).values()]
+        update_all(cursor, "payload = %s", [payload], seqs)
+        return bool(seqs)
 
     def _settle_cost(
         self, cursor: Cursor, outcomes: Sequence[Outcome], accepted: dict[int, EndedJob]

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from datetime import datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from django.db import transaction
 
+from vtrr_django.domain.batch_status import BATCH_MARK, batch_of
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
@@ -18,6 +19,7 @@ from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
 from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.limits import may_be_too_large
 from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.members import Members
 from vtrr_django.engines.sql.models import (
     COMPLETED,
     FAILED,
@@ -93,7 +95,7 @@ class EndedJob:
     result: str | None = None
 
 
-_ENDED_FIELDS = [field.name for field in fields(EndedJob)]
+_ENDED_FIELDS = [one.name for one in fields(EndedJob)]
 ENDED_COLUMNS = ", ".join(_ENDED_FIELDS[: _ENDED_FIELDS.index("ended_at")])
 
 
@@ -160,6 +162,12 @@ class History:
     name: str
     config: QueueConfig
     store: Store
+    changed_batches: set[str] = field(default_factory=set)
+
+    @property
+    def members(self) -> Members:
+        """The queue's jobs that belong to batches."""
+        return Members(self.name, self.store.alias, self.changed_batches)
 
     def record(self, cursor: Cursor, jobs: Sequence[EndedJob], *, reduce: bool = False) -> None:
         """Insert failed jobs and results, and completed jobs unless their retention is 0.
@@ -197,8 +205,10 @@ class History:
     def _insert(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
         values = partial(self._values, adapt=self.store.time_adapter())
         history = [] if self.config.completed_retention == 0 else [_COMPLETED]
-        completed, results, failed = [], [], []
+        completed, results, failed, members = [], [], [], []
         for job in jobs:
+            if BATCH_MARK in job.payload:
+                members.append((job.id, batch_of(job.payload), job.failure is not None))
             if job.failure:
                 reason, error_class, traceback = job.failure
                 failed.append([*values(job), reason, error_class[:255], traceback, job.attempts])
@@ -209,6 +219,8 @@ class History:
         insert_rows(cursor, history, completed)
         insert_rows(cursor, [*history, _RESULTS], results)
         insert_rows(cursor, [_FAILED], failed)
+        if members:
+            self.members.record(cursor, members)
 
     def _drop_earlier_runs(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> list[EndedJob]:
         """Delete the rows that ``jobs`` replace, and return the jobs that are not outdated.

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from vtrr_django.domain.batches import batched
+from vtrr_django.engines.sql.batch_models import MEMBER
 from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.dialect import Dialect
 from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
@@ -24,6 +25,7 @@ _INDEXES = {
     (FAILED, "msg_id"): "vtrr_failed_msg_id",
     (FAILED, "partition_key"): "vtrr_failed_partition",
     (RESULT, "id"): "vtrr_result_id",
+    (MEMBER, "job_id"): "vtrr_member_job",
     (PARTITION, "partition_key"): "vtrr_partition_key",
     (AVERAGE, "partition_key"): "vtrr_average_key",
 }

@@ -27,9 +27,9 @@ class Command(QueueCommand):
 
     help = (
         "Reclaims jobs whose leases have expired, makes due jobs ready, sends missing Celery "
-        "triggers, fires schedules, and writes history and statistics. Run it from cron if "
-        "workers aren't always running. If one queue is unavailable, the others are still "
-        "processed and the exit status is 1."
+        "triggers, fires schedules, finishes batches, and writes history and statistics. Run it "
+        "from cron if workers aren't always running. If one queue is unavailable, the others are "
+        "still processed and the exit status is 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -47,12 +47,13 @@ class Command(QueueCommand):
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
             "fire": (_fire,),
             "archive": (_archive,),
+            "finish": (Queue.finish_batches,),
             "measure": (Queue.measure,),
             "prune": (lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS),
         }
         # A failure skips a queue's remaining steps, so the optional ones run last.
         for step in sorted(STEPS, key=lambda step: step in OPTIONAL_STEPS):
-            if step != "prune" or options["prune"]:
+            if step in actions and (step != "prune" or options["prune"]):
                 runner.run(*actions[step])
         runner.run(_wait_for_schedules)
         runner.raise_errors()

@@ -4,9 +4,9 @@
 -- USES     records delays
 -- KEYS     queue task
 -- ARGV     2... ids
--- RETURNS  the ids removed
+-- RETURNS  the ids removed, and those of them that belong to batches
 
-local removed, parts = {}, {}
+local removed, members, parts = {}, {}, {}
 
 local function remove(id)
   local job = read_meta(id)
@@ -17,6 +17,7 @@ local function remove(id)
     return true
   end
   if not (delays().remove(job) or records().leave(job)) then return false end
+  if in_batch(call('HGET', key.task, id) or '') then members[#members + 1] = id end
   records().erase(id)
   parts[partition_of(job.name)] = true
   return true
@@ -28,4 +29,4 @@ end
 for part in pairs(parts) do refresh(part) end
 if #removed > 0 then end_busy_period() end
 save()
-return removed
+return { removed, members }

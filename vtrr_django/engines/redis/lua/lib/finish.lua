@@ -12,7 +12,7 @@
 -- lease_info     hash: id -> "claimed charged worker_id" (microseconds, seconds)
 -- outbox_*       streams of ended jobs. The "job" field has these values, separated by \31:
 --                id, task, meta, lease_info, runtime in seconds, end time, details, timeouts
---                Jobs with a result have their own stream, which is never trimmed.
+--                Jobs with a result or a batch have their own stream, which is never trimmed.
 
 local MAX_LOG_LENGTH = 200000
 
@@ -54,6 +54,8 @@ local function send_to_history(job, details, timeouts, runtime, failure, result)
       'reason', failure[2], 'error_class', failure[3], 'traceback', failure[4], 'attempts', log)
   elseif result then
     entry = call('XADD', key.outbox_results, '*', 'job', record, 'result', result, 'attempts', log)
+  elseif job.in_batch then
+    entry = call('XADD', key.outbox_results, '*', 'job', record)
   elseif rule_outbox_size then
     -- Completed jobs far beyond the retention would be pruned anyway.
     entry = call('XADD', key.outbox_completed, 'MAXLEN', '~', rule_outbox_size, '*', 'job', record)
@@ -65,14 +67,17 @@ end
 
 -- Complete or fail a job. The caller deletes its `meta`.
 local function end_job(job, runtime, failure, result)
-  local kept = failure ~= nil or rule_outbox_size ~= 0
+  job.in_batch = in_batch(job.task)
+  local kept = failure ~= nil or job.in_batch or rule_outbox_size ~= 0
   local details, timeouts
   if job.has_details then
     details, timeouts = call('HGET', key.details, job.id), call('HGET', key.timeouts, job.id)
   end
   local ended = (kept or result) and
     send_to_history(job, details, timeouts, runtime, failure, result)
-  if failure or result then call('ZADD', key.finished, text(ended), 'r' .. job.id) end
+  if failure or result or job.in_batch then
+    call('ZADD', key.finished, text(ended), 'r' .. job.id)
+  end
   if job.has_details then
     records().release_ids(job.id, records().read_details(job.id), kept and ended)
     call('HDEL', key.attempts, job.id)

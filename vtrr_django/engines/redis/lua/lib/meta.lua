@@ -43,3 +43,6 @@ end
 local function ready_since(job)
   return job.position and EPOCH + 10 * tonumber(string.sub(job.position, 3), 16) or now
 end
+
+-- Return whether a task's JSON names a batch. See domain/batch_status.py.
+local function in_batch(task) return string.find(task, '"vtrr_batch":"', 1, true) ~= nil end

@@ -1,0 +1,116 @@
+"""The list of a queue's batches, and the page of one batch."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.domain.batch_status import BatchStatus
+from vtrr_django.engines.sql.batch_models import FAILED, PENDING
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.models import FailedJob, QueueState
+from vtrr_django.queues.batches.reading import Reader
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+
+PER_PAGE: Final = 20
+
+
+class BatchView(QueueView):
+    """A view that shows batches."""
+
+    def row(self, batch: BatchStatus) -> dict[str, Any]:
+        state = "cancelling" if batch.cancel_requested_at else "running"
+        if batch.finished_at:
+            state = "cancelled" if batch.cancel_requested_at else "finished"
+        return {
+            "name": markup.name(batch.id),
+            "url": self.links.batch(batch.queue, batch.id),
+            "tenant": self.names.html(batch.partition_key),
+            "tenant_url": self.links.tenant(batch.queue, batch.partition_key),
+            "state": markup.state_badge(state),
+            "bar": markup.progress_bar(batch.total - batch.pending, batch.total),
+            "cells": {
+                gettext("Pending"): markup.number(batch.pending),
+                gettext("Completed"): markup.number(batch.completed),
+                gettext("Failed"): markup.number(batch.failed),
+                gettext("Cancelled"): markup.number(batch.cancelled),
+                gettext("Created at"): markup.absolute_time(batch.created_at),
+            },
+        }
+
+
+class BatchListView(BatchView):
+    """Show one page of batches, newest first."""
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        key, before = (request.GET.get(name) or None for name in ("partition", "before"))
+        context: dict[str, Any] = {"title": gettext("Batches"), "key": key}
+        try:
+            found = self.queue.batches(
+                key, unfinished="unfinished" in request.GET, before=before, limit=PER_PAGE + 1
+            )
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            found, context["error"] = [], str(error)
+        self.names.load([batch.partition_key for batch in found])
+        context["batches"] = [self.row(batch) for batch in found[:PER_PAGE]]
+        context["last"] = found[PER_PAGE - 1].id if found[PER_PAGE:] else ""
+        return self.render("batches.html", context)
+
+
+class BatchDetailView(BatchView):
+    """Show a batch with its first pending and failed members."""
+
+    def get(self, request: HttpRequest, batch_id: str) -> HttpResponse:
+        context: dict[str, Any] = {"title": gettext("Batch %(id)s") % {"id": batch_id}}
+        context["list_url"] = self.links.url(QueueState, "batches", self.queue.name)
+        try:
+            if (batch := self.queue.find_batch(batch_id)) is None:
+                raise Http404(gettext("This batch does not exist. It may have been pruned."))
+            self.names.load([batch.partition_key])
+            context |= self.row(batch) | {"batch": batch, "sections": self._sections(batch)}
+        except ValidationError as error:
+            raise Http404(str(error)) from error
+        except OUTAGE_ERRORS as error:
+            context["error"] = str(error)
+            return self.render("batch.html", context)
+        context["cells"][gettext("Finished at")] = markup.absolute_time(batch.finished_at)
+        context["callback"] = markup.name(batch.callback)
+        return self.render("batch.html", context)
+
+    def _sections(self, batch: BatchStatus) -> list[dict[str, Any]]:
+        reader = Reader(self.queue)
+        pending, failed = (
+            reader.read(reader.in_state(batch.id, state)[:PER_PAGE]) for state in (PENDING, FAILED)
+        )
+        shown = "reason" if has_perm(self.request, SEE_PAYLOADS) else "error_class"
+        rows = FailedJob.objects.using(reader.store.alias).filter(
+            queue__in={one.queue for one in failed}, id__in=[one.job_id for one in failed]
+        )
+        errors = {
+            (queue, key): text
+            for queue, key, text in reader.read(rows.values_list("queue", "id", shown))
+        }
+        return [
+            {
+                "heading": heading,
+                "more": markup.number(count - len(members)) if count > len(members) else "",
+                "jobs": [
+                    {
+                        "name": markup.name(one.job_id),
+                        "url": self.links.job(one.queue, one.job_id),
+                        "error": markup.truncate(errors.get((one.queue, one.job_id), ""), 300),
+                    }
+                    for one in members
+                ],
+            }
+            for heading, members, count in (
+                (gettext("Failed jobs"), failed, batch.failed),
+                (gettext("Pending jobs"), pending, batch.pending),
+            )
+            if members
+        ]

@@ -1,0 +1,86 @@
+"""A running job's progress, and requests to stop it.
+
+Both refer to a job by its id and its ``enqueued_at``. They don't apply to a job with that id that
+was enqueued or requeued later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from numbers import Real
+from typing import Any, Final, NamedTuple, Protocol
+
+from vtrr_django.domain.values import check_number
+
+MAX_AMOUNT: Final = 2**53
+MAX_TEXT_LENGTH: Final = 200
+
+STOP_OPTION: Final = "stop"
+"""The payload option that keeps a job from starting again. It has the job's ``enqueued_at``."""
+
+STOPPED: Final = "vtrr_django.exceptions.JobStopped"
+"""The ``error_class`` of a stopped job."""
+
+UNKNOWN_TIME: Final = datetime.fromtimestamp(0, UTC)
+"""Stands for the ``enqueued_at`` of a job that vtrr-queue stored."""
+
+Values = tuple[float, float | None, str]
+"""The arguments of ``progress()``."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Progress:
+    """What a job last passed to ``progress()``. ``text`` is untrusted, so escape it."""
+
+    done: float
+    total: float | None
+    text: str
+    updated_at: datetime
+
+    @property
+    def percent(self) -> int | None:
+        """A whole number from 0 to 100, or None without a total."""
+        return int(min(100, 100 * self.done / self.total)) if self.total else None
+
+
+class Report(NamedTuple):
+    """Progress to save. Without a token, the caller has just ended the lease itself."""
+
+    job_id: str
+    token: str | None
+    enqueued_at: datetime
+    partition_key: str
+    values: Values
+
+
+class Listener(Protocol):
+    """What receives a running job's calls. See ``execution.monitor``."""
+
+    def report(self, job: Any, values: Values | None) -> bool: ...
+    def poll(self) -> None: ...
+
+
+LISTENERS: Final[dict[str, Listener]] = {}
+"""By lease token. Unlike a context variable, this also works in a job's own threads."""
+
+
+def check_progress(done: Any, total: Any, text: object) -> Values:
+    """Validate the arguments of ``progress()``. A text that is too long is truncated."""
+    if type(done) is not int or not 0 <= done <= MAX_AMOUNT:
+        done = _check_amount(done, "done")
+    if total is not None and (type(total) is not int or not 0 <= total <= MAX_AMOUNT):
+        total = _check_amount(total, "total")
+    return done, total, "" if text is None else str(text)[:MAX_TEXT_LENGTH]
+
+
+def _check_amount(value: object, path: str) -> float:
+    # NumPy's integers are not int.
+    return check_number(float(value) if isinstance(value, Real) else value, path, 0, MAX_AMOUNT)
+
+
+def has_stop_option(options: Mapping[str, Any], enqueued_at: datetime | None) -> bool:
+    """Return whether a job with these payload options has been asked to stop."""
+    stopped = options.get(STOP_OPTION)
+    return stopped is not None and datetime.fromisoformat(stopped) >= (enqueued_at or UNKNOWN_TIME)

@@ -1,0 +1,141 @@
+"""Save the progress of running jobs, and pass stop requests on to them."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final
+
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.progress import LISTENERS, Report, Values, has_stop_option
+from vtrr_django.exceptions import JobStopped
+from vtrr_django.execution import coroutines
+from vtrr_django.execution.hooks import WorkerHooks
+from vtrr_django.execution.logs import Outage
+from vtrr_django.execution.source import JobSource
+from vtrr_django.execution.threads import BackgroundThread
+
+INTERVAL: Final = 0.5
+
+
+@dataclass(slots=True)
+class Watch:
+    """One attempt's latest and saved progress, and whether it knows that it should stop."""
+
+    job: LeasedJob
+    values: Values | None = None
+    saved: Values | None = None
+    noticed: bool = False
+
+    def report(self, values: Values, token: str | None) -> Report:
+        return Report(self.job.id, token, self.job.enqueued_at, self.job.partition_key, values)
+
+
+class Monitor(BackgroundThread):
+    """Watches one queue's jobs that report progress, check ``stopping`` or belong to a batch.
+
+    The first such job starts the thread, unless ``enabled`` is false, as in tests. Jobs only change
+    memory, and take no lock that a soft time limit could leave locked.
+
+    Attributes:
+        watches: By lease token.
+        requests: The ``enqueued_at`` of each job of the queue that should stop, by id.
+        has_run_members: Whether a member of a batch has started.
+    """
+
+    def __init__(
+        self, source: JobSource, hooks: WorkerHooks, worker_id: str, log_extra: dict[str, str]
+    ) -> None:
+        super().__init__(f"vtrr-monitor-{source.name}", hooks, worker_id)
+        self._source = source
+        self._outage = Outage(
+            f"saving progress for queue {source.name}", log_extra, logging.WARNING
+        )
+        self._starting, self._saving, self._polling = (threading.Lock() for _ in range(3))
+        self.enabled = self.has_run_members = False
+        self.watches: dict[str, Watch] = {}
+        self.requests: Mapping[str, datetime] = {}
+
+    def begin(self, job: LeasedJob) -> None:
+        """Raise JobStopped if a job must not start."""
+        if self.should_stop(job) or has_stop_option(job.options or {}, job.enqueued_at):
+            raise JobStopped
+        if job.batch_id is not None:
+            self.has_run_members = True
+            self._watch(job)
+
+    def report(self, job: LeasedJob, values: Values | None) -> bool:
+        """Remember a job's progress, if any, and return whether it should stop."""
+        watch = self.watches.get(job.token) or self._watch(job)
+        if values is not None:
+            watch.values = values
+        if self.requests and self.should_stop(job):
+            watch.noticed = True
+        return watch.noticed
+
+    def _watch(self, job: LeasedJob) -> Watch:
+        if self.enabled and self._starting.acquire(blocking=False):
+            self.start()
+        return self.watches.setdefault(job.token, Watch(job))
+
+    def should_stop(self, job: LeasedJob) -> bool:
+        """Return whether this process has received a request to stop a job."""
+        enqueued_at = self.requests.get(job.id)
+        return enqueued_at is not None and enqueued_at >= job.enqueued_at
+
+    def has_noticed(self, job: LeasedJob) -> bool:
+        """Return whether that request has reached the job's own code."""
+        watch = self.watches.get(job.token)
+        return watch is not None and watch.noticed
+
+    def end(self, job: LeasedJob, token: str | None, connections: Callable[[], Any]) -> None:
+        """Stop watching a job, and save its last progress. See :class:`Report` for ``token``."""
+        watch = self.watches.pop(job.token, None)
+        if watch is None or (values := watch.values) is None:
+            return
+        with self._saving:  # The thread may be saving an older value.
+            is_saved = values == watch.saved
+        try:
+            if not is_saved:
+                with connections():
+                    self._source.save_progress([watch.report(values, token)])
+        except Exception as error:  # noqa: BLE001 - it must not change the job's outcome
+            self._outage.failed(error)
+
+    def poll(self) -> None:
+        """Read the stop requests, and interrupt the async jobs among them."""
+        with self._polling:
+            jobs = [watch.job for watch in self.watches.copy().values()]
+            self.requests = self._source.stop_requests(jobs)
+            for job, stop in coroutines.running_jobs() if self.requests else ():
+                is_ours = LISTENERS.get(job.token) is self
+                if is_ours and not self.has_noticed(job) and self.report(job, None):
+                    stop()
+
+    def tick(self) -> float:
+        due = time.monotonic() + INTERVAL
+        for token in self.watches.copy().keys() - LISTENERS.copy().keys():
+            self.watches.pop(token, None)  # A thread outlived its job.
+        if not self.watches:
+            return due
+        try:
+            self.hooks.before_store()
+            self.poll()
+            self._save()
+        except Exception as error:  # noqa: BLE001 - the next tick tries again
+            return due + self._outage.failed(error)
+        self._outage.recovered()
+        return due
+
+    def _save(self) -> None:
+        with self._saving:
+            latest = [(watch, watch.values) for watch in self.watches.copy().values()]
+            new = [(one, values) for one, values in latest if values and values != one.saved]
+            if new:
+                self._source.save_progress([one.report(it, one.job.token) for one, it in new])
+            for watch, values in new:
+                watch.saved = values

@@ -1,0 +1,1 @@
+"""Batches: groups of jobs with counts and a callback."""

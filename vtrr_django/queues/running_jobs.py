@@ -1,0 +1,142 @@
+"""The rows that describe running jobs on both engines: their progress, and requests to stop."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any, Final
+
+from vtrr_django.domain.batches import batched
+from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.payload import add_option
+from vtrr_django.domain.progress import (
+    LISTENERS,
+    MAX_TEXT_LENGTH,
+    STOP_OPTION,
+    UNKNOWN_TIME,
+    Progress,
+    Report,
+)
+from vtrr_django.domain.states import State
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
+from vtrr_django.engines.sql.cursor import Cursor
+from vtrr_django.engines.sql.erase import BATCH_SIZE, delete_rows, scan
+from vtrr_django.engines.sql.fields import to_microseconds
+from vtrr_django.engines.sql.store import Conflict, Store
+from vtrr_django.engines.sql.transactions import after_commit
+from vtrr_django.execution.error_text import storable
+from vtrr_django.models import JobProgress, StopRequest
+
+_COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at")
+_REQUESTS = Table(StopRequest._meta.db_table, _COLUMNS, overwrite=True)
+_PROGRESS = Table(JobProgress._meta.db_table, (*_COLUMNS, "done", "total", "text"), overwrite=True)
+
+_KEPT: Final = {JobProgress: timedelta(days=1), StopRequest: timedelta(0)}
+"""How old a finished job's row must be before it is pruned."""
+
+
+@dataclass
+class RunningJobs:
+    """One queue's progress and stop requests."""
+
+    engine: Engine
+    store: Store
+
+    def _columns(self, job_id: str, partition_key: str, enqueued_at: datetime) -> list[Any]:
+        times = map(to_microseconds, (enqueued_at, datetime.now(UTC)))
+        return [self.engine.name, job_id, partition_key, *times]
+
+    def save_progress(self, reports: Sequence[Report]) -> None:
+        """Save the reports whose leases are still held."""
+        wanted = {report.job_id: report for report in reports}
+
+        def write(cursor: Cursor) -> None:
+            rows = []
+            for job_id, _, enqueued_at, key, (done, total, text) in sorted(wanted.values()):
+                columns = self._columns(job_id, key, enqueued_at)
+                rows.append([*columns, done, total, storable(text, MAX_TEXT_LENGTH)])
+            # The rows stay locked during the check, so the next holder of a lease writes later.
+            insert_rows(cursor, [_PROGRESS], rows)
+            tokens = self.engine.lease_tokens(list(wanted))
+            valid = [one for one in reports if one.token in (None, tokens.get(one.job_id))]
+            if any(one not in valid for one in wanted.values()):
+                wanted.clear()
+                wanted.update((one.job_id, one) for one in valid)
+                raise Conflict("A lease was lost.")
+
+        self.store.transact(write, durable=False)
+
+    def stop(self, job_id: str) -> None:
+        """Ask a job to stop, or cancel it if its lease has just ended.
+
+        This waits for the caller's commit, because a lock on the job would block its worker.
+        """
+        if self.store.in_transaction:
+            after_commit(self.store.alias, lambda: self._stop(job_id))
+        else:
+            self._stop(job_id)
+
+    def _stop(self, job_id: str) -> None:
+        while (job := self.engine.job(job_id)) is not None:
+            if self._request(job) if job.state is State.LEASED else self.engine.cancel([job_id]):
+                return
+
+    def _request(self, job: JobInfo) -> bool:
+        """Save the row that workers poll, and the option that reaches the job's next lease."""
+        enqueued_at = job.enqueued_at or UNKNOWN_TIME
+        payload = add_option(job.payload, STOP_OPTION, enqueued_at.isoformat())
+        if payload != job.payload and not self.engine.replace_payload(job, payload):
+            return False
+        row = self._columns(job.id, job.partition_key, enqueued_at)
+        self.store.transact(partial(insert_rows, tables=[_REQUESTS], rows=[row]))
+        if listener := LISTENERS.get(self.engine.lease_tokens([job.id]).get(job.id, "")):
+            listener.poll()  # The job is running in this process, as it does in tests.
+        return True
+
+    def requests(self) -> dict[str, datetime]:
+        """Return the ``enqueued_at`` of the jobs that should stop, by id."""
+        rows = StopRequest.objects.using(self.store.alias).filter(queue=self.engine.name)
+        return self.store.with_retries(lambda: dict(rows.values_list("id", "enqueued_at")))
+
+    def prune(self) -> None:
+        """Delete the old rows of jobs that have ended."""
+        for model, age in _KEPT.items():
+            rows = model._default_manager.using(self.store.alias).filter(queue=self.engine.name)
+            old = rows.filter(updated_at__lt=datetime.now(UTC) - age)
+            ids: list[str] = self.store.with_retries(
+                partial(list, old.values_list("id", flat=True))
+            )
+            for page in batched(ids, BATCH_SIZE):
+                if ended := set(page) - self.engine.live_ids(page):
+                    self.store.with_retries(old.filter(id__in=ended).delete)
+
+    def erase(self, key: str) -> Iterator[dict[str, int]]:
+        """Delete a tenant's rows, and yield after each batch."""
+        for model in _KEPT:
+            for rows in scan(self.store, model, self.engine.name, key):
+                delete_rows(self.store, model._meta.db_table, "seq", [seq for (seq,) in rows])
+                yield {}
+
+
+def read_progress(
+    store: Store, queue: str, times: Mapping[str, datetime | None]
+) -> dict[str, Progress]:
+    """Return the progress of the jobs that have reported any, given their ``enqueued_at`` by id."""
+    rows = JobProgress.objects.using(store.alias).filter(queue=queue, id__in=times)
+    return {
+        row.id: Progress(
+            done=_whole(row.done),
+            total=None if row.total is None else _whole(row.total),
+            text=row.text,
+            updated_at=row.updated_at,
+        )
+        for row in store.with_retries(lambda: list(rows.all()))
+        if row.enqueued_at >= (times[row.id] or UNKNOWN_TIME)
+    }
+
+
+def _whole(number: float) -> float:
+    return int(number) if number.is_integer() else number
