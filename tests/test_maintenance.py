@@ -21,7 +21,7 @@ def test_every_queue_is_reclaimed_before_history_is_written():
 
     thread.tick()
 
-    calls = [name for name, _, _ in queues.mock_calls]
+    calls = [name for name, _, _ in queues.mock_calls if "batches" not in name]
     assert calls[:5] == ["a.reclaim", "b.reclaim", "b.scheduler.tick", "a.archive", "b.archive"]
 
 

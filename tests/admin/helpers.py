@@ -38,6 +38,8 @@ QUEUE_ACTIONS = {
     "rate": "steer_queues",
     "requeue": "requeue_jobs",
     "cancel": "purge_queues",
+    "stop": "purge_queues",
+    "cancel_batch": "purge_queues",
     "purge": "purge_queues",
 }
 

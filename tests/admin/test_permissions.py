@@ -38,6 +38,7 @@ from tests.admin.helpers import (
     queue_url,
     start,
 )
+from tests.batches.helpers import Tasks
 from tests.contract.jobs import put
 from vtrr_django.admin.queues.actions import ACTION_PERMISSIONS
 from vtrr_django.models import (
@@ -116,6 +117,8 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
     store.lapse(queue.name, "crashed")
     if action == "resume":
         queue.pause("acme")
+    if action == "cancel_batch":
+        job_ids = Tasks(queue).batch("ok")[0]
     data = {"partition": "acme", "share": 5, "limit": 5, "rate": "5/s", "id": job_ids, "seen": 1}
     url, before = action_url(queue, action), state()
 

@@ -10,6 +10,7 @@ from django.test import Client
 
 from tests.api.signing import staff
 from vtrr_django import get_queue
+from vtrr_django.domain.progress import Report
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -38,6 +39,7 @@ def test_staff_cannot_use_the_worker_endpoints():
     assert post(client, "/default/finish", {"outcomes": [], "claim": {"worker_id": "me"}}) == 403
     assert post(client, "/default/renew", {"leases": [lease]}) == 403
     assert post(client, "/default/fail", lease) == 403
+    assert post(client, "/default/progress", {"jobs": [lease]}) == 403
     assert client.delete("/default/jobs/x?token=y").status_code == 403
     assert get_queue().depth().ready == 1
 
@@ -49,6 +51,8 @@ def test_staff_cannot_use_the_worker_endpoints():
         ("pause", {}, "steer_queues", 200),
         ("resume", {}, "steer_queues", 200),
         ("requeue", {"limit": 1}, "requeue_jobs", 200),
+        ("stop", {"id": "x"}, "purge_queues", 200),
+        ("cancel_batch", {"id": "x"}, "purge_queues", 404),
     ],
 )
 def test_each_write_needs_its_own_permission(path, body, permission, status):
@@ -62,8 +66,11 @@ def test_error_texts_need_the_permission_that_they_need_in_the_admin():
     queue = get_queue()
     queue.put_all([{"task": "t"}])
     [job] = queue.lease()
+    queue.save_progress([Report(job.id, job.token, job.enqueued_at, "", (1, 2, CANARY))])
     queue.fail(job, CANARY)
 
+    assert CANARY not in staff("view_queuestate").get(f"/default/jobs/{job.id}").text
+    assert staff("see_payloads").get("/default/batches").status_code == 403
     hidden = staff("view_queuestate").get("/default/stats")
     assert hidden.json()["recent_failures"][0]["id"] == job.id
     assert CANARY not in hidden.content.decode()

@@ -11,7 +11,7 @@ from django.db.models import F
 from django.test import override_settings
 
 from tests.oversized import cycle
-from vtrr_django import Discard, Snooze, current_tenant
+from vtrr_django import Discard, Snooze, current_job, current_tenant, get_queue
 from vtrr_django.backend.compat import DEFAULT
 from vtrr_django.models import QueueTotals
 
@@ -75,6 +75,12 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
                 while True:
                     time.sleep(0.001)
         return {"set": {1}, "nan": float("nan"), "key": {1: 2}, "large": "x" * 200}[how]
+
+    @task
+    def report():
+        current_job().progress(1, 4)
+        get_queue(current_job().queue).stop(current_job().id)
+        current_job().progress(2, 4)
 
     @task
     async def async_exit():

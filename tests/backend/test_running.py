@@ -10,9 +10,10 @@ from django.utils import timezone
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
 from tests.backend.tasks import framework
+from tests.batches.helpers import summary
 from tests.contract.stores import STORES
 from tests.races.waiting import until
-from vtrr_django import Discard, JobExpired, SoftTimeLimitExceeded, ValidationError
+from vtrr_django import Discard, JobExpired, JobStopped, SoftTimeLimitExceeded, ValidationError
 from vtrr_django.backend import FairBackend
 from vtrr_django.models import Job
 
@@ -219,3 +220,13 @@ def test_task_finished_reports_a_result_that_the_store_rejected(queue, connect, 
     result = on(queue, tasks.echo).enqueue("x" * 2**19)
     work(queue, result)
     assert statuses == [result.status] == ["FAILED"]
+
+
+def test_djangos_tasks_are_members_and_callbacks_and_can_be_stopped(queue):
+    with queue.batch(then=on(queue, tasks.echo), partition_key="acme") as batch:
+        results = [on(queue, task).enqueue() for task in (tasks.describe, tasks.report)]
+    work(queue, *results)
+    assert results[0].return_value["tenant"] == "acme"
+    assert (results[1].status, results[1].errors[-1].exception_class) == ("FAILED", JobStopped)
+    assert queue.find(results[1].id).progress.done == 2
+    assert get_result(batch.id).return_value == [[summary(batch.id, completed=1, failed=1)], {}]

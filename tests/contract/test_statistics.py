@@ -10,18 +10,22 @@ from django.db import connections, transaction
 from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, outcome, put, take
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
+from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
+from vtrr_django.domain.payload import add_option
 from vtrr_django.domain.per_tenant import Plan
 from vtrr_django.domain.rates import check_rate
+from vtrr_django.engines.sql.batch_models import MEMBER
 from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
 from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
 from vtrr_django.engines.sql.store import Store
-from vtrr_django.models import CompletedJob, Partition, RuntimeAverage
+from vtrr_django.models import BatchMember, CompletedJob, Partition, RuntimeAverage
 
 pytestmark = pytest.mark.stores(*SQL_STORES)
 
-TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, AVERAGE)
+TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, AVERAGE, MEMBER)
 FLOOD = 1500
+BATCH = "b" * 36
 RATE = check_rate("1/h", "rate")
 
 
@@ -84,6 +88,7 @@ def flooded(store, statistics):
     put(engine, *["large"] * FLOOD, delay=3600.0)
     insert_copies(store, Partition(queue=engine.name), "partition_key")
     insert_copies(store, RuntimeAverage(queue=engine.name, seconds=1), "partition_key")
+    insert_copies(store, BatchMember(queue=engine.name, batch=BATCH), "job_id")
     times = dict.fromkeys(["created_at", "ready_at", "completed_at"], datetime.now(UTC))
     insert_copies(store, CompletedJob(queue=engine.name, **times), "id")
     if statistics == "full table":
@@ -94,9 +99,12 @@ def flooded(store, statistics):
 
 def use(store, engine):
     """Call everything that a busy producer or worker calls."""
+    member = add_option('{"args":[],"kwargs":{}}', BATCH_OPTION, BATCH)
     for batch in (1, 5):
         first, *others = take(engine, batch)
         assert engine.take_msg_id(first.id, first.token, "running", "spare")
+        assert engine.lease_tokens([one.id for one in (first, *others)])
+        assert engine.replace_payload(engine.job(first.id), member)
         for runtime in (None, 0.0):
             renewal = Renewal(job_id=first.id, token=first.token, runtime=runtime)
             engine.renew([renewal], lease_seconds=LEASE_SECONDS)
@@ -117,6 +125,7 @@ def use(store, engine):
         assert engine.job(f"id-{batch}")
         assert engine.count_waiting(["large", "idle 1"], 50) == {"large": 100, "idle 1": 0}
         assert engine.cancel(put(engine, "c", "d"))
+        assert engine.cancel(put(engine, "c", "d", payload=member))
     with transaction.atomic(using=store.alias):
         put(engine, "a", msg_id="in a transaction")
         assert engine.finish_in_transaction(outcome(OutcomeKind.ACK, take(engine)[0]))

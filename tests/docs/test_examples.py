@@ -27,6 +27,7 @@ EXPECTED = {
             "Emailing ann@example.com\nscheduled 2"
         ),
     ),
+    "batches": (WORK, "2 of 3 files were read."),
     "tenants": (
         (
             "process_upload.enqueue('x', partition_key='acme')\n"

@@ -141,6 +141,18 @@ def test_the_rest_of_a_batch_runs_once_without_a_timeout(site, how):
     site.assert_programs_ended()
 
 
+@slow
+def test_a_job_that_ignores_a_stop_request_ends_at_its_hard_limit(site):
+    guilty = site.bad("block", after=[site.go])
+    with site.worker("--burst") as worker:
+        until(lambda: tasks.default.find(guilty).status == "running", lambda: worker.err)
+        assert tasks.default.stop(guilty) == "requested"
+        site.go.touch()
+        assert worker.end().status == 0
+    job = tasks.default.find(guilty)
+    assert (job.stopped, job.timeouts, len(site.runs(site.bad_log))) == (True, 1, 1)
+
+
 def test_a_burst_runs_a_crashing_job_until_max_timeouts(site):
     site.configure(MAX_TIMEOUTS=3)
     guilty = site.bad("segfault")

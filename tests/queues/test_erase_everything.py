@@ -13,6 +13,7 @@ from tests.admin.helpers import log_in, run
 from tests.contract.jobs import end, job, put
 from tests.contract.stores import every_store
 from tests.races.roles import Note
+from vtrr_django.domain.progress import Report
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.queues.schedules.run import Run
@@ -97,6 +98,10 @@ def use_everything(store, queue, key, admin):
     queue.lease(1, "dead")
     store.lapse(queue.name, "dead")
     [running] = queue.lease(1)
+    queue.save_progress([Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))])
+    queue.stop(running.id)
+    with queue.batch(then=queue.task(name="then")(lambda self, batch: None), partition_key=key):
+        queue.publish(Note(), id=f"{key}-member")
     add("scheduled", delay=3600, priority=5)
     add("ready")
     put(engine, *[key] * 250, payload=payload)

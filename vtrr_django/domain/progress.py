@@ -76,8 +76,9 @@ def check_progress(done: Any, total: Any, text: object) -> Values:
 
 
 def _check_amount(value: object, path: str) -> float:
-    # NumPy's integers are not int.
-    return check_number(float(value) if isinstance(value, Real) else value, path, 0, MAX_AMOUNT)
+    if isinstance(value, Real) and not isinstance(value, int):  # Such as NumPy's integers.
+        value = float(value)
+    return check_number(value, path, 0, MAX_AMOUNT)
 
 
 def has_stop_option(options: Mapping[str, Any], enqueued_at: datetime | None) -> bool:

@@ -192,8 +192,9 @@ class Finisher(Reader):
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's batches without calling back, and yield after each step."""
         batches = self.own.filter(partition_key=key)
-        self.store.with_retries(lambda: batches.update(finished_at=self.store.now()))
-        for batch_id in self.read(batches.values_list("id", flat=True)):
+        if ids := self.read(batches.values_list("id", flat=True)):
+            self.store.with_retries(lambda: batches.update(finished_at=self.store.now()))
+        for batch_id in ids:
             yield from self.delete(batch_id)
 
     def delete(self, batch_id: str) -> Iterator[dict[str, int]]:

@@ -377,7 +377,16 @@ def _fail_next_enqueue(self, label, broker_is_down):
     engine.enqueue = enqueue
 
 
+def _report(self, label):
+    self.update_state(state="PROGRESS", meta={"current": 1, "total": 2})
+    while not self.stopping:
+        time.sleep(0.01)
+    self.progress(2, 2, "The end")
+
+
 _STEPS = {
+    "report": _report,
+    "report and retry": lambda self, label: self.progress(1) or self.retry(countdown=600),
     "structlog": _structlog,
     "origin": _origin,
     "fail next enqueue": _fail_next_enqueue,
