@@ -17,6 +17,8 @@ from __future__ import annotations
 import os
 from typing import Any
 
+import django
+
 from example_project import environment
 
 BASE_DIR = environment.ROOT
@@ -43,7 +45,7 @@ INSTALLED_APPS = [
 _UPLOADS: dict[str, Any] = {
     "ENGINE": environment.engine(),
     "COMPLETED_RETENTION": 10_000,
-    # These jobs are too long to gain from batching, which would only delay some of them.
+    # These jobs are too long to gain from prefetching, which would only delay some of them.
     "PREFETCH": 1,
     # Celery queues have no retries by default. This makes both runners behave the same.
     "RETRY": {"max_retries": 3},
@@ -114,6 +116,12 @@ SESSION_COOKIE_NAME = "vtrr_example_session"
 CSRF_COOKIE_NAME = "vtrr_example_csrf"
 CSRF_COOKIE_HTTPONLY = True
 X_FRAME_OPTIONS = "DENY"
+
+# The worker prints the summary emails.
+if django.VERSION >= (6, 1):
+    MAILERS = {"default": {"BACKEND": "django.core.mail.backends.console.EmailBackend"}}
+else:
+    EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"
 
 USE_TZ = True
 TIME_ZONE = "UTC"

@@ -158,7 +158,7 @@ def check_fairness(options: argparse.Namespace, runs: Sequence[fairness_report.R
 
 
 def _runs() -> list[fairness_report.Run]:
-    """Return the finished jobs of the two tenants by the queue's own times, as they arrived."""
+    """Return the finished jobs of the two tenants' files, in the order of their arrival."""
     names = {
         str(user.pk): user.get_username()
         for user in get_user_model().objects.filter(
@@ -167,7 +167,9 @@ def _runs() -> list[fairness_report.Run]:
     }
     # A model can't be imported until site.prepare() has set up Django.
     completed_job = apps.get_model("vtrr_django", "CompletedJob")
-    jobs = completed_job.objects.filter(queue="uploads", partition_key__in=list(names))
+    jobs = completed_job.objects.filter(
+        queue="uploads", partition_key__in=list(names), task_name__endswith=".process_upload"
+    )
     return [
         fairness_report.Run(
             tenant=names[job.partition_key],

@@ -27,6 +27,7 @@ def create_accounts() -> None:
         if not users.filter(username=account.username).exists():
             users.create_user(
                 account.username,
+                email=f"{account.username}@example.com",
                 password=account.password,
                 is_staff=account.is_staff,
                 is_superuser=account.is_staff,

@@ -7,7 +7,9 @@ from typing import Any
 
 from django.conf import settings
 from django.core.files.storage import default_storage
-from django.db import models
+from django.db import models, transaction
+from django.db.models.signals import post_delete
+from django.dispatch import receiver
 from django.utils import timezone
 
 from example_project.uploads.processing import THUMBNAIL_SIZES
@@ -26,6 +28,7 @@ class Upload(models.Model):
         PROCESSING = "processing"
         DONE = "done"
         FAILED = "failed"
+        CANCELLED = "cancelled"
 
     key = models.UUIDField(default=uuid.uuid4, unique=True, editable=False)
     owner = models.ForeignKey(
@@ -36,7 +39,8 @@ class Upload(models.Model):
     size = models.PositiveBigIntegerField()
     state = models.CharField(max_length=10, choices=State, default=State.WAITING)
     reason = models.CharField(max_length=200, blank=True, default="")
-    job_id = models.CharField(max_length=64, blank=True, default="", db_index=True)
+    batch_id = models.CharField(max_length=64, blank=True, default="", db_index=True)
+    job_id = models.CharField(max_length=64, blank=True, default="")
     created_at = models.DateTimeField(default=timezone.now)
     started_at = models.DateTimeField(null=True, blank=True)
     finished_at = models.DateTimeField(null=True, blank=True)
@@ -76,3 +80,23 @@ class Upload(models.Model):
     def set_state(self, state: State, **values: Any) -> bool:
         """Write ``state`` and ``values`` in one statement; False when the row is gone."""
         return bool(type(self).objects.filter(pk=self.pk).update(state=state, **values))
+
+
+@receiver(post_delete, sender=Upload)
+def delete_files(instance: Upload, using: str, **kwargs: Any) -> None:
+    """Delete an upload's files once the deletion of its row is committed."""
+    transaction.on_commit(instance.delete_files, using=using)
+
+
+class Summary(models.Model):
+    """How a batch of uploads ended. The batch's callback creates it."""
+
+    batch_id = models.CharField(max_length=64, primary_key=True)
+    owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.CASCADE)
+    text = models.CharField(max_length=200)
+
+    class Meta:
+        verbose_name_plural = "summaries"
+
+    def __str__(self) -> str:
+        return self.text

@@ -5,22 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TypedDict
 
-from django.contrib.humanize.templatetags.humanize import intcomma
+from django.contrib.humanize.templatetags.humanize import intcomma, naturaltime
 from django.core.paginator import Page, Paginator
 from django.db.models import Count, QuerySet
 from django.template.defaultfilters import filesizeformat
 from django.urls import reverse
 
 from example_project.uploads import processing
-from example_project.uploads.models import Upload
+from example_project.uploads.models import Summary, Upload
+from example_project.uploads.tasks import queue
 
 PAGE_SIZE = 50
-STATE_LABELS = {
-    Upload.State.WAITING: "Waiting",
-    Upload.State.PROCESSING: "Processing",
-    Upload.State.DONE: "Done",
-    Upload.State.FAILED: "Failed",
-}
+MAX_BATCHES = 50
+MAX_SUMMARIES = 3
 TYPE_LABELS = {
     processing.EMPTY: "Empty file",
     processing.TEXT: "Text",
@@ -51,10 +48,42 @@ class Row(TypedDict):
     thumbnail_2x: str
 
 
-# What the page's <template> element is rendered with; its script fills in the rest.
-EMPTY_ROW = Row(
-    id=0, name="", state="", label="", facts="", url="", kind="", thumbnail="", thumbnail_2x=""
-)
+class BatchRow(TypedDict):
+    """One batch, with either a progress bar or a summary. Its strings are plain text too."""
+
+    id: str
+    title: str
+    ended: int
+    total: int
+    status: str
+    summary: str
+    cancel_url: str
+
+
+def batches_of(owner_id: int) -> list[BatchRow]:
+    """Return a user's batches that are in progress, and the last few that have a summary."""
+    batches = queue.batches(partition_key=owner_id, limit=MAX_BATCHES)
+    summaries = Summary.objects.in_bulk([batch.id for batch in batches])
+    summarized = [batch for batch in batches if batch.id in summaries]
+    summarized.sort(key=lambda batch: batch.finished_at or batch.created_at, reverse=True)
+    rows = []
+    for batch in batches:
+        if batch in summarized[MAX_SUMMARIES:]:
+            continue
+        ended = batch.total - batch.pending
+        can_cancel = batch.pending and not batch.cancel_requested_at
+        rows.append(
+            BatchRow(
+                id=batch.id,
+                title=f"{_number(batch.total, 'file')}, uploaded {naturaltime(batch.created_at)}",
+                ended=ended,
+                total=batch.total,
+                status="Cancelling…" if batch.cancel_requested_at else f"{ended} of {batch.total}",
+                summary=str(summaries.get(batch.id, "")),
+                cancel_url=reverse("uploads:cancel", args=[batch.id]) if can_cancel else "",
+            )
+        )
+    return rows
 
 
 def page_of(uploads: QuerySet[Upload], number: str | int | None) -> Page[Upload]:
@@ -88,7 +117,7 @@ def _row(upload: Upload, ahead: int) -> Row:
         id=upload.pk,
         name=upload.original_name,
         state=upload.state,
-        label=STATE_LABELS[Upload.State(upload.state)],
+        label=upload.get_state_display(),
         facts=" · ".join(facts_of(upload, ahead)),
         url=reverse("uploads:detail", args=[upload.pk]),
         kind=TYPE_LABELS.get(upload.content_type, "").partition(" ")[0],
@@ -108,6 +137,9 @@ def thumbnail_url(upload: Upload, size: int) -> str:
 def facts_of(upload: Upload, ahead: int = 0) -> list[str]:
     """Return what is known about an upload as short phrases."""
     facts = []
+    job = upload.state == Upload.State.PROCESSING and upload.job_id and queue.find(upload.job_id)
+    if job and job.progress:
+        facts.append(f"{job.progress.text}: {job.progress.percent}%")
     if upload.reason:
         facts.append(upload.reason)
     if upload.content_type:

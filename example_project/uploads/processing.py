@@ -14,7 +14,7 @@ import re
 import secrets
 import struct
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
@@ -154,19 +154,27 @@ def content_type_of(head: bytes) -> str | None:
     return None
 
 
-def examine(path: str | os.PathLike[str], thumbnails: Mapping[int, str]) -> Findings:
+def examine(
+    path: str | os.PathLike[str],
+    thumbnails: Mapping[int, str],
+    on_read: Callable[[int], object] = lambda done: None,
+) -> Findings:
     """Read the file at ``path`` once and tell what is in it.
 
     An image also gets the ``thumbnails``, ``{largest side in pixels: path to write}``.
+    ``on_read`` is called after each chunk with the number of bytes read so far.
     Raises ``OSError`` when the disk fails, never because of what the file holds.
     """
     digest = hashlib.sha256()
     with open(path, "rb") as file:
         chunk = head = file.read(CHUNK_BYTES)
         text = TextCounter(head)
+        done = 0
         while chunk:
             digest.update(chunk)
             text.feed(chunk)
+            done += len(chunk)
+            on_read(done)
             chunk = file.read(CHUNK_BYTES)
     text.feed(b"", final=True)
     sha256 = digest.hexdigest()

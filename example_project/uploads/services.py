@@ -10,7 +10,7 @@ from django.core.files.uploadedfile import UploadedFile
 from django.db import transaction
 
 from example_project.uploads.models import Upload, original_path
-from example_project.uploads.tasks import process_upload
+from example_project.uploads.tasks import process_upload, queue, send_summary
 
 MIB = 1024 * 1024
 
@@ -21,7 +21,7 @@ def weight_of(size: int) -> int:
 
 
 def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile]) -> list[Upload]:
-    """Store ``files`` of ``owner`` and queue one job for each.
+    """Store ``files`` of ``owner`` and enqueue a batch with one job for each.
 
     A failure leaves no rows or files. A database queue stores the jobs in the same transaction as
     the rows. Redis receives them after the commit.
@@ -31,11 +31,12 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile]) -> list[Uploa
         # Before the transaction, so that it stays short: SQLite has one writer at a time.
         for file in files:
             uploads.append(_store(owner, file))
-        with transaction.atomic():
+        with transaction.atomic(), queue.batch(then=send_summary, partition_key=owner.pk) as batch:
+            for upload in uploads:
+                upload.batch_id = batch.id
             Upload.objects.bulk_create(uploads)
             process_upload.queue(
-                partition_key=owner.pk,
-                tasks=[{"args": [u.pk], "weight": weight_of(u.size)} for u in uploads],
+                tasks=[{"args": [u.pk], "weight": weight_of(u.size)} for u in uploads]
             )
     except BaseException:
         _undo(uploads)

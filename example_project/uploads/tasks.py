@@ -1,4 +1,4 @@
-"""The job: examine one upload."""
+"""The job that examines one file, and the callback that runs after a batch of them."""
 
 from __future__ import annotations
 
@@ -6,17 +6,21 @@ import logging
 from dataclasses import asdict
 from typing import Any
 
+from django.contrib.auth.models import User
+from django.core.mail import send_mail
 from django.utils import timezone
 
 from example_project.uploads import processing
-from example_project.uploads.models import Upload
-from vtrr_django import get_queue
+from example_project.uploads.models import Summary, Upload
+from vtrr_django import JobStopped, get_queue
 
 logger = logging.getLogger(__name__)
-uploads = get_queue("uploads")
+queue = get_queue("uploads")
+
+GIVEN_UP = "This file could not be processed. Please ask an administrator to retry it."
 
 
-@uploads.task(soft_time_limit=60, time_limit=90)
+@queue.task(soft_time_limit=60, time_limit=90)
 def process_upload(self: Any, upload_id: int) -> None:
     """Examine a file and save the results in its row.
 
@@ -34,12 +38,44 @@ def process_upload(self: Any, upload_id: int) -> None:
         reason="",
     )
     try:
-        findings = processing.examine(upload.file.path, upload.thumbnail_paths())
-    except Exception:  # The queue retries the job. After the last attempt, see receivers.py.
-        upload.set_state(Upload.State.WAITING)
+        findings = processing.examine(
+            upload.file.path,
+            upload.thumbnail_paths(),
+            on_read=lambda done: self.progress(done, upload.size, "Reading"),
+        )
+    except JobStopped:  # progress() raises this after the batch was cancelled.
+        upload.set_state(Upload.State.CANCELLED)
+        raise
+    except Exception:  # Restore the row. The queue retries the job.
+        upload.set_state(Upload.State(upload.state), reason=upload.reason)
         raise
     results = asdict(findings)
     problem = results.pop("problem")
     state = Upload.State.FAILED if problem else Upload.State.DONE
     if not upload.set_state(state, finished_at=timezone.now(), reason=problem, **results):
         upload.delete_files()
+
+
+@queue.task
+def send_summary(self: Any, batch: dict[str, Any]) -> None:
+    """Update the files whose jobs didn't complete, then save and email a summary.
+
+    The numbers come from the rows, because the queue counts a damaged file as completed and a
+    stopped job as failed. If this runs twice, the only effect is a second email.
+    """
+    uploads = Upload.objects.filter(batch_id=batch["id"]).order_by("pk")
+    unfinished = uploads.filter(state__in=[Upload.State.WAITING, Upload.State.PROCESSING])
+    failures = queue.batch_failures(batch["id"], limit=batch["total"])
+    given_up = unfinished.filter(pk__in=[job.args[0] for job in failures if not job.stopped])
+    given_up.update(state=Upload.State.FAILED, reason=GIVEN_UP)
+    unfinished.update(state=Upload.State.CANCELLED)
+
+    owner = User.objects.filter(pk=self.request.vtrr_job.partition_key).first()
+    if owner is None:
+        return  # The account was deleted.
+    counts = {state: uploads.filter(state=state).count() for state in Upload.State.values}
+    text = ", ".join(f"{count} {state}" for state, count in counts.items() if count)
+    text = f"Files: {text or 'deleted'}."
+    Summary(batch_id=batch["id"], owner=owner, text=text).save()
+    lines = [f"{u.original_name}: {u.reason}" for u in uploads.filter(state=Upload.State.FAILED)]
+    send_mail("Your upload has finished", "\n".join([text, *lines]), None, [owner.email])

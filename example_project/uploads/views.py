@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from uuid import UUID
 
 from django.conf import settings
 from django.contrib import messages
@@ -19,11 +20,12 @@ from django.http import (
 )
 from django.shortcuts import get_object_or_404, redirect, render
 from django.views.decorators.cache import never_cache
-from django.views.decorators.http import require_http_methods, require_safe
+from django.views.decorators.http import require_http_methods, require_POST, require_safe
 
 from example_project.uploads import presentation, processing, services
 from example_project.uploads.forms import UploadForm
 from example_project.uploads.models import Upload
+from example_project.uploads.tasks import queue
 
 
 @login_required
@@ -51,7 +53,6 @@ def index(request: HttpRequest) -> HttpResponse:
 def _page(request: HttpRequest, form: UploadForm, status: int = 200) -> HttpResponse:
     context = _list(request) | {
         "form": form,
-        "empty_row": presentation.EMPTY_ROW,
         "max_files": settings.UPLOADS_MAX_FILES,
         "max_file_bytes": settings.UPLOADS_MAX_FILE_BYTES,
         "max_request_bytes": settings.UPLOADS_MAX_REQUEST_BYTES,
@@ -64,6 +65,7 @@ def _list(request: HttpRequest) -> dict[str, Any]:
     page = presentation.page_of(uploads, request.GET.get("page"))
     return {
         "page": page,
+        "batches": presentation.batches_of(request.user.pk),
         "counts": presentation.counts_of(uploads),
         "rows": presentation.rows_of(uploads, list(page)),
     }
@@ -78,12 +80,24 @@ def state(request: HttpRequest) -> JsonResponse:
     page = shown["page"]
     return JsonResponse(
         {
+            "batches": shown["batches"],
             "counts": shown["counts"],
             "page": page.number,
             "pages": page.paginator.num_pages,
             "uploads": shown["rows"],
         }
     )
+
+
+@login_required
+@require_POST
+def cancel(request: HttpRequest, batch_id: UUID) -> HttpResponse:
+    """Cancel the waiting files of one of the user's batches, and stop the running ones."""
+    batch = queue.find_batch(str(batch_id))
+    if batch is None or batch.partition_key != str(request.user.pk):
+        raise Http404
+    queue.cancel_batch(batch.id)
+    return redirect("uploads:index")
 
 
 @login_required
@@ -95,7 +109,6 @@ def detail(request: HttpRequest, pk: int) -> HttpResponse:
     large = presentation.thumbnail_url(upload, processing.LARGE_THUMBNAIL)
     context = {
         "upload": upload,
-        "label": presentation.STATE_LABELS[Upload.State(upload.state)],
         "type_label": presentation.TYPE_LABELS.get(upload.content_type, upload.content_type),
         "thumbnail": large if upload.has_thumbnails else "",
     }

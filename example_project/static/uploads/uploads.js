@@ -1,11 +1,10 @@
 "use strict";
 
-/* Sends files with progress, and keeps the list of uploads up to date.
+/* Sends files with progress, and keeps the batches and the list of files up to date.
    Without this script the page is a plain form and a plain list. */
 
 const BUSY_MS = 1000;
 const IDLE_MS = 5000;
-const ANNOUNCE_MS = 8000;
 
 const byId = (id) => document.getElementById(id);
 
@@ -14,10 +13,19 @@ const byId = (id) => document.getElementById(id);
 const list = byId("rows");
 let pollTimer = 0;
 let polling = false;
-let lastAnnouncement = { at: 0, text: "" };
+
+function fillBatch(element, batch) {
+  for (const name of ["title", "status", "summary"]) {
+    const part = element.querySelector(`.${name}`);
+    // A screen reader would repeat the summary each time it is set.
+    if (part.textContent !== batch[name]) part.textContent = batch[name];
+  }
+  element.querySelector(".running").hidden = Boolean(batch.summary);
+  Object.assign(element.querySelector("progress"), { max: batch.total, value: batch.ended });
+  Object.assign(element.querySelector("form"), { action: batch.cancel_url, hidden: !batch.cancel_url });
+}
 
 function fillRow(element, row) {
-  element.dataset.id = row.id;
   element.dataset.state = row.state;
   element.querySelector(".name bdi").textContent = row.name;
   element.querySelector(".state").textContent = row.label;
@@ -35,35 +43,23 @@ function fillRow(element, row) {
   }
 }
 
-function showRows(rows) {
-  const known = new Map([...list.children].map((element) => [element.dataset.id, element]));
-  rows.forEach((row, place) => {
-    const element =
-      known.get(String(row.id)) ?? byId("row-template").content.firstElementChild.cloneNode(true);
-    known.delete(String(row.id));
-    fillRow(element, row);
-    // Moving an element that is in place already would take the focus from its link.
-    if (list.children[place] !== element) list.insertBefore(element, list.children[place] ?? null);
+function showList(parent, template, items, fill) {
+  const known = new Map([...parent.children].map((element) => [element.dataset.id, element]));
+  items.forEach((item, place) => {
+    const element = known.get(String(item.id)) ?? template.content.firstElementChild.cloneNode(true);
+    known.delete(String(item.id));
+    element.dataset.id = item.id;
+    fill(element, item);
+    // Moving an element that is in place already would take the focus from it.
+    if (parent.children[place] !== element) parent.insertBefore(element, parent.children[place] ?? null);
   });
   for (const element of known.values()) element.remove();
-  byId("nothing").hidden = rows.length > 0;
 }
 
 function showCounts(counts) {
   for (const [state, count] of Object.entries(counts)) {
     const number = document.querySelector(`[data-count="${state}"] strong`);
     if (number) number.textContent = count.toLocaleString("en");
-  }
-  const open = counts.waiting + counts.processing;
-  const text = open
-    ? `${open} files are not processed yet.`
-    : `All files are processed: ${counts.done} done, ${counts.failed} failed.`;
-  const { at, text: before } = lastAnnouncement;
-  if (before && text !== before && (!open || Date.now() - at > ANNOUNCE_MS)) {
-    byId("announcement").textContent = text;
-    lastAnnouncement = { at: Date.now(), text };
-  } else if (!before) {
-    lastAnnouncement = { at: Date.now(), text };
   }
 }
 
@@ -88,10 +84,13 @@ async function poll() {
     }
     if (!response.ok) throw new Error(`status ${response.status}`);
     const state = await response.json();
-    showRows(state.uploads);
+    showList(byId("batches"), byId("batch-template"), state.batches, fillBatch);
+    showList(list, byId("row-template"), state.uploads, fillRow);
+    byId("recent").hidden = state.batches.length === 0;
+    byId("nothing").hidden = state.uploads.length > 0;
     showCounts(state.counts);
     showConnection("");
-    if (state.counts.waiting + state.counts.processing > 0) pause = BUSY_MS;
+    if (state.batches.some((batch) => !batch.summary)) pause = BUSY_MS;
   } catch {
     showConnection("The server is unavailable. Trying again…");
   } finally {
@@ -101,6 +100,17 @@ async function poll() {
 }
 
 document.addEventListener("visibilitychange", poll);
+
+/* Cancel without leaving the page, which would interrupt any files that are being sent. */
+byId("batches").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const cancel = event.target;
+  cancel.closest(".batch").focus(); // The button is about to disappear.
+  const options = { method: "POST", body: new FormData(cancel), redirect: "manual" };
+  const response = await fetch(cancel.action, options).catch(() => null);
+  if (response?.type === "opaqueredirect") poll();
+  else showErrors(["The upload could not be cancelled. Reload this page and try again."]);
+});
 
 /* ---- sending ------------------------------------------------------------------- */
 
@@ -127,7 +137,7 @@ function showErrors(texts) {
 
 const megabytes = (bytes) => `${(bytes / 1024 / 1024).toFixed(1)} MB`;
 
-/* Any number of files may be dropped: they go in batches that the server accepts. */
+/* Split a selection into requests that the server accepts. Each request becomes one batch. */
 function batchesOf(files) {
   const batches = [];
   let batch = [];

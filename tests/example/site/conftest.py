@@ -23,7 +23,7 @@ def media(settings, tmp_path):
 
 @pytest.fixture
 def ann(db):
-    return User.objects.create_user("ann", password="a password for ann")
+    return User.objects.create_user("ann", "ann@example.com", password="a password for ann")
 
 
 @pytest.fixture

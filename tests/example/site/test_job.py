@@ -9,10 +9,6 @@ from example_project.demo.accounts import ACCOUNTS, create_accounts
 from example_project.uploads import processing
 from example_project.uploads.models import Upload
 from example_project.uploads.tasks import process_upload
-from vtrr_django import get_queue
-from vtrr_django.signals import job_finished, job_reclaimed
-
-queue = get_queue("uploads")
 
 
 def results(upload: Upload) -> dict[str, Any]:
@@ -44,8 +40,8 @@ def test_an_upload_deleted_during_its_job_leaves_no_thumbnails(add_upload, png, 
     upload = add_upload(png)
     examine = processing.examine
 
-    def examine_and_delete(*args: Any) -> processing.Findings:
-        findings = examine(*args)
+    def examine_and_delete(*args: Any, **kwargs: Any) -> processing.Findings:
+        findings = examine(*args, **kwargs)
         Upload.objects.all().delete()
         return findings
 
@@ -55,10 +51,11 @@ def test_an_upload_deleted_during_its_job_leaves_no_thumbnails(add_upload, png, 
     assert not [path for path in media.rglob("*") if path.is_file()]
 
 
-def test_a_failing_disk_is_left_to_the_queues_retry(add_upload, monkeypatch):
-    upload = add_upload()
+@pytest.mark.parametrize("state", ["waiting", "failed"])  # The second job was requeued.
+def test_a_failing_disk_is_left_to_the_queues_retry(add_upload, monkeypatch, state):
+    upload = add_upload(state=state)
 
-    def fail(*args: Any) -> None:
+    def fail(*args: Any, **kwargs: Any) -> None:
         upload.refresh_from_db()
         assert upload.state == "processing"
         raise OSError(5, "Input/output error")
@@ -66,37 +63,6 @@ def test_a_failing_disk_is_left_to_the_queues_retry(add_upload, monkeypatch):
     monkeypatch.setattr(processing, "examine", fail)
     with pytest.raises(OSError, match="Input/output error"):
         process_upload(upload.pk)
-
-    upload.refresh_from_db()
-    assert upload.state == "waiting"
-
-
-@pytest.mark.parametrize(
-    ("before", "after"), [("waiting", "failed"), ("processing", "failed"), ("done", "done")]
-)
-def test_a_failed_job_fails_its_upload_unless_that_is_done(add_upload, before, after):
-    upload, other = add_upload(state=before, job_id="j1"), add_upload(state=before, job_id="j2")
-
-    job_finished.send(queue, queue=queue, job_id="j1", status="failed", reason="", error_class="")
-
-    upload.refresh_from_db()
-    other.refresh_from_db()
-    assert (upload.state, other.state) == (after, before)
-
-
-@pytest.mark.parametrize(("dead", "state"), [(True, "failed"), (False, "processing")])
-def test_a_job_whose_workers_died_too_often_fails_its_upload(add_upload, dead, state):
-    upload = add_upload(state="processing", job_id="j1")
-
-    job_reclaimed.send(
-        queue,
-        queue=queue,
-        job_id="j1",
-        partition_key="1",
-        task_name="t",
-        timeouts=5,
-        dead=dead,
-    )
 
     upload.refresh_from_db()
     assert upload.state == state

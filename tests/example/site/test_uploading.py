@@ -1,7 +1,10 @@
 from __future__ import annotations
 
+import contextlib
 import re
+from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,6 +14,7 @@ from django.test import Client
 
 from example_project.uploads import services
 from example_project.uploads.models import Upload
+from vtrr_django import get_queue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Job
 
@@ -143,19 +147,22 @@ def test_far_too_many_files_get_a_page_too(as_ann, settings):
 
 @pytest.mark.django_db(transaction=True)
 def test_a_rollback_after_queueing_leaves_neither_rows_nor_jobs(as_ann, ann, media, monkeypatch):
-    queue = services.process_upload.queue
+    batch = services.queue.batch
 
-    def fail_late(**kwargs: Any) -> None:
-        assert len(queue(**kwargs)) == 1
+    @contextlib.contextmanager
+    def fail_late(**kwargs: Any) -> Iterator[Any]:
+        with batch(**kwargs) as block:
+            yield block
         assert Job.objects.count() == 1
         raise RuntimeError("too late")
 
-    monkeypatch.setattr(services.process_upload, "queue", fail_late)
+    monkeypatch.setattr(services, "queue", SimpleNamespace(batch=fail_late))
     with pytest.raises(RuntimeError, match="too late"):
         as_ann.post("/", {"files": [a_file()]})
 
     assert not Upload.objects.exists()
     assert not Job.objects.exists()
+    assert not get_queue("uploads").batches()
     assert not stored(media)
 
 

@@ -10,7 +10,7 @@ from django.core.files.uploadedfile import SimpleUploadedFile
 
 from example_project.uploads import processing
 from example_project.uploads.models import Upload
-from example_project.uploads.receivers import GIVEN_UP
+from example_project.uploads.tasks import GIVEN_UP
 from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, FailedJob
 
@@ -44,6 +44,7 @@ def test_what_is_posted_is_processed(as_ann, ann, png):
     assert (image.width, image.height, image.has_thumbnails) == (640, 320, True)
     assert (damaged.reason, damaged.has_thumbnails) == (processing.DAMAGED, False)
     jobs = CompletedJob.objects.filter(queue="uploads", partition_key=str(ann.pk))
+    jobs = jobs.exclude(id=text.batch_id)  # The callback has the batch's id.
     assert {job.delivery_count for job in jobs} == {0}, "a damaged file is not retried"
     assert set(jobs.values_list("id", flat=True)) == set(
         Upload.objects.values_list("job_id", flat=True)
@@ -53,7 +54,7 @@ def test_what_is_posted_is_processed(as_ann, ann, png):
 def test_a_failed_job_fails_its_upload_until_it_is_requeued(as_ann, monkeypatch, settings):
     settings.VTRR = {"QUEUES": {"uploads": settings.VTRR["QUEUES"]["uploads"] | {"RETRY": None}}}
 
-    def fail(*args: Any) -> None:
+    def fail(*args: Any, **kwargs: Any) -> None:
         raise OSError(5, "Input/output error")
 
     with monkeypatch.context() as patch:

@@ -1,0 +1,97 @@
+"""The example project as ``make serve`` runs it, with a real worker."""
+
+import contextlib
+import os
+import re
+import sqlite3
+
+import pytest
+
+from example_project.demo.accounts import SMALL_TENANT
+from example_project.uploads.processing import CHUNK_BYTES
+from tests.example.test_demo import output_of, python
+from tests.races.waiting import until
+
+CHUNK = b"x" * CHUNK_BYTES
+
+
+@pytest.fixture
+def fresh():
+    """The example has its own database and queue."""
+
+
+@pytest.fixture
+def data(tmp_path):
+    return tmp_path / "data"
+
+
+@pytest.fixture
+def page(chromium, data):
+    """The upload page of a user who is signed in."""
+    from tests.browser.pages import Browser
+
+    class Site:
+        def told(self):
+            return {"logged": [], "reports": []}
+
+    command = ("-m", "example_project.serve", "--port=0", "--workers=1")
+    with python(*command, VTRR_EXAMPLE_DATA=str(data)) as process:
+        process.wait_for("Ctrl-C")
+        browser = Browser(chromium, Site())
+        chromium.get(re.search(r"http://127\.0\.0\.1:\d+/", process.out).group())
+        browser.fill("[name=username]", SMALL_TENANT.username)
+        browser.fill("[name=password]", SMALL_TENANT.password)
+        browser.follow("main button")
+        try:
+            yield browser
+            browser.check()
+        finally:
+            chromium.get("about:blank")  # Stop polling before the server ends.
+
+
+def control_queue(data, method):
+    program = "from example_project import wsgi; import vtrr_django as v; "
+    output_of("-c", f"{program}v.get_queue('uploads').{method}()", VTRR_EXAMPLE_DATA=str(data))
+
+
+@contextlib.contextmanager
+def endless_file(data, name):
+    """Replace an uploaded file with a pipe, so that its job can only end by being stopped."""
+    with contextlib.closing(sqlite3.connect(data / "db.sqlite3")) as database:
+        query = "SELECT file FROM uploads_upload WHERE original_name = ?"
+        path = data / "media" / database.execute(query, [name]).fetchone()[0]
+    path.unlink()
+    os.mkfifo(path)
+    with open(os.open(path, os.O_RDWR | os.O_NONBLOCK), "wb", buffering=0) as pipe:
+        yield pipe
+
+
+def test_the_bar_moves_and_cancelling_stops_the_work(page, data, tmp_path):
+    files = {"<b>first.txt": b"one", "endless.txt": CHUNK * 4, "last.txt": b"three"}
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    control_queue(data, "pause")
+    page.one("[type=file]").send_keys("\n".join(str(tmp_path / name) for name in files))
+    page.click("#upload-submit")
+    assert page.wait_for(".batch .status") == "0 of 3"
+    bar = page.one(".batch progress")
+    assert bar.get_property("position") == 0
+
+    with endless_file(data, "endless.txt") as pipe:
+        control_queue(data, "resume")
+        assert pipe.write(CHUNK) == CHUNK_BYTES
+        until(lambda: "Reading: 25%" in page.text, lambda: f"the file's progress in {page.text}")
+        until(lambda: bar.get_property("value") == 1, "the bar to move")
+
+        page.click(".batch button")
+        until(lambda: page.texts(".batch .status") == ["Cancelling…"], "the request to cancel")
+
+        def feed_and_read_summary():
+            pipe.write(CHUNK)
+            return page.texts(".batch .summary")[0]
+
+        assert until(feed_and_read_summary, "the summary") == "Files: 1 done, 2 cancelled."
+
+    until(lambda: page.texts(".row .state") == ["Cancelled", "Cancelled", "Done"], "the states")
+    assert page.texts(".row .name") == list(reversed(files))
+    assert not bar.is_displayed()
