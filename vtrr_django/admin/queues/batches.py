@@ -28,18 +28,16 @@ class BatchView(QueueView):
         if batch.finished_at:
             state = "cancelled" if batch.cancel_requested_at else "finished"
         return {
-            "name": markup.name(batch.id),
+            "created_at": markup.absolute_time(batch.created_at),
             "url": self.links.batch(batch.queue, batch.id),
             "tenant": self.names.html(batch.partition_key),
             "tenant_url": self.links.tenant(batch.queue, batch.partition_key),
             "state": markup.state_badge(state),
             "bar": markup.progress_bar(batch.total - batch.pending, batch.total),
             "cells": {
-                gettext("Pending"): markup.number(batch.pending),
                 gettext("Completed"): markup.number(batch.completed),
                 gettext("Failed"): markup.number(batch.failed),
                 gettext("Cancelled"): markup.number(batch.cancelled),
-                gettext("Created at"): markup.absolute_time(batch.created_at),
             },
         }
 
@@ -78,7 +76,11 @@ class BatchDetailView(BatchView):
         except OUTAGE_ERRORS as error:
             context["error"] = str(error)
             return self.render("batch.html", context)
-        context["cells"][gettext("Finished at")] = markup.absolute_time(batch.finished_at)
+        context["cells"] |= {
+            gettext("Pending"): markup.number(batch.pending),
+            gettext("Created at"): context["created_at"],
+            gettext("Finished at"): markup.absolute_time(batch.finished_at),
+        }
         context["callback"] = markup.name(batch.callback)
         return self.render("batch.html", context)
 
