@@ -7,6 +7,7 @@ module. It is safe for several of them to maintain the same queue at once.
 from __future__ import annotations
 
 import logging
+import operator
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -100,13 +101,16 @@ class Step:
         return 0.0
 
 
+RunFinish = Callable[[Callable[[], int]], object]
+
+
 def create_steps(
     queue: JobSource,
     *,
     reclaim: Callable[[], object],
     measure: Callable[[], object],
     stop: Callable[[], object] | None = None,
-    wake: Callable[[], object] = lambda: None,
+    run_finish: RunFinish = operator.call,
     hooks: WorkerHooks | None = None,
     log_extra: dict[str, str] | None = None,
 ) -> dict[str, Step]:
@@ -114,7 +118,7 @@ def create_steps(
 
     The caller provides ``reclaim`` and ``measure``, because each kind of process has its own way
     to start reclaimed jobs and to identify itself in the statistics. ``stop`` reads stop requests,
-    and ``wake`` is called after callbacks of batches were enqueued.
+    and ``run_finish`` calls the function that enqueues callbacks and returns their number.
     """
     now = time.monotonic()
     extra = log_extra or {"queue": queue.name}
@@ -128,8 +132,7 @@ def create_steps(
     if (finish_batches := getattr(queue, "finish_batches", None)) is not None:  # It is not remote.
 
         def finish(changed_only: bool = False) -> None:
-            if finish_batches(changed_only=changed_only, seconds=BATCH_SECONDS):
-                wake()
+            run_finish(partial(finish_batches, changed_only=changed_only, seconds=BATCH_SECONDS))
 
         def archive() -> None:
             queue.archive()
@@ -163,21 +166,23 @@ class MaintenanceThread(BackgroundThread):
     """Runs steps when they are due, and runs ``final_steps`` once more when it stops.
 
     Attributes:
-        first_reclaim_done: Set after every queue's first reclaim and first check of schedules.
+        first_reclaim_done: Set after the step ``ready_after`` has first run for every queue.
     """
 
-    def __init__(self, tracker: LeaseTracker, final_steps: Sequence[str] = ()) -> None:
+    def __init__(
+        self, tracker: LeaseTracker, final_steps: Sequence[str] = (), ready_after: str = "fire"
+    ) -> None:
         super().__init__(f"vtrr-maintenance-{tracker.name}", tracker.hooks, tracker.worker_id)
         self._queues: list[dict[str, Step]] = []
         self._schedulers: list[tuple[Scheduler, Outage]] = []
-        self._final_steps = final_steps
+        self._final_steps, self._ready_after = final_steps, ready_after
         self.first_reclaim_done = threading.Event()
 
     def add_queue(
         self,
         tracker: LeaseTracker,
         reclaim: Callable[[], object],
-        wake: Callable[[], object] = lambda: None,
+        run_finish: RunFinish = operator.call,
     ) -> dict[str, Step]:
         """Maintain a worker's queue, and return its steps."""
         steps = create_steps(
@@ -185,7 +190,7 @@ class MaintenanceThread(BackgroundThread):
             reclaim=reclaim,
             measure=partial(tracker.source.measure, self.worker_id),
             stop=tracker.monitor.poll,
-            wake=wake,
+            run_finish=run_finish,
             hooks=self.hooks,
             log_extra=tracker.log_extra,
         )
@@ -218,7 +223,7 @@ class MaintenanceThread(BackgroundThread):
                 if step.is_due and not self.stopping:
                     self.busy_since = time.monotonic()
                     step.try_run()
-            if name == "fire":
+            if name == self._ready_after:
                 self.first_reclaim_done.set()
         return min(step.due for step in self._steps())
 

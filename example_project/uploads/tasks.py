@@ -65,7 +65,7 @@ def send_summary(self: Any, batch: dict[str, Any]) -> None:
     """
     uploads = Upload.objects.filter(batch_id=batch["id"]).order_by("pk")
     unfinished = uploads.filter(state__in=[Upload.State.WAITING, Upload.State.PROCESSING])
-    failures = queue.batch_failures(batch["id"], limit=batch["total"])
+    failures = queue.batch_failures(batch["id"])
     given_up = unfinished.filter(pk__in=[job.args[0] for job in failures if not job.stopped])
     given_up.update(state=Upload.State.FAILED, reason=GIVEN_UP)
     unfinished.update(state=Upload.State.CANCELLED)

@@ -1,6 +1,7 @@
 """Creating, counting, cancelling and finishing batches."""
 
 import asyncio
+import time
 from datetime import UTC, datetime
 from unittest import mock
 from uuid import UUID
@@ -17,6 +18,8 @@ from tests.errors import invalid
 from vtrr_django import QuotaExceeded, StoreUnavailable, get_queue, signals, tenant
 from vtrr_django.engines.sql.members import Members
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.run import Runner
 from vtrr_django.models import Batch, BatchMember
 from vtrr_django.testing import run_jobs
 
@@ -329,3 +332,24 @@ def test_a_burst_runs_the_callback(tasks):
     batch, _ = tasks.batch("ok", "fail")
     tasks.queue.worker(burst=True, concurrency=2).run()
     assert tasks.calls == [summary(batch, completed=1, failed=1)]
+
+
+def test_a_burst_runs_a_callback_that_a_dead_worker_left(tasks, monkeypatch):
+    batch, _ = tasks.batch("ok")
+    assert tasks.queue.ack(tasks.queue.lease(1)[0])
+    monkeypatch.setattr(tasks.queue, "archive", lambda: time.sleep(0.2))  # Maintenance is slow.
+    tasks.queue.worker(burst=True).run()
+    assert tasks.calls == [summary(batch, completed=1)]
+
+
+@pytest.mark.stores("redis")
+def test_a_worker_calls_back_if_another_process_archived_the_last_member(tasks):
+    batch, _ = tasks.batch("ok")
+    tracker = LeaseTracker(tasks.queue, "worker", mock.Mock())
+    [lease] = tracker.finish_and_lease([], 1)
+    Runner().run(lease)
+    tracker.finish_and_lease([lease], 0)
+    with mock.patch.object(Members, "_report"):  # The other process's memory is separate.
+        tasks.queue.stats()
+    assert tasks.queue.finish_batches(changed_only=True) == 1
+    assert tasks.queue.find(batch).status == "waiting"

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -18,6 +19,7 @@ from tests.races.waiting import PATIENCE, until
 from tests.worker.fakes import Running
 from vtrr_django import JobStopped, RetryPolicy, Snooze, StoreUnavailable, current_job
 from vtrr_django.domain.progress import Report
+from vtrr_django.execution.monitor import MAX_AGE
 from vtrr_django.models import JobProgress, QueueTotals, StopRequest
 from vtrr_django.testing import run_jobs
 
@@ -119,11 +121,11 @@ def test_invalid_amounts_are_rejected_but_update_state_never_raises(make_queue):
         self.update_state(state="PROGRESS", meta={"current": 2, "total": 4, "status": "Half"})
         for meta in (None, "text", {"percent": 5}, {"current": "a.pdf"}):
             self.update_state(None, "PROGRESS", meta)
-        reached.append("end")
+        self.update_state("another task", meta={"current": 9})
 
-    reached, job_id = [], enqueue(queue, work)
+    job_id = enqueue(queue, work)
     run_jobs(queue)
-    assert (reached, shown(queue, job_id)) == (["end"], (2, 4, "Half"))
+    assert (queue.find(job_id).status, shown(queue, job_id)) == ("completed", (2, 4, "Half"))
     assert queue.task(name="direct")(lambda self: (self.progress(1), self.stopping))() == (
         None,
         False,
@@ -203,6 +205,20 @@ def test_a_request_reaches_the_next_lease_but_not_a_requeued_job(store, make_que
     with working(queue):
         until(lambda: queue.find(job_id).status == "completed", "the requeued job")
     assert ran == [False]
+
+
+def test_the_first_check_sees_an_earlier_request(make_queue, monkeypatch):
+    monkeypatch.setattr("vtrr_django.execution.monitor.MAX_WAIT", PATIENCE)
+    queue, seen = make_queue(RECLAIM_INTERVAL=3600), []
+
+    def work(self):
+        stop_elsewhere(queue, self.request.id)
+        time.sleep(MAX_AGE)
+        seen.append(self.stopping)
+
+    enqueue(queue, work)
+    queue.worker(burst=True).run()
+    assert seen == [True]
 
 
 def test_a_job_whose_lease_ends_during_the_request_is_cancelled(make_queue):

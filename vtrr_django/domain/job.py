@@ -114,7 +114,7 @@ class LeasedJob:
         return listener is not None and listener.report(self, None)
 
     def progress(self, done: float, total: float | None = None, text: str = "") -> None:
-        """Report how far the running job is. This makes no query, and does nothing outside workers.
+        """Report how far the running job is. This is cheap, and does nothing outside workers.
 
         Args:
             done: The amount of work that is done, in any unit.

@@ -10,8 +10,9 @@ from itertools import islice
 from typing import Any, Protocol, cast
 
 from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.domain.progress import LISTENERS, check_progress
 from vtrr_django.domain.values import Duration, as_seconds
-from vtrr_django.exceptions import JobStopped, Retry, ValidationError, VTRRError
+from vtrr_django.exceptions import Retry, ValidationError, VTRRError
 from vtrr_django.execution.celery_exceptions import catchable
 
 
@@ -81,12 +82,14 @@ class TaskRequest:
         return getattr(self, key, default)
 
 
-def report_state(job: LeasedJob, meta: object) -> None:
+def report_state(job: LeasedJob, task_id: object, meta: object) -> None:
     """Report the ``meta`` of Celery's ``update_state()`` as progress, if it has the usual keys."""
-    if isinstance(meta, Mapping):
-        done: Any = meta.get("current", meta.get("done"))
-        with suppress(JobStopped, ValidationError):  # Celery's method raises neither.
-            job.progress(done, meta.get("total"), meta.get("status", meta.get("description", "")))
+    listener = LISTENERS.get(job.token)
+    if listener is not None and task_id in (None, job.id) and isinstance(meta, Mapping):
+        done = meta.get("current", meta.get("done"))
+        text = meta.get("status", meta.get("description"))
+        with suppress(ValidationError):  # Celery's method accepts any values.
+            listener.remember(job, check_progress(done, meta.get("total"), text))
 
 
 class TaskContext:
@@ -128,7 +131,7 @@ class TaskContext:
         self, task_id: object = None, state: object = None, meta: object = None, **kwargs: object
     ) -> None:
         """Accept Celery's call, and report ``meta`` as progress if possible."""
-        report_state(self.job, meta)
+        report_state(self.job, task_id, meta)
 
     @property
     def name(self) -> str:

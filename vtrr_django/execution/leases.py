@@ -225,6 +225,9 @@ class LeaseTracker:
                 elif outcome.kind is not OutcomeKind.RELEASE:
                     self._counts["lost"] += 1
                     rejected.append(lease)
+        if self.monitor.has_run_members and (engine := getattr(self.source, "engine", None)):
+            # On Redis, a process that does no maintenance may be the one to archive these jobs.
+            engine.changed_batches.update(filter(None, (one.job.batch_id for one in finished)))
         for lease in rejected:
             if not lease.lost:
                 logger.warning(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -20,6 +21,9 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import BackgroundThread
 
 INTERVAL: Final = 0.5
+MAX_AGE: Final = 0.6
+"""A job's first check waits for a new poll if the last one is older than this."""
+MAX_WAIT: Final = 0.5
 
 
 @dataclass(slots=True)
@@ -39,7 +43,7 @@ class Monitor(BackgroundThread):
     """Watches one queue's jobs that report progress, check ``stopping`` or belong to a batch.
 
     The first such job starts the thread, unless ``enabled`` is false, as in tests. Jobs only change
-    memory, and take no lock that a soft time limit could leave locked.
+    memory, so their transactions and time limits don't affect it.
 
     Attributes:
         watches: By lease token.
@@ -59,6 +63,7 @@ class Monitor(BackgroundThread):
         self.enabled = self.has_run_members = False
         self.watches: dict[str, Watch] = {}
         self.requests: Mapping[str, datetime] = {}
+        self._polled_at = self._wait_until = -math.inf
 
     def begin(self, job: LeasedJob) -> None:
         """Raise JobStopped if a job must not start."""
@@ -70,12 +75,27 @@ class Monitor(BackgroundThread):
 
     def report(self, job: LeasedJob, values: Values | None) -> bool:
         """Remember a job's progress, if any, and return whether it should stop."""
-        watch = self.watches.get(job.token) or self._watch(job)
+        if (watch := self.watches.get(job.token)) is None:
+            watch = self._watch(job)
+            self._wait_for_poll()
         if values is not None:
             watch.values = values
         if self.requests and self.should_stop(job):
             watch.noticed = True
         return watch.noticed
+
+    def remember(self, job: LeasedJob, values: Values) -> None:
+        """Remember a job's progress, without telling it whether it should stop."""
+        self._watch(job).values = values
+
+    def _wait_for_poll(self) -> None:
+        """Let a job's first check see earlier requests. In an outage, only a few jobs wait."""
+        now = time.monotonic()
+        if self.enabled and now > max(self._polled_at, self._wait_until) + MAX_AGE:
+            self._wait_until = now + MAX_WAIT
+            self.wake()
+        while self._polled_at + MAX_AGE < time.monotonic() < self._wait_until:
+            time.sleep(0.001)
 
     def _watch(self, job: LeasedJob) -> Watch:
         if self.enabled and self._starting.acquire(blocking=False):
@@ -111,6 +131,7 @@ class Monitor(BackgroundThread):
         with self._polling:
             jobs = [watch.job for watch in self.watches.copy().values()]
             self.requests = self._source.stop_requests(jobs)
+            self._polled_at = time.monotonic()
             for job, stop in coroutines.running_jobs() if self.requests else ():
                 is_ours = LISTENERS.get(job.token) is self
                 if is_ours and not self.has_noticed(job) and self.report(job, None):

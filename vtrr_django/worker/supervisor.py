@@ -7,7 +7,7 @@ import math
 import queue
 import threading
 import time
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 
 from vtrr_django.exceptions import WorkerError
@@ -138,21 +138,27 @@ class Supervisor:
     def _maintenance_thread(
         self, trackers: Sequence[LeaseTracker], burst: bool
     ) -> MaintenanceThread:
-        # A burst may end before its first scheduled prune.
+        # A burst may end before its first scheduled prune, and must run the callbacks that are due.
         final = ("archive", "measure", "prune") if burst else ("archive", "measure")
-        thread = MaintenanceThread(trackers[0], final)
+        thread = MaintenanceThread(trackers[0], final, "finish" if burst else "fire")
         for tracker in trackers:
             tracker.monitor.enabled = True
-            wake = partial(self.fetcher.wake, tracker)
-            thread.add_queue(tracker, partial(self._reclaim, tracker), wake)
+            thread.add_queue(
+                tracker, partial(self._reclaim, tracker), partial(self._finish_batches, tracker)
+            )
         return thread
 
-    # Other threads call the next four methods.
+    # Other threads call the next five methods.
 
     def _reclaim(self, tracker: LeaseTracker) -> None:
         with self.fetcher.background_call():
             if count := tracker.source.reclaim():
                 log_reclaimed(logger, count, tracker.log_extra)
+                self.fetcher.wake(tracker)
+
+    def _finish_batches(self, tracker: LeaseTracker, finish: Callable[[], int]) -> None:
+        with self.fetcher.background_call():
+            if finish():
                 self.fetcher.wake(tracker)
 
     def _on_batch(self, tracker: LeaseTracker) -> None:

@@ -82,7 +82,7 @@ class TriggerTask(RetryMixin):
     ) -> Any:
         """Report progress as under ``vtrr_worker``, and also call Celery's method."""
         if (job := _running_job(self)) is not None:
-            report_state(job, meta)
+            report_state(job, None if task_id == self.request.id else task_id, meta)
         return super().update_state(task_id, state, meta, **kwargs)  # type: ignore[misc]
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> object:

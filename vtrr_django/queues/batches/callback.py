@@ -47,7 +47,7 @@ def dump_callback(queue: BaseQueue, then: object, key: str) -> dict[str, Any]:
         target = target_of(queue, then, [{}], {})
     except ValidationError as error:
         detail = f", not {describe(then)}." if error.path == "task" else f". {error.problem}"
-        problem = f"Must be a task that takes one argument, a dict with the counts{detail}"
+        problem = f"Must be a queue's task or a Django task that takes the counts as a dict{detail}"
         raise ValidationError("then", problem) from None
     other = named_queue(queue, target.queue)
     check_supported(queue, other, "then")

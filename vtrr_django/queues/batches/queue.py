@@ -91,11 +91,12 @@ class BatchingQueue(BaseQueue):
             rows = rows.filter(id__lt=checks.check_lookup_id(before, "before"))
         return batches.statuses(rows[:limit])
 
-    def batch_failures(self, batch_id: Key, *, limit: int = 100) -> list[JobStatus]:
+    def batch_failures(self, batch_id: Key, *, limit: int | None = None) -> list[JobStatus]:
         """Return a batch's failed jobs, except those that were requeued, discarded or pruned."""
         from vtrr_django.engines.sql.batch_models import FAILED  # noqa: PLC0415 - models
 
-        checks.check_integer(limit, "limit", 1, checks.MAX_INT32)
+        if limit is not None:
+            checks.check_integer(limit, "limit", 0, checks.MAX_INT32)
         pages = self._batches().pages(checks.check_lookup_id(batch_id, "batch_id"), FAILED)
         members = chain.from_iterable(pages)
         jobs = (named_queue(self, one.queue).find(one.job_id) for one in members)
