@@ -13,7 +13,17 @@ from typing import NoReturn
 
 import django
 
-from benchmarks import chart, databases, erase, neighbors, operations, pages, rates, workers
+from benchmarks import (
+    batches,
+    chart,
+    databases,
+    erase,
+    neighbors,
+    operations,
+    pages,
+    rates,
+    workers,
+)
 from benchmarks.databases import SQL_STORES, STORES
 from benchmarks.harness import Bench
 from benchmarks.results import BenchmarkFailed, Result, table
@@ -26,6 +36,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "neighbors": (neighbors.measure, STORES),
     "rates": (rates.measure, STORES),
     "erase": (erase.measure, STORES),
+    "batches": (batches.measure, STORES),
     "processes": (workers.processes, STORES),
     "memory": (workers.memory, STORES),
     "work": (workers.work, STORES),
@@ -101,7 +112,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--only",
         default="",
-        help="use only pages, rates or neighbors with this in their names; "
+        help="use only pages, rates, neighbors or parts of batches with this in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument("--chart", type=Path, help="write the waits benchmark to this SVG file")
