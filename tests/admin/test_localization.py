@@ -110,7 +110,7 @@ def test_pages_are_translated(queue, root, small_batches, monkeypatch):
     pages += [parse(choose(root, "discard")), get_page(root, started.url)]
     pages.append(get_page(root, finish(root, started).url))
     WorkerSighting.objects.all().delete()
-    data = {"partition": "acme", "share": 2, "limit": 1, "seen": 99}
+    data = {"partition": "acme", "share": 2, "limit": 1, "seen": 99, "id": "x"}
     pages += [parse(root.post(action_url(queue, one), data, follow=True)) for one in QUEUE_ACTIONS]
     pages.append(get_page(root, queue_url(queue, "history")))
 

@@ -37,6 +37,8 @@ from tests.ports import claim_port
 from vtrr_django import get_queue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import (
+    Batch,
+    BatchMember,
     FailedJob,
 )
 
@@ -94,6 +96,8 @@ def test_queue_pages_report_the_outage(offline, root, name, cause):
 
 def test_queue_actions_report_the_outage(offline, root):
     add_failed("default", offline.name, id="x")
+    Batch.objects.create(id="x", queue=offline.name, created_at=0)
+    BatchMember.objects.create(queue=offline.name, job_id="x", batch="x")
     data = {"partition": "acme", "share": 1, "limit": 1, "id": "x"}
 
     for action in QUEUE_ACTIONS:
