@@ -140,6 +140,7 @@ def prepare_thread() -> None:
         return_pooled_connections()  # A log handler or another hook may have taken one.
         for alias, unpooled in create_unpooled().items():
             connections[alias] = unpooled
+        _thread.has_connected = True  # It may use a connection that another thread opened.
     for connection in connections.all(initialized_only=True):
         _watch_for_failover(connection)
 

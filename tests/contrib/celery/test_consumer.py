@@ -12,10 +12,11 @@ from unittest import mock
 
 import pytest
 from celery import Celery
+from django.db import connection
 from django.test import override_settings
 
 from tests.contrib.celery.consumers import stop_consumers
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.celery import consumer, reclaim, trigger
 from vtrr_django.contrib.celery.pool import SoftLimit, SoftTimeLimitExceeded
@@ -73,6 +74,23 @@ def test_concurrent_threads_share_a_consumer(queue, monkeypatch):
     for one in made:
         one.stop()
     assert len(found) == len(made) == 1
+
+
+def test_the_maintenance_of_many_queues_uses_one_connection(queue, monkeypatch):
+    used = {}
+
+    def reclaim_and_dispatch(self):
+        connection.ensure_connection()
+        used[self.name] = connection.connection
+
+    monkeypatch.setattr(Queue, "reclaim_and_dispatch", reclaim_and_dispatch)
+    queues = {name: {"CELERY_QUEUE": name, "RECLAIM_INTERVAL": 0.1} for name in "abc"}
+    with override_settings(VTRR={"QUEUES": queues}):
+        for name in queues:
+            consumer.get_consumer(get_queue(name)).start()
+        until(lambda: len(used) == len(queues), "each queue's maintenance")
+        assert used["a"] is used["b"] is used["c"]
+        stop_consumers()
 
 
 def test_no_lease_is_held_when_a_trigger_is_interrupted(queue, monkeypatch):

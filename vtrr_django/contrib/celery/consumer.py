@@ -7,6 +7,7 @@ import os
 import signal
 import threading
 import time
+from collections.abc import Hashable
 from functools import partial
 from typing import Any, cast
 
@@ -15,6 +16,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.module_loading import import_string
 
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.hooks import prepare_thread
+from vtrr_django.connections.shared import SharedConnections
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import current_app, widen_result_pipe
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
@@ -33,11 +36,17 @@ from vtrr_django.queues.queue import Queue
 
 
 class CeleryMaintenanceThread(MaintenanceThread):
-    """Maintains the queue, in case beat is not running, and resends triggers that failed."""
+    """Maintains the queue, in case beat is not running, and resends triggers that failed.
+
+    The threads of one store take turns, so that a process doesn't need a connection per queue.
+    """
 
     def __init__(self, queue: Queue, tracker: LeaseTracker) -> None:
         super().__init__(tracker)
         self._queue = queue
+        self._turn, self._connections = _shared.setdefault(
+            (queue.config.place, queue.config.database), (threading.Lock(), SharedConnections())
+        )
         self._unsent = 0
         self._resend_at = 0.0
         steps = self.add_queue(tracker, queue.reclaim_and_dispatch)
@@ -52,6 +61,16 @@ class CeleryMaintenanceThread(MaintenanceThread):
         self.wake()
 
     def tick(self) -> float:
+        prepare_thread()
+        with self._turn, self._connections.installed():
+            return self._tick()
+
+    def finalize(self) -> None:
+        super().finalize()
+        with self._turn:
+            self._connections.close()  # The other queues' threads reconnect.
+
+    def _tick(self) -> float:
         if self._unsent and self._resend_at <= time.monotonic():
             self._resend_at = time.monotonic() + RETRY_SECONDS
             while self._unsent and cast("TriggerSender", self._queue.dispatcher).send_next():
@@ -120,6 +139,7 @@ def _on_overdue(lease: Lease) -> None:
 
 
 _consumers: dict[Queue, Consumer] = {}
+_shared: dict[Hashable, tuple[threading.Lock, SharedConnections]] = {}
 _lock = threading.Lock()
 
 
@@ -140,6 +160,7 @@ def _reset_after_fork() -> None:
     global _lock  # noqa: PLW0603 - another thread may have held it during the fork
     _lock = threading.Lock()
     _consumers.clear()
+    _shared.clear()
 
 
 def _on_process_init(**kwargs: object) -> None:
