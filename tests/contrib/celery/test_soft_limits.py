@@ -25,3 +25,11 @@ def test_a_postponed_signal_still_interrupts_a_blocking_call(open_site):
         assert site.end_of("soft", blocked) == "SoftTimeLimitExceeded"
         assert site.journal.said("logged") == [("blocked",)]
         assert site.end_of("soft", following) == "completed"
+
+
+def test_a_job_whose_lease_took_longer_than_its_limit_still_has_the_limit(open_site):
+    with open_site("sqlite", "redis", {"soft": {}}) as site:
+        site.worker("-c", "1", "--include", "tests.contrib.celery.project.slow_lease")
+        short, long = (site.enqueue("soft", "late", ["sleep", seconds]) for seconds in (0.1, 30))
+        assert site.end_of("soft", short) == "completed"
+        assert site.end_of("soft", long) == "SoftTimeLimitExceeded"

@@ -97,9 +97,13 @@ class SoftLimit:
 
     An exception while an outcome is being saved would leave the job in an unknown state. Unlike
     Celery's handler, this one also interrupts coroutines, and it avoids logging and finalizers.
+
+    Attributes:
+        missed: Whether a signal has been ignored during this trigger.
     """
 
     def __init__(self) -> None:
+        self.missed = False
         self._in_trigger = False
         self._open = False
         self._repeater: _Repeater | None = None
@@ -115,6 +119,7 @@ class SoftLimit:
         """Start a trigger. Return the previous state, because eager triggers can be nested."""
         previous = self._in_trigger, self._open, self._repeater
         self._in_trigger, self._open, self._repeater = True, False, None
+        self.missed = False
         return previous
 
     def leave(self, previous: _State) -> None:
@@ -140,6 +145,7 @@ class SoftLimit:
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
         if self._in_trigger and not (self._open and self._claim(frame)):
+            self.missed = True
             return
         if not coroutines.interrupt_own(SoftTimeLimitExceeded):
             raise SoftTimeLimitExceeded

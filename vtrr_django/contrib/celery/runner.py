@@ -99,6 +99,17 @@ class CeleryRunnable:
         return self.runnable.retry_delay(exc, job)
 
 
+class _SignalledRunnable(CeleryRunnable):
+    """Accepts the soft limit's signal only while the watchdog's own code is not running."""
+
+    def run(self, context: TaskContext, job: LeasedJob) -> object:
+        soft_limit.open()
+        try:
+            return super().run(context, job)
+        finally:
+            soft_limit.close()
+
+
 class CeleryRunner(Runner):
     """Runs jobs in a Celery pool.
 
@@ -164,15 +175,27 @@ class CeleryRunner(Runner):
         if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
             soft_limit.open()
             try:
-                return runnable.run(context, lease.job)
+                if not soft_limit.missed:
+                    return runnable.run(context, lease.job)
             finally:
                 soft_limit.close()
+            # Celery sends its signal once, and it arrived while the job was being leased.
+            return self._call_signalled(lease, runnable, cast("Attempt", context))
         if not is_green():
             return self._started(self._watchdog).call(lease, runnable, context)
         if not TASK.get().shares_queue:
             return runnable.run(context, lease.job)
         with green_limits(runnable.time_limit, runnable.soft_time_limit):
             return runnable.run(context, lease.job)
+
+    def _call_signalled(self, lease: Lease, runnable: Runnable, attempt: Attempt) -> object:
+        """Call a job in a prefork pool, and let the watchdog send the soft limit's signal."""
+        watchdog = self._started(cast("Watchdog", self._watchdog))
+        signalled = _SignalledRunnable(cast("CeleryRunnable", runnable).runnable, attempt.task)
+        try:
+            return watchdog.call(lease, signalled, attempt, soft_limit.send)
+        finally:
+            soft_limit.close()  # The exception may have interrupted the job's own call.
 
     def _started(self, watchdog: Watchdog) -> Watchdog:
         with self._lock:

@@ -18,13 +18,12 @@ from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.contrib.celery.internals import as_current_task
-from vtrr_django.contrib.celery.pool import backstop, is_prefork, soft_limit
-from vtrr_django.contrib.celery.runner import TASK, Attempt, CeleryRunnable, CeleryRunner
+from vtrr_django.contrib.celery.pool import backstop, is_prefork
+from vtrr_django.contrib.celery.runner import TASK, Attempt, CeleryRunner
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.time_limits import Watchdog
 
 
 @contextmanager
@@ -42,17 +41,6 @@ def switch_task(trigger: Any, task: Any, job: LeasedJob) -> Iterator[None]:
             yield
     finally:
         TASK.reset(token)
-
-
-class _SignalledRunnable(CeleryRunnable):
-    """Accepts the soft limit's signal only while the watchdog's own code is not running."""
-
-    def run(self, context: TaskContext, job: LeasedJob) -> object:
-        soft_limit.open()
-        try:
-            return super().run(context, job)
-        finally:
-            soft_limit.close()
 
 
 class SharedRunner(CeleryRunner):
@@ -77,13 +65,8 @@ class SharedRunner(CeleryRunner):
         has_limits = runnable.soft_time_limit or runnable.time_limit
         if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
             return super().call_with_limits(lease, runnable, attempt)
-        watchdog = self._started(cast("Watchdog", self._watchdog))
-        signalled = _SignalledRunnable(cast("CeleryRunnable", runnable).runnable, attempt.task)
-        try:
-            with backstop(runnable.time_limit):
-                return watchdog.call(lease, signalled, attempt, soft_limit.send)
-        finally:
-            soft_limit.close()  # The exception may have interrupted the job's own call.
+        with backstop(runnable.time_limit):
+            return self._call_signalled(lease, runnable, attempt)
 
 
 def call_hooks(
