@@ -195,7 +195,9 @@ def serve(part):
 def test_increments_happen_exactly_once_through_kills(
     store, make_queue, make_process_group, counter, tmp_path, jobs, kills
 ):
-    queue = make_queue(LEASE_SECONDS=1, RECLAIM_INTERVAL=0.2, MAX_TIMEOUTS=None)
+    queue = make_queue(
+        LEASE_SECONDS=1, RECLAIM_INTERVAL=0.2, MAX_TIMEOUTS=None, COMPLETED_RETENTION=None
+    )
     group, rng = make_process_group(queue), random.Random(1)
     with transaction.atomic(using=store.alias):
         for number in range(jobs):

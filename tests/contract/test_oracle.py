@@ -54,7 +54,7 @@ class Machine(RuleBasedStateMachine):
 
     store: Store
     config: dict[str, Any]
-    own_rates: bool
+    own_rates = False
 
     def __init__(self) -> None:
         super().__init__()
