@@ -186,6 +186,8 @@ class Machine(RuleBasedStateMachine):
 
     def _finish(self, live: Live, kind: OutcomeKind, runtime: float, delay: float) -> bool:
         assert live.leased is not None
+        if self.oracle.default_rate:
+            runtime = runtime or 0.25  # 0 refunds the job's token, which test_rates.py covers.
         done = self.engine.finish([outcome(kind, live.leased, delay=delay, runtime=runtime)])
         self.turn += 1
         job_id = live.new.id
