@@ -160,6 +160,7 @@ def save_until(path: Path, condition: Callable[[], object]) -> None:
     until(save_and_look, "a reload")
 
 
+@pytest.mark.slow
 def test_a_code_change_restarts_the_worker_and_releases_the_running_job(
     tmp_path, waiting, own_app, files
 ):

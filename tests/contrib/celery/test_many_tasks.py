@@ -45,6 +45,7 @@ def hooks(site, label, count):
     return [f"{task} {hook}" for _, task, hook in site.heard("hooked", label, count=count)]
 
 
+@pytest.mark.slow
 def test_forty_tasks_have_their_own_retries_and_share_the_tenant_limit(site):
     queue = "plain-forty"
     jobs = [put(site, queue, n, *[RETRY] * (n % 3), ["sleep", 0.005]) for n in range(40)]
@@ -62,6 +63,7 @@ def test_forty_tasks_have_their_own_retries_and_share_the_tenant_limit(site):
     assert [len(site.starts(job)) for job in jobs] == [n % 3 + 1 for n in range(40)]
 
 
+@pytest.mark.slow
 def test_forty_tasks_have_their_own_soft_limits(site):
     jobs = [put(site, "plain-forty", n, BLOCK, tenant=n) for n in range(40)]
     for n, job in enumerate(jobs):

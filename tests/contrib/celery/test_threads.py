@@ -18,6 +18,7 @@ from tests.contrib.celery.test_workers import (
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
+@pytest.mark.slow
 class TestThreadsOnRedis(AnyPool, ConcurrentPool, SingleProcessPool):
     deployment = "redis", "redis", "threads"
 

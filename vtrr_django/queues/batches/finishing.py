@@ -61,7 +61,9 @@ class Finisher(Reader):
     def finish(self, ids: Collection[str] | None = None) -> int:
         """Check these batches, or all of the queue's. Return how many have finished now."""
         if ids is None:
-            return self._check(self.own)
+            # Building the full query takes milliseconds, and most queues have no batches.
+            any_open = self.store.with_retries(self.own.filter(finished_at=None).exists)
+            return self._check(self.own) if any_open else 0
         pages = batched(list(ids), PAGE_SIZE)
         return sum(self._check(self.batches.filter(id__in=page)) for page in pages)
 

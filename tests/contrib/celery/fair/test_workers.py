@@ -461,6 +461,7 @@ class TestPrefork(Results, Canvas, Scheduling, Tenants, Concurrency, Processes):
             assert site.labels() == ["a"]
 
 
+@pytest.mark.slow
 class TestThreads(Results, Canvas, Scheduling, Tenants, Concurrency):
     broker, store, pool = "rabbitmq", "redis", "threads"
 
