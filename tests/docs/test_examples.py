@@ -1,4 +1,4 @@
-"""Follow the quick start in a new project, then run each page's examples in a copy of it."""
+"""Create the project of getting-started.md, then run each page's examples in a copy of it."""
 
 import os
 import re
@@ -13,7 +13,7 @@ import pytest
 
 from tests import launcher
 from tests.contrib.beat.nested import PYTEST
-from tests.docs.pages import PAGES, ROOT, blocks, section
+from tests.docs.pages import PAGES, ROOT, blocks, example
 from tests.redis_setups import SentinelSetup
 
 WORK = "queue.worker(burst=True).run()\n"
@@ -28,13 +28,7 @@ EXPECTED = {
         ),
     ),
     "batches": (WORK, "2 of 3 files were read."),
-    "tenants": (
-        (
-            "process_upload.enqueue('x', partition_key='acme')\n"
-            "print('share', queue.partitions()[0].share)"
-        ),
-        "share 3",
-    ),
+    "tenants": ("", "acme 1 3.0"),
     "limits": (
         (
             "import types, uploads.billing, uploads.ocr\n"
@@ -146,11 +140,9 @@ def add_files(project, page):
 @pytest.fixture(scope="module")
 def quick_start(tmp_path_factory):
     folder = tmp_path_factory.mktemp("docs")
-    text = section("README", "Quick start")
-    create, run = (code for code in blocks("README", "console") if code in text)
+    create, run = blocks("getting-started", "console")
     shell(folder, create)
-    assert add_files(folder / "mysite", "README") == ""
-    (folder / "mysite/mysite/celery.py").unlink()  # It is an alternative to the other blocks.
+    assert add_files(folder / "mysite", "getting-started") == ""
     return folder / "mysite", shell(folder / "mysite", run)
 
 
@@ -161,9 +153,17 @@ def project(quick_start, tmp_path):
 
 def test_quick_start(quick_start):
     _, output = quick_start
-    [expected] = blocks("README", "text")
+    [expected] = blocks("getting-started", "text")
     assert re.findall(r"Processing .*", output) == expected.splitlines()
     assert "vtrr.W" not in output
+
+
+def test_the_readme_repeats_examples_that_are_run():
+    backend, celery, task, enqueue = blocks("README", "python")
+    assert backend in blocks("django-tasks", "python")
+    assert celery in blocks("existing-celery", "python")
+    assert task in blocks("getting-started", "python")
+    assert re.sub(r"  # .*", "", enqueue) in example("tenant-context", 'with tenant("acme")')
 
 
 @pytest.mark.parametrize("page", EXPECTED)
@@ -192,11 +192,9 @@ def test_redis_and_celery(project, own_redis):
 
 
 def test_existing_celery(project):
-    [line] = (code for code in blocks("README", "python") if "make_fair" in code)
-    assert line in blocks("existing-celery", "python")
     add_files(project, "redis-and-celery")  # This creates the Celery app.
     with (project / "mysite/settings.py").open("a") as settings:
-        settings.write("del VTRR, TASKS\nCELERY_BROKER_URL = 'memory://'\n")
+        settings.write("del VTRR\nCELERY_BROKER_URL = 'memory://'\n")
     (project / "uploads/tasks.py").write_text("from uploads.celery_tasks import resize")
     (project / "uploads/celery_tasks.py").write_text(
         "import celery, vtrr_django\n"
@@ -228,5 +226,5 @@ def test_sentinel(project, own_redis):
 def test_no_page_has_untested_python():
     # tests/api and tests/standalone run their pages' examples. contributing.md's is a test.
     others = {"README", "redis-and-celery", "testing", "client", "standalone", "contributing"}
-    others |= {"existing-celery", "reliability"}
+    others |= {"existing-celery", "getting-started", "reliability"}
     assert {page for page in PAGES if blocks(page, "python")} == {*EXPECTED, *others}

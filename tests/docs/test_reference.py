@@ -1,6 +1,7 @@
 """The manual's links work, and its reference tables match the code."""
 
 import re
+import tomllib
 
 import pytest
 from django.core.management import get_commands, load_command_class
@@ -8,6 +9,7 @@ from django.dispatch import Signal
 
 from tests.docs.pages import CODE_BLOCK, PAGES, ROOT, read, section, table_rows
 from vtrr_django import RetryPolicy, conf, signals
+from vtrr_django.domain.job import PartitionStats
 
 
 def prose(path):
@@ -65,6 +67,20 @@ def test_commands():
     assert {name for name, *_ in examples} == ours
     for name, *arguments in examples:
         load_command_class("vtrr_django", name).create_parser("", name).parse_args(arguments)
+
+
+def first_column(page, title):
+    return {name for row in table_rows(section(page, title)) for name in row[0]}
+
+
+def test_extras():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    assert first_column("getting-started", "Install") == set(project["optional-dependencies"])
+
+
+def test_tenant_statistics():
+    attributes = {name for name in vars(PartitionStats) if not name.startswith("_")}
+    assert first_column("tenants", "Listing tenants") == attributes
 
 
 def test_checks():
