@@ -44,7 +44,7 @@ with tempfile.TemporaryDirectory() as folder:
             "default": {
                 "ENGINE": "django.db.backends.sqlite3",
                 "NAME": f"{folder}/db.sqlite3",
-                # As the README recommends, or a system check warns.
+                # As the manual recommends, or a system check warns.
                 "OPTIONS": {
                     "init_command": "PRAGMA journal_mode=WAL; PRAGMA synchronous=NORMAL;",
                     "transaction_mode": "IMMEDIATE",

@@ -166,7 +166,7 @@ class MaintenanceThread(BackgroundThread):
     """Runs steps when they are due, and runs ``final_steps`` once more when it stops.
 
     Attributes:
-        first_reclaim_done: Set after the step ``ready_after`` has first run for every queue.
+        ready: Set after the step ``ready_after`` has first run for every queue.
     """
 
     def __init__(
@@ -176,7 +176,7 @@ class MaintenanceThread(BackgroundThread):
         self._queues: list[dict[str, Step]] = []
         self._schedulers: list[tuple[Scheduler, Outage]] = []
         self._final_steps, self._ready_after = final_steps, ready_after
-        self.first_reclaim_done = threading.Event()
+        self.ready = threading.Event()
 
     def add_queue(
         self,
@@ -224,7 +224,7 @@ class MaintenanceThread(BackgroundThread):
                     self.busy_since = time.monotonic()
                     step.try_run()
             if name == self._ready_after:
-                self.first_reclaim_done.set()
+                self.ready.set()
         return min(step.due for step in self._steps())
 
     def finalize(self) -> None:

@@ -44,8 +44,48 @@ __all__ = [
     "RuntimeAverage",
     "ScheduleState",
     "StopRequest",
+    "TaskSample",
+    "TaskTotals",
     "WorkerSighting",
 ]
+
+
+class TaskFields(models.Model):
+    """The outcomes and run times of one task's attempts."""
+
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    task_name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)
+    at = InstantField()
+    completed = models.BigIntegerField(default=0)
+    failed = models.BigIntegerField(default=0)
+    retried = models.BigIntegerField(default=0)
+    runs = models.TextField(blank=True, help_text="Histogram of run times.")
+
+    class Meta:
+        abstract = True
+
+    def __str__(self) -> str:
+        return f"{self.queue}: {self.task_name}"
+
+
+class TaskSample(TaskFields):
+    """A task's activity during the five minutes that began ``at``."""
+
+    class Meta:
+        default_permissions = ()
+        constraints = [
+            models.UniqueConstraint(fields=["queue", "at", "task_name"], name="vtrr_task_sample_at")
+        ]
+
+
+class TaskTotals(TaskFields):
+    """A task's cumulative counters, which last changed ``at``."""
+
+    class Meta:
+        default_permissions = ()
+        constraints = [
+            models.UniqueConstraint(fields=["queue", "task_name"], name="vtrr_task_name")
+        ]
 
 
 class ScheduleState(models.Model):

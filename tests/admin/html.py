@@ -4,7 +4,7 @@ import re
 from html.parser import HTMLParser
 from urllib.parse import urlsplit
 
-VOID = {"br", "hr", "img", "input", "link", "meta"}
+VOID = {"br", "hr", "img", "input", "link", "meta", "wbr"}
 
 
 def numbers(text):
@@ -43,7 +43,7 @@ class Element:
 
     @property
     def text(self):
-        return " ".join(" ".join(self.strings).split())
+        return " ".join(" ".join(self.strings).replace(" <wbr> ", "").split())
 
     @property
     def links(self):
@@ -102,6 +102,8 @@ class _Parser(HTMLParser):
 
     def handle_starttag(self, tag, attrs):
         element = self.handle_startendtag(tag, attrs)
+        if tag == "wbr":
+            self.handle_data("<wbr>")
         if tag not in VOID:
             self.parents.append(element)
 

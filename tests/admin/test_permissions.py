@@ -79,7 +79,7 @@ def test_view_permission_is_required_and_offers_no_actions(queue, staff, base):
     for url in [url for url in all_urls(queue) if url.startswith(base)]:
         assert other.get(url).status_code == 403, url
         page = get_page(viewer, url)
-        assert post_forms(page) == page.select("input", type="checkbox") == [], url
+        assert post_forms(page) == page.select("form input", type="checkbox") == [], url
         assert not [one for one in page.urls if "purge" in one or one.startswith(forbidden)], url
     assert base in get_page(viewer, "/admin/").urls
     assert base not in get_page(other, "/admin/").urls
@@ -225,7 +225,9 @@ def test_with_permission_arguments_are_shown_redacted(queue, staff, settings):
         assert "CANARY" not in page.html, url
         is_job_page = "/job/" in url or "/change/" in url
         assert ('"password": "***"' in page.text) == is_job_page, url
-        assert ("no such file" in page.text) == (is_job_page or url == FAILED), url
+        assert ("no such file" in page.text) == (
+            is_job_page or url.endswith((FAILED, "/tasks/"))
+        ), url
 
 
 def test_typed_arguments_and_context_are_redacted_and_need_the_permission(queue, staff, settings):

@@ -74,7 +74,15 @@ def test_every_page(queue, client, few_queries):
     queue.lease(MANY, "w")
     queue.measure("w")
 
-    for url in [*all_urls(queue), queue_url(queue, "purge")]:
+    for key in tenants:
+        add_failed(queue.config.database, queue.name, partition_key=key, error_class=key)
+    unknown = [
+        queue_url(queue, "partition", key=" no Body"),
+        queue_url(queue, "jobs", "scheduled", partition=" no Body"),
+        queue_url(queue, "jobs", "leased", partition=" no Body", worker="w"),
+    ]
+
+    for url in [*all_urls(queue), queue_url(queue, "purge"), *unknown]:
         with few_queries():
             response = client.get(url)
         assert response.status_code == 200, url

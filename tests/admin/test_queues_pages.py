@@ -90,14 +90,13 @@ def test_statistics(queue, root):
         QueueSample.objects.create(queue=queue.name, at=at, completed=count)
     add_worker(queue, "worker-8")
     add_worker(queue, "stopped", 120)
-    counts = ["5", "4", "1", "2", "3"]  # Ready, scheduled, leased, failed and completed.
+    counts = ["5", "4", "1", "2", "42"]  # Ready, scheduled, leased, failed, recently completed.
 
     row = get_page(root, QUEUES).one(".vtrr-queues tbody")
     assert row.links[queue.name] == queue_url(queue)
     assert queue.config.engine in row.one("th").text
     assert (row.texts(".vtrr-n")[:5], row.texts(".vtrr-n")[-1]) == (counts, "2")
     assert numbers(row.one(".vtrr-spark desc").text) == [42, 1, 41]
-    assert numbers(row.one(".vtrr-hour").text)[-1] == 42
 
     page = get_page(root, queue_url(queue))
     facts = page.texts(".vtrr-facts dd")
@@ -108,13 +107,15 @@ def test_statistics(queue, root):
     ]
     assert len(page.select("figure svg", role="img")) == len(page.select("details table")) == 4
     rows = {one.one("th").text: one for one in page.select("section tbody tr")}
-    assert rows["acme"].texts(".vtrr-n")[:4] == ["1", "4", "1 / 2", "3"]
+    assert rows["acme"].texts(".vtrr-n")[:6] == ["1", "4", "1 / 2", "–", "4 / 1", "3"]
     assert rows.keys() >= {"worker-7", "worker-8"}
     assert [name for name, one in rows.items() if one.select(".vtrr-is-paused")] == ["globex"]
     assert [name for name, one in rows.items() if one.select(".vtrr-is-idle")] == ["stopped"]
 
     page = get_page(root, queue_url(queue, "partition", key="acme"))
     assert page.texts(".vtrr-facts dd")[:4] == ["1", "4", "1", "3"]
+    facts = dict(zip(page.texts(".vtrr-facts dt"), page.texts(".vtrr-facts dd"), strict=True))
+    assert [numbers(facts[name]) for name in ("Failures", "Retries")] == [[1], [4]]
     for base in (FAILED, COMPLETED):
         assert f"{base}?queue={queue.name}&partition=acme" in page.urls
 

@@ -19,6 +19,7 @@ from tests.admin.helpers import (
 )
 from tests.contract.jobs import put
 from vtrr_django import ConfigurationError, conf
+from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.models import QueueSample
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -51,7 +52,7 @@ def test_every_page_shows_names_and_keys_with_one_call(queue, root, use_names):
 
     def check(text):
         assert calls == [[key]]
-        assert text.count(NAME) == text.count(key) > 0, text
+        assert text.count(NAME) >= text.count(key) > 0, text  # Charts show only the name.
         calls.clear()
 
     root.post(action_url(queue, "pause"), {"partition": key})
@@ -64,6 +65,14 @@ def test_every_page_shows_names_and_keys_with_one_call(queue, root, use_names):
         f"{FAILED}?partition={key}",
     ]:
         check(get_page(root, url).text)
+
+
+def test_chart_labels_are_short_but_distinct(use_names):
+    uuids = ["aaaaaaaa-0000-4000-8000-000000000001", *(str(UUID(int=n)) for n in (1, 2))]
+    use_names({"1": "Acme", "2": "Twin", "3": "Twin"})
+    names = TenantNames(keys := [*"1234", *uuids])
+    labels = ["Acme", "Twin (2)", "Twin (3)", "4", "aaaaaaaa…", *uuids[1:]]
+    assert [names.short(key) for key in keys] == labels
 
 
 def test_names_from_a_mapping_are_shown_and_searched(queue, root, use_names):

@@ -64,6 +64,15 @@ def test_an_unavailable_queue_does_not_hide_the_others(api, settings, port):
     assert found.headers["Retry-After"] == "1"
 
 
+def test_tenant_names_are_included_if_configured(api, queue, settings):
+    put(queue.engine, *"aab")
+    assert queue.ack(queue.lease()[0])
+    queue.measure()
+    settings.VTRR = settings.VTRR | {"TENANT_NAMES": {"a": "Acme", "c": "Not in this queue"}}
+    for path in ("stats", "partitions", "minutes"):
+        assert api.get(path).body["tenant_names"] == {"a": "Acme"}, path
+
+
 def test_partitions(api, queue):
     api.publish(*({"partition_key": "big"} for _ in range(3)), {"partition_key": "small"}, {})
     queue.set_partition("big", share=2.5, limit=7)

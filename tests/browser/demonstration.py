@@ -1,4 +1,4 @@
-"""A believable afternoon of three queues, for the pictures in the README."""
+"""A believable afternoon of three queues, for the pictures in the manual."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The queues of the pictures in the README."""
+"""The queues of the pictures in the manual."""
 
 from typing import Any
 

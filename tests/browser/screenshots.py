@@ -1,4 +1,4 @@
-"""Make the pictures of the README: ``python -m tests.browser.screenshots [FOLDER]``.
+"""Make the pictures of the manual: ``python -m tests.browser.screenshots [FOLDER]``.
 
 It starts a site with queues in a database and in a Redis server of its own, and writes the
 pictures into ``docs``, or that folder.

@@ -68,7 +68,6 @@ const texts = ["12,345", "1,234", "128", "4,321", "100,000+", "23 h 59 min"];
 document.querySelectorAll(".vtrr-queues tbody tr:first-child").forEach((row) => {
   const cells = row.querySelectorAll("td.vtrr-n");
   cells.forEach((cell, at) => { cell.textContent = texts[at] ?? "64"; });
-  row.querySelector(".vtrr-hour").lastChild.textContent = " 100,000";
 });
 const around = document.querySelector(".vtrr-scroll");
 return [around.scrollWidth, around.clientWidth];

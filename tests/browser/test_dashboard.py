@@ -280,3 +280,14 @@ def test_backlog_that_was_not_recorded_is_unknown_rather_than_zero(board, browse
     rows = [row[1:] for row in board.wait_for_rows("waiting", 61)]
 
     assert rows[rows.index(["9,000", *["0"] * 6]) + 1][:6] == ["–", *["50"] * 5]
+
+
+def test_tenants_are_shown_with_their_names(board, browser, queue, vtrr):
+    fail(queue, "42")
+    put(queue, "42", "42", "constructor")
+    measure_now(queue)
+    board.enter(queue.name)
+    label = f"{vtrr['TENANT_NAMES']['42']} (42)"
+    assert [row[0] for row in board.wait_for_rows("partitions", 2)] == [label, "constructor"]
+    assert board.rows("failures")[0][2] == label
+    assert label in browser.texts("#waiting")[0]

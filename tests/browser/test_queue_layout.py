@@ -1,6 +1,8 @@
-"""The queue page shows the largest backlogs without scrolling."""
+"""The pages show what matters without scrolling. CI also runs this on the newest Django."""
 
-from tests.admin.helpers import fill
+from uuid import UUID
+
+from tests.admin.helpers import all_urls, fill
 from tests.browser import urls
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import put
@@ -32,3 +34,35 @@ def test_largest_backlogs_are_on_the_first_screen(boss, queue):
     assert is_too_wide(boss) == ""
     key, ready, *_ = boss.ask(_BOXES, "#partitions tbody :is(.vtrr-key, td)")
     assert key["right"] <= ready["left"] < ready["right"] <= PHONE
+
+
+_HIDDEN_WIDTH = """
+return Math.max(0, ...[...document.querySelectorAll(".vtrr-scroll, .results")]
+  .filter((x) => x.checkVisibility()).map((x) => x.scrollWidth - x.clientWidth));
+"""
+_BREADCRUMBS = """
+const style = getComputedStyle(document.querySelector(".breadcrumbs"));
+const link = getComputedStyle(document.querySelector(".breadcrumbs a"));
+return [style.backgroundColor, style.color, link.color];
+"""
+
+
+def test_long_keys_and_names_fit(boss, queue):
+    task = "documents.tasks.generate_thumbnails_for_upload"
+    key, worker = str(UUID(int=2**127 + 1)), "worker-7f9c6d5b4-x2x9z:4127:c33345c2"
+    fill(queue, key, worker, "x" * 300, task_name=task)
+    queue.pause(key)
+    boss.resize(1400)
+    boss.open(urls.FAILED)
+    boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
+    djangos_own = boss.ask(_BREADCRUMBS)
+
+    for url in all_urls(queue):
+        boss.open(url)
+        assert (boss.ask(_HIDDEN_WIDTH), boss.ask(_BREADCRUMBS)) == (0, djangos_own), url
+
+    boss.resize(390)
+    boss.open(urls.queue(queue.name))
+    [area] = boss.ask(_BOXES, "#partitions .vtrr-scroll")
+    [button] = boss.ask(_BOXES, "#partitions tbody button")
+    assert button["right"] <= area["right"]

@@ -39,6 +39,7 @@ def test_every_page_renders_and_fits_on_a_phone(boss):
         urls.queue("orders"),
         urls.queue("orders", "partition", key=LONG_NAME),
         urls.queue("orders", "jobs", "ready"),
+        urls.queue("orders", "tasks"),
         urls.queue("orders", "purge", key=LONG_NAME),
         urls.job("orders", dead),
         urls.job("orders", done),

@@ -257,6 +257,16 @@ def test_any_server_process_reports_a_remote_jobs_usage(connect, request):
     assert seen == [("Note", 3, 0.0)]
 
 
+def test_any_server_process_counts_a_remote_job_for_its_task(connect):
+    pair = connect()
+    pair.remote.publish(Note())
+    [job] = pair.remote.lease()
+    pair.local.recorder = Recorder()
+    assert pair.remote.ack(job)
+    pair.local.measure()
+    assert pair.local.figures.tasks()["Note"].completed == 1
+
+
 def test_a_remote_queue_can_be_throttled(connect):
     pair = connect()
     for key in ("7", "b", "b"):

@@ -90,7 +90,7 @@ def test_checks():
 
 def test_metrics():
     names = {name for row in table_rows(section("monitoring", "Prometheus")) for name in row[0]}
-    assert names == set(re.findall(r'"(vtrr_\w+)":', source("prometheus.py")))
+    assert names == set(re.findall(r'"(vtrr_\w+)"[:,]', source("prometheus.py")))
 
 
 @pytest.mark.stores("sqlite")

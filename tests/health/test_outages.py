@@ -29,7 +29,7 @@ def logged(caplog):
 def test_a_hanging_redis_server_is_queried_once_for_all_its_databases(
     own_redis, settings, monkeypatch
 ):
-    """Whose queues have a database each, and credentials, as README advises."""
+    """Whose queues have a database each, and credentials, as the manual advises."""
     server = own_redis({"requirepass": "right"})
     hasty = "?socket_timeout=0.2"
     settings.CACHES = {

@@ -26,6 +26,8 @@ WITHOUT_TENANT_DATA = {
     "QueueState",
     "QueueTotals",
     "RateBucket",
+    "TaskSample",
+    "TaskTotals",
     "WorkerSighting",
     "current_virtual_time",
     "state",

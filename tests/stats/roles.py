@@ -8,7 +8,8 @@ from tests.stats.jobs import LEASE_SECONDS, end, lease
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.stats.recorder import Counts, Recorder
+from vtrr_django.stats.counts import Counts
+from vtrr_django.stats.recorder import Recorder
 from vtrr_django.stats.writer import StatsReport, Writer
 
 

@@ -15,8 +15,8 @@ from tests.races.roles import Note
 from vtrr_django import Queue
 from vtrr_django.models import FailedAttempt, QueueTotals
 from vtrr_django.stats import pruning
+from vtrr_django.stats.counts import MAX_ATTEMPTS as RECORDED
 from vtrr_django.stats.reader import MAX_ATTEMPTS as SHOWN
-from vtrr_django.stats.recorder import MAX_ATTEMPTS as RECORDED
 
 pytestmark = pytest.mark.stores("sqlite")
 every_database = pytest.mark.stores("sqlite", "postgres", "mariadb")

@@ -13,14 +13,8 @@ from tests.races.threads import together
 from tests.stats.jobs import LEASE_SECONDS, LEASED_AT, end, lease, reclaimed, renewal
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.stats import recorder as module
-from vtrr_django.stats.recorder import (
-    COUNTERS,
-    MAX_PARTITIONS,
-    MAX_WORKERS,
-    OTHER_TENANTS,
-    Counts,
-    Recorder,
-)
+from vtrr_django.stats.counts import COUNTERS, MAX_PARTITIONS, MAX_WORKERS, OTHER_TENANTS, Counts
+from vtrr_django.stats.recorder import Recorder
 
 
 @pytest.fixture

@@ -26,17 +26,11 @@ from vtrr_django.models import (
     QueueTotals,
     WorkerSighting,
 )
-from vtrr_django.stats import writer
+from vtrr_django.stats import breakdowns, writer
+from vtrr_django.stats.counts import COUNTERS, MAX_PARTITIONS, MAX_WORKERS, OTHER_TENANTS, Counts
 from vtrr_django.stats.pruning import RETENTION, TENANT_RETENTION
 from vtrr_django.stats.reader import Reader
-from vtrr_django.stats.recorder import (
-    COUNTERS,
-    MAX_PARTITIONS,
-    MAX_WORKERS,
-    OTHER_TENANTS,
-    Counts,
-    Recorder,
-)
+from vtrr_django.stats.recorder import Recorder
 from vtrr_django.stats.writer import MINUTE, StatsReport, Writer, floor
 
 SAMPLES: tuple[Any, ...] = (QueueSample, PartitionSample)
@@ -247,6 +241,7 @@ def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figu
     # The limit applies to each sample, so no new sample may start during the test.
     century = timedelta(days=36_500)
     monkeypatch.setattr(writer, "TENANT_STEP", century)
+    monkeypatch.setattr(breakdowns, "SLOT", century)
     figures.add(did("early"))
     counted = Counts()
     for number in range(3000):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import unicodedata
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
@@ -15,9 +16,11 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.domain import durations
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.queues.overview import MAX_HISTORY_COUNT
 
 MAX_NAME_LENGTH: Final = 48
+REASON_LENGTH: Final = 200
 
 EMPTY: Final = "–"
 
@@ -53,6 +56,8 @@ _STATE_CLASSES: Final = {
     "rate_limited": "vtrr-is-limited",
     **dict.fromkeys(["idle", "stopped", "cancelled"], "vtrr-is-idle"),
 }
+
+_PARTS: Final = re.compile(r"(?<=[._:])(?=\w)")  # The markup inside a name has none of these.
 
 _JOINERS: Final = "\u200c\u200d"
 _INVISIBLE_CHARS: Final = "\u034f\u115f\u1160\u17b4\u17b5\u2800\u3164\uffa0"
@@ -136,6 +141,15 @@ def progress_bar(done: float, total: float | None) -> str:
 def duration(seconds: float | None) -> str:
     """Format seconds, such as ``3 min``."""
     return EMPTY if seconds is None else durations.duration(seconds)
+
+
+def time_left(estimate: Estimate | None) -> str:
+    """Return ``about 3 min``, with the estimated time as a tooltip."""
+    if estimate is None:
+        return EMPTY
+    seconds = estimate.remaining.total_seconds()
+    text = gettext("about %s") % duration(max(10, round(seconds, -1)))
+    return _time_tag(estimate.finishes_at, text)
 
 
 def seconds_between(earlier: datetime | None, later: datetime | None) -> float | None:
@@ -253,6 +267,23 @@ def name(text: str | None) -> str:
     )
 
 
+def long_name(text: str | None) -> SafeString:
+    """Like ``name()``, but a line can break between the parts of a task, worker or error name."""
+    shown = name(text)
+    tag, end, rest = shown.partition(">")
+    return SafeString(tag + end + _PARTS.sub("<wbr>", rest))
+
+
 def plain_name(text: str) -> str:
     """Return the plain-text equivalent of ``name()``."""
     return f"\u2068{escape_invisible(truncate_middle(text or NO_KEY))}\u2069"
+
+
+def error(error_class: str, reason: str) -> SafeString:
+    """Return an error's class, with the start of its message below it."""
+    shown = f"{reason[:REASON_LENGTH]}…" if len(reason) > REASON_LENGTH else reason
+    return format_html(
+        '<div>{}<bdi dir="auto" class="vtrr-reason">{}</bdi></div>',
+        long_name(error_class),
+        shown.removeprefix(f"{error_class.rpartition('.')[2]}: "),
+    )

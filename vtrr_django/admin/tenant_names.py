@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import logging
+import re
 from collections.abc import Iterable
 
 from django.utils.html import format_html
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
-from vtrr_django.conf import get_settings
+from vtrr_django.queues.tenant_lookup import tenant_names
 
-logger = logging.getLogger("vtrr_django.admin")
+_UUID = re.compile(r"[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}")
 
 
 class TenantNames:
@@ -28,21 +28,7 @@ class TenantNames:
     def load(self, keys: Iterable[str | None]) -> None:
         """Look up the names of the keys that are not loaded yet."""
         missing = {key: "" for key in keys if key and key not in self._names}
-        if not missing or (source := get_settings().tenant_names) is None:
-            return
-        self._names |= missing
-        try:
-            found = source(list(missing)) if callable(source) else source
-            self._names |= {
-                str(key): str(name)
-                for key, name in found.items()
-                if str(key) in missing and name is not None
-            }
-        except Exception:
-            logger.exception(
-                "VTRR['TENANT_NAMES'] failed, so the admin shows tenant keys. It must accept a "
-                "list of strings and return a dictionary of names by key."
-            )
+        self._names |= missing | tenant_names(missing)
 
     def name(self, key: str) -> str:
         """Return the display name, or "" if the tenant has none that differs from its key."""
@@ -53,6 +39,15 @@ class TenantNames:
         """Return ``Name (key)`` or the key, neither escaped nor truncated."""
         name = self.name(key)
         return f"{name} ({key or markup.NO_KEY})" if name else key
+
+    def short(self, key: str) -> str:
+        """Return the name or the start of a UUID, unless another loaded tenant has the same."""
+        short = self._short(key)
+        is_unique = not any(self._short(other) == short for other in self._names if other != key)
+        return short if is_unique else self.label(key)
+
+    def _short(self, key: str) -> str:
+        return self.name(key) or (f"{key[:8]}…" if _UUID.fullmatch(key) else key)
 
     def text(self, key: str) -> str:
         """Return the name and the key for use in a plain-text sentence."""

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from django.http import HttpResponse
@@ -34,6 +35,9 @@ from vtrr_django.execution.rejection import fallback_outcome
 from vtrr_django.queues.queue import Queue
 
 Data = dict[str, Any]
+
+_MAX_LOOKUPS = 10
+"""Each lookup is a query, so a request's further jobs are counted without their task."""
 
 
 def claim(call: ApiCall) -> HttpResponse:
@@ -170,7 +174,16 @@ def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outco
         if "result" in item and outcome.kind is OutcomeKind.ACK:
             outcome = _with_result(queue, outcome, item["result"])
         outcomes.append(outcome)
+    _identify_jobs(queue, filter(None, outcomes))
     return outcomes
+
+
+def _identify_jobs(queue: Queue, outcomes: Iterable[Outcome]) -> None:
+    """Look up the tasks of jobs that another server process leased, for their statistics."""
+    unknown = (outcome for outcome in outcomes if not queue.recorder.knows_job(outcome.token))
+    for outcome in islice(unknown, _MAX_LOOKUPS):
+        if job := queue.engine.job(outcome.job_id):
+            queue.recorder.identify(outcome.token, job.task_name, job.weight)
 
 
 def _with_result(queue: Queue, outcome: Outcome, packed: Data) -> Outcome:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.queues.tenant_lookup import tenant_names
 from vtrr_django.redact import redact_result
 
 JOB_FIELDS: Final = (
@@ -65,7 +67,12 @@ def stats(call: ApiCall) -> Any:
     data = call.queue.stats()
     if not call.may_see_payloads:
         data["recent_failures"] = [{**job, "reason": HIDDEN} for job in data["recent_failures"]]
+    data |= _names(job["partition_key"] for job in data["recent_failures"] + data["recent_runs"])
     return with_unix_times(data) if get_settings().standalone else data
+
+
+def _names(keys: Iterable[str]) -> dict[str, Any]:
+    return {} if get_settings().tenant_names is None else {"tenant_names": tenant_names(keys)}
 
 
 def job(call: ApiCall) -> Any:
@@ -101,10 +108,12 @@ def partitions(call: ApiCall) -> Any:
     """Return partitions with live jobs or settings, most ready jobs first."""
     key, limit = call.data.get("partition_key"), call.data["limit"]
     found = call.queue.partitions(key, limit=limit)
-    return {"partitions": [asdict(tenant) | {"state": tenant_state(tenant)} for tenant in found]}
+    rows = [asdict(tenant) | {"state": tenant_state(tenant)} for tenant in found]
+    return {"partitions": rows} | _names(tenant.partition_key for tenant in found)
 
 
 def minutes(call: ApiCall) -> Any:
     """Return every minute of the last hour, oldest first."""
     rows = call.queue.figures.minutes()
-    return {"minutes": [{name: getattr(row, name) for name in MINUTE_FIELDS} for row in rows]}
+    data = [{name: getattr(row, name) for name in MINUTE_FIELDS} for row in rows]
+    return {"minutes": data} | _names(key for row in rows for key in row.waiting)

@@ -53,6 +53,14 @@ def _object(**properties: Schema) -> Schema:
     return {"type": "object", "required": list(properties), "properties": properties}
 
 
+def _with_names(**properties: Schema) -> Schema:
+    names = doc(
+        {"type": "object", "additionalProperties": {"type": "string"}},
+        "The display names of the tenants in this response, by key, if TENANT_NAMES is set.",
+    )
+    return _object(**properties) | {"properties": properties | {"tenant_names": names}}
+
+
 def _list_of(name: str, description: str) -> Schema:
     return doc({"type": "array", "items": ref(name)}, description)
 
@@ -210,7 +218,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         ),
     ),
     "Queues": _object(queues=_list_of("Queue", "All configured queues.")),
-    "Stats": _object(
+    "Stats": _with_names(
         queue=QUEUE_NAME,
         engine=_ENGINE,
         paused=_PAUSED,
@@ -253,7 +261,9 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         rate_limited=doc(_BOOLEAN, "Whether its rate or a throttle is holding its jobs back."),
         throttled_until=doc(nullable(_TIME), "When its throttle ends, or null if it has none."),
     ),
-    "Partitions": _object(partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")),
+    "Partitions": _with_names(
+        partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")
+    ),
     "Minute": _object(
         at=doc(_TIME, "The start of the minute."),
         leases=doc(_COUNT, "Leases granted in this minute."),
@@ -268,7 +278,9 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
             "Ready jobs by tenant key, for the 10 tenants with the largest backlogs.",
         ),
     ),
-    "Minutes": _object(minutes=_list_of("Minute", "Each minute of the last hour, oldest first.")),
+    "Minutes": _with_names(
+        minutes=_list_of("Minute", "Each minute of the last hour, oldest first.")
+    ),
     "Finding": _object(
         id=doc(
             _TEXT,

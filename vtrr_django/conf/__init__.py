@@ -25,6 +25,7 @@ ENGINES: Final = parsers.ENGINES
 TenantNames = Mapping[Any, object] | Callable[[list[str]], Mapping[Any, object]]
 
 MAX_METRICS_TENANTS = 100
+MAX_METRICS_TASKS = 200
 """Each tenant adds three lines per queue to every scrape of ``/metrics``."""
 
 _MAX_LONG_POLLS = 1000
@@ -50,6 +51,7 @@ class Settings:
     request_tenant: Callable[[Any], Any] | None = None
     context: tuple[Propagator, ...] = ()
     standalone: bool = False
+    metrics_tasks: int = 50
     django_tasks: bool = False
 
 
@@ -170,6 +172,7 @@ _TOP_KEYS: Mapping[str, Parser] = {
     "REQUEST_TENANT": parsers.function,
     "CONTEXT": check_propagators,
     "METRICS_TENANTS": parsers.integer(0, MAX_METRICS_TENANTS),
+    "METRICS_TASKS": parsers.integer(0, MAX_METRICS_TASKS),
     "LONG_POLLS": parsers.integer(0, _MAX_LONG_POLLS, optional=True),
 }
 
@@ -198,6 +201,7 @@ def parse(value: Any) -> Settings:
         allow_loopback=top.get("ALLOW_LOOPBACK", False),
         redact=top.get("REDACT"),
         metrics_tenants=top.get("METRICS_TENANTS", 0),
+        metrics_tasks=top.get("METRICS_TASKS", 50),
         long_polls=top.get("LONG_POLLS"),
         tenant_names=top.get("TENANT_NAMES"),
         tenant_scope=top.get("TENANT_SCOPE"),

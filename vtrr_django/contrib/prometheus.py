@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from itertools import accumulate
 from typing import Final
 
@@ -28,12 +29,13 @@ from prometheus_client.utils import floatToGoString
 
 from vtrr_django.conf import MAX_METRICS_TENANTS, get_settings
 from vtrr_django.connections import outside_transactions
-from vtrr_django.domain.histogram import BOUNDS
+from vtrr_django.domain.histogram import BOUNDS, Histogram
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import QUEUE_STATES, queue_state
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
 from vtrr_django.stats.reader import Totals
 
 GAUGES: Final = {
@@ -78,8 +80,14 @@ PARTITION_GAUGES: Final = {
     "vtrr_partition_worker_seconds": "Worker time used per tenant in about the last hour.",
 }
 
+TASK_COUNTERS: Final = {
+    "vtrr_task_completed_total": ("completed", "Completed jobs per task."),
+    "vtrr_task_failed_total": ("failed", "Jobs per task that failed and will not be retried."),
+    "vtrr_task_retried_total": ("retried", "Attempts per task that ended in a retry."),
+}
+
 OTHER: Final = "_other"
-"""The label for all tenants without a series of their own."""
+"""The label for all tenants or tasks without a series of their own."""
 
 NONE: Final = "_none"
 """The label for the tenant ``""``, because Prometheus drops empty labels."""
@@ -120,12 +128,12 @@ class VTRRCollector(Collector):
 
     def describe(self) -> Iterable[Metric]:
         """Return the families without samples, so that registering runs no queries."""
-        return Families(tenants=1)
+        return Families(tenants=1, tasks=1)
 
     def collect(self) -> Iterable[Metric]:
         """Query the stores and return all metric families."""
         tenants = get_settings().metrics_tenants if self._tenants is None else self._tenants
-        families = Families(tenants)
+        families = Families(tenants, get_settings().metrics_tasks)
         for probe in ProbeSession().probe_all(
             all_queues() if self._queues is None else self._queues
         ):
@@ -136,8 +144,9 @@ class VTRRCollector(Collector):
 class Families:
     """The metric families of one scrape."""
 
-    def __init__(self, tenants: int) -> None:
+    def __init__(self, tenants: int, tasks: int = 0) -> None:
         self._tenants = tenants
+        self._tasks = tasks
         partitions = PARTITION_GAUGES if tenants else {}
         labels = {"vtrr_queue_state": ["queue", "state"]}
         self._gauges = {
@@ -156,12 +165,21 @@ class Families:
             name: HistogramMetricFamily(name, text, labels=["queue"])
             for name, text in HISTOGRAMS.items()
         }
+        self._task_counters = {
+            counter: CounterMetricFamily(name, text, labels=["queue", "task"])
+            for name, (counter, text) in TASK_COUNTERS.items()
+        }
+        self._task_runs = HistogramMetricFamily(
+            "vtrr_task_run_seconds", "Run time of each attempt per task.", labels=["queue", "task"]
+        )
 
     def __iter__(self) -> Iterator[Metric]:
         yield from self._gauges.values()
         yield from self._counters.values()
         yield from self._histograms.values()
         yield from self._partitions.values()
+        if self._tasks:
+            yield from (*self._task_counters.values(), self._task_runs)
 
     def add(self, probe: Probe) -> None:
         """Add the samples of one queue."""
@@ -172,6 +190,9 @@ class Families:
                 self._add_partitions(probe, depth)
         if totals is not None:
             self._add_totals(queue, totals)
+            if self._tasks:
+                read = partial(probe.queue.figures.tasks, None)
+                self._add_tasks(queue, probe.query_database(read, "reading task statistics") or {})
         if probe.worker_count is not None:
             self._set("vtrr_workers_alive", queue, probe.worker_count)
         # These come last because an outage may have started during the scrape.
@@ -199,8 +220,15 @@ class Families:
         for name, (counter, _) in COUNTERS.items():
             self._counters[name].add_metric([queue], totals.counts[counter])
         for name, histogram in zip(HISTOGRAMS, (totals.waits, totals.runs), strict=True):
-            buckets = list(zip(_LE, accumulate(map(float, histogram.counts)), strict=True))
-            self._histograms[name].add_metric([queue], buckets, histogram.total)
+            _add_histogram(self._histograms[name], [queue], histogram)
+
+    def _add_tasks(self, queue: str, tasks: dict[str, TaskCounts]) -> None:
+        # The others are omitted. Their sum would decrease when one of them became busier.
+        for name in sorted(tasks, key=lambda name: (-tasks[name].attempts, name))[: self._tasks]:
+            labels = [queue, OTHER if name == OTHER_TASKS else _escape_reserved(name)]
+            for counter, family in self._task_counters.items():
+                family.add_metric(labels, getattr(tasks[name], counter))
+            _add_histogram(self._task_runs, labels, tasks[name].runs)
 
     def _add_partitions(self, probe: Probe, depth: QueueStats) -> None:
         busiest = probe.tenants(limit=self._tenants)
@@ -221,6 +249,11 @@ class Families:
         if usage is not None and not probe.history_error:
             by_key, total = usage
             _add_tenants(seconds, queue, {key: by_key.get(key, 0.0) for key in keys}, total)
+
+
+def _add_histogram(family: HistogramMetricFamily, labels: list[str], histogram: Histogram) -> None:
+    buckets = list(zip(_LE, accumulate(map(float, histogram.counts)), strict=True))
+    family.add_metric(labels, buckets, histogram.total)
 
 
 def _add_tenants(
@@ -244,7 +277,11 @@ def tenant_label(partition_key: str) -> str:
     if len(partition_key) > MAX_LABEL_LENGTH:
         digest = hashlib.sha256(partition_key.encode()).hexdigest()[:16]
         return f"{partition_key[:MAX_LABEL_LENGTH]}~{digest}"
-    return f"_{partition_key}" if _RESERVED.fullmatch(partition_key) else partition_key
+    return _escape_reserved(partition_key)
+
+
+def _escape_reserved(label: str) -> str:
+    return f"_{label}" if _RESERVED.fullmatch(label) else label
 
 
 @login_not_required

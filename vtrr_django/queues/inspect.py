@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -137,6 +138,7 @@ class InspectableQueue(BaseQueue):
         self, partition_key: Key | None = None, *, limit: int = 1000
     ) -> list[PartitionStats]:
         """Return tenants with unfinished jobs or their own settings, most ready jobs first."""
+        checks.check_integer(limit, "limit", 0, sys.maxsize)
         return self.engine.partitions(partition_key=checked_key(partition_key), limit=limit)
 
     async def astats(self) -> dict[str, Any]:

@@ -34,6 +34,7 @@ from vtrr_django.queues import events, scope
 from vtrr_django.queues.atomic import Call
 from vtrr_django.queues.controls import ControllableQueue
 from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store_each, store_once
+from vtrr_django.queues.estimates import EstimatingQueue
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.plans import update_plans
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
@@ -60,7 +61,7 @@ BATCH = 500
 """The number of jobs that :meth:`Queue.put_each` stores at a time."""
 
 
-class Queue(ControllableQueue, StoppingQueue, SchedulingQueue, FinishMixin):
+class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.

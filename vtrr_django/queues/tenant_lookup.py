@@ -1,4 +1,4 @@
-"""Describe idle tenants and recognize mistyped keys, for the commands and the admin.
+"""Name tenants, describe idle ones and recognize mistyped keys, for the commands and pages.
 
 Tenants aren't registered anywhere, so any key is valid. An unknown key only deserves a warning.
 """
@@ -6,21 +6,25 @@ Tenants aren't registered anywhere, so any key is valid. An unknown key only des
 from __future__ import annotations
 
 import difflib
+import logging
 import unicodedata
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
-from itertools import chain, islice
+from itertools import chain, compress, islice
 from typing import Final
 
-from vtrr_django.domain.job import PartitionStats
+from vtrr_django.conf import get_settings
+from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key
+from vtrr_django.engines.sql.models import COMPLETED, FAILED
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.plans import read_plans
 from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.statements import TENANTS
 from vtrr_django.tasks.validation import declared_shares
+
+logger = logging.getLogger("vtrr_django.admin")
 
 SAMPLE_SIZE: Final = 500
 """The number of keys from each source that are compared with an unknown key."""
@@ -30,7 +34,7 @@ MAX_RANKED: Final = 10_000
 
 _MAX_COMPARED_LENGTH = 64  # difflib takes quadratic time.
 _PER_TENANT = ("shares", "partition_limit", "partition_rate", "partition_backlog")
-_HISTORY = ((CompletedJob, "-completed_at"), (FailedJob, "-failed_at"))
+_HISTORY = {COMPLETED: "completed_at", FAILED: "failed_at"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,21 +79,59 @@ def check_tenant(queue: Queue, key: str) -> UnknownTenant | None:
         StoreUnavailable: The queue's store or history is unavailable.
         ValidationError: The key is invalid.
     """
-    if not key:
+    if not key or any(map(_has_jobs, queue.partitions(key))):
         return None
-    found = queue.partitions(key)
-    if _is_used(queue, key, found):
+    return check_quiet_tenant(queue, key, queue.engine.depth())
+
+
+def check_quiet_tenant(queue: Queue, key: str, depth: QueueStats) -> UnknownTenant | None:
+    """Like :func:`check_tenant`, with fewer queries. It is slower if the tenant has jobs."""
+    bare = key.strip()
+    spellings = dict.fromkeys([key, bare, bare.lower(), bare.title(), bare.upper()])
+    keys = [key, *filter(_is_valid, islice(spellings, 1, None))]
+    if not key or key in (known := _known_keys(queue, keys)):
         return None
-    suggestion = _variant(queue, key) or closest_key(key, _sample(queue, idle=not found))
-    return None if found and suggestion is None else UnknownTenant(suggestion)
+    tenants = _tenants(queue, keys, depth)
+    known |= {tenant.partition_key for tenant in tenants if _has_jobs(tenant)}
+    if key in known:
+        return None
+    has_settings = any(tenant.partition_key == key for tenant in tenants)
+    suggestion = next((other for other in keys if other in known), None)
+    if suggestion is None:
+        busiest = (one.partition_key for one in tenants if not has_settings or _has_jobs(one))
+        sources = busiest, chain(*_mappings(queue))
+        sample = [other for source in sources for other in islice(source, SAMPLE_SIZE)]
+        suggestion = closest_key(key, sample + _recent_keys(queue))
+    return None if has_settings and suggestion is None else UnknownTenant(suggestion)
 
 
 def strip_key(queue: Queue, text: str) -> str:
     """Remove the whitespace around a search term, unless it is part of a known tenant's key."""
     stripped = text.strip()
-    if stripped != text and _is_valid(text) and _is_used(queue, text, queue.partitions(text)):
-        return text
-    return stripped
+    if stripped == text or not _is_valid(text):
+        return stripped
+    is_known = any(map(_has_jobs, queue.partitions(text))) or _known_keys(queue, [text])
+    return text if is_known else stripped
+
+
+def tenant_names(keys: Iterable[str | None]) -> dict[str, str]:
+    """Return the names that ``TENANT_NAMES`` has for some keys. Errors are only logged."""
+    wanted = dict.fromkeys(key for key in keys if key)
+    if not wanted or (source := get_settings().tenant_names) is None:
+        return {}
+    try:
+        found = source(list(wanted)) if callable(source) else source
+        return {
+            str(key): str(name)
+            for key, name in found.items()
+            if str(key) in wanted and name is not None
+        }
+    except Exception:
+        logger.exception(
+            "VTRR['TENANT_NAMES'] failed, so tenant keys are shown. It must accept a list of "
+            "strings and return a dictionary of names by key."
+        )
+        return {}
 
 
 def closest_key(key: str, keys: Iterable[str]) -> str | None:
@@ -126,37 +168,33 @@ def _mappings(queue: Queue) -> list[Mapping[str, object]]:
     return [setting for setting in settings if isinstance(setting, Mapping)]
 
 
-def _is_used(queue: Queue, key: str, found: Iterable[PartitionStats]) -> bool:
-    """Return whether the tenant has jobs, an entry in a setting, history or recent statistics."""
-    if any(map(_has_jobs, found)) or any(key in mapping for mapping in _mappings(queue)):
-        return True
-    store = Store(queue.config.database)
-    completed, failed = (
-        model.objects.using(store.alias).filter(queue=queue.name, partition_key=key)
-        for model, _ in _HISTORY
+def _known_keys(queue: Queue, keys: Sequence[str]) -> set[str]:
+    """Return those of a few keys that have an entry in a setting, history or recent statistics."""
+    select = "SELECT 1 FROM {} WHERE queue = %s AND partition_key = %s"
+    exists = " OR ".join(f"EXISTS ({select.format(table)})" for table in (*_HISTORY, TENANTS))
+    [row] = Store(queue.config.database).read(
+        f"SELECT {', '.join([exists] * len(keys))}",
+        [value for key in keys for value in (queue.name, key) * (len(_HISTORY) + 1)],
     )
-    return store.with_retries(lambda: completed.exists() or failed.exists()) or bool(
-        queue.figures.tenants([key])
+    declared = {key for key in keys for mapping in _mappings(queue) if key in mapping}
+    return declared | set(compress(keys, row))
+
+
+def _tenants(queue: Queue, keys: Sequence[str], depth: QueueStats) -> list[PartitionStats]:
+    """Return the tenants with jobs or settings. If there are too many, make sure of ``keys``."""
+    busiest = []
+    if depth.partitions_waiting <= MAX_RANKED:
+        busiest = queue.partitions(limit=MAX_RANKED + 1)
+        if len(busiest) <= MAX_RANKED:
+            return busiest
+    return busiest + [tenant for key in keys for tenant in queue.partitions(key)]
+
+
+def _recent_keys(queue: Queue) -> list[str]:
+    """Return the tenants of the newest completed and failed jobs."""
+    select = (
+        "SELECT partition_key FROM (SELECT partition_key FROM {} WHERE queue = %s "
+        "ORDER BY {} DESC LIMIT {}) newest"
     )
-
-
-def _variant(queue: Queue, key: str) -> str | None:
-    """Look up the key without its spaces and in other cases. This finds any tenant by index."""
-    bare = key.strip()
-    for other in dict.fromkeys([bare, bare.lower(), bare.title(), bare.upper()]):
-        if other != key and _is_valid(other) and _is_used(queue, other, queue.partitions(other)):
-            return other
-    return None
-
-
-def _sample(queue: Queue, *, idle: bool) -> Iterator[str]:
-    """Yield the keys of busy, declared and recent tenants. ``idle`` adds merely configured ones."""
-    if queue.engine.depth().partitions_waiting <= MAX_RANKED:
-        busiest = queue.partitions(limit=SAMPLE_SIZE)
-        yield from (tenant.partition_key for tenant in busiest if idle or _has_jobs(tenant))
-    yield from islice(chain(*_mappings(queue)), SAMPLE_SIZE)
-    store = Store(queue.config.database)
-    for model, newest_first in _HISTORY:
-        rows = model.objects.using(store.alias).filter(queue=queue.name).order_by(newest_first)
-        keys = rows.values_list("partition_key", flat=True)[:SAMPLE_SIZE]
-        yield from store.with_retries(partial(list, keys))
+    sql = " UNION ALL ".join(select.format(*item, SAMPLE_SIZE) for item in _HISTORY.items())
+    return [key for (key,) in Store(queue.config.database).read(sql, [queue.name] * len(_HISTORY))]

@@ -7,13 +7,24 @@ from typing import Final
 
 from vtrr_django.domain.batches import batched
 from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
-from vtrr_django.stats.recorder import MAX_WORKERS
-from vtrr_django.stats.statements import ATTEMPTS, MICROSECOND, MINUTES, TENANTS, WORKERS
+from vtrr_django.stats.counts import MAX_WORKERS
+from vtrr_django.stats.statements import (
+    ATTEMPTS,
+    MICROSECOND,
+    MINUTES,
+    TASK_TOTALS,
+    TASKS,
+    TENANTS,
+    WORKERS,
+)
 
 RETENTION: Final = timedelta(hours=24)
 """The retention of per-minute samples and of workers."""
 
 TENANT_RETENTION: Final = timedelta(hours=2)
+
+TASK_TOTALS_RETENTION: Final = timedelta(days=40)
+"""After this long without a job, a task makes room for another. Monthly tasks keep their rows."""
 
 ATTEMPT_RETENTION: Final = timedelta(days=7)
 
@@ -28,6 +39,8 @@ def trim(cursor: Cursor, queue: str) -> None:
     for table, column, retention in (
         (MINUTES, "at", RETENTION),
         (TENANTS, "at", TENANT_RETENTION),
+        (TASKS, "at", TENANT_RETENTION),
+        (TASK_TOTALS, "at", TASK_TOTALS_RETENTION),
         (WORKERS, "seen_at", RETENTION),
         (ATTEMPTS, "at", ATTEMPT_RETENTION),
     ):

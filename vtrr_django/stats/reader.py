@@ -9,21 +9,24 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
 
-from django.db.models import Case, Sum, When
+from django.db.models import BigIntegerField, Case, ExpressionWrapper, F, Sum, When
 
 from vtrr_django.domain.batches import batched
+from vtrr_django.domain.estimates import Finishes
 from vtrr_django.domain.histogram import Histogram
 from vtrr_django.engines.sql.cursor import MAX_KEYS
 from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.models import (
+from vtrr_django.engines.sql.store import Store
+from vtrr_django.models import (
     FailedAttempt,
     PartitionSample,
     QueueSample,
     QueueTotals,
+    TaskSample,
+    TaskTotals,
     WorkerSighting,
 )
-from vtrr_django.engines.sql.store import Store
-from vtrr_django.stats.recorder import COUNTERS, MAX_WORKERS, OTHER_TENANTS, Tenant
+from vtrr_django.stats.counts import COUNTERS, MAX_WORKERS, OTHER_TENANTS, TaskCounts, Tenant
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 HOUR: Final = timedelta(hours=1)
@@ -128,29 +131,58 @@ class Reader:
 
         Without ``partition_keys``, this returns all tenants, including ``OTHER_TENANTS``.
         """
-        columns = ("partition_key", "leases", "completed", "failed", "worker_seconds", "waits")
-        samples = self._samples(past)
+        return self.activity(partition_keys, past)[0]
+
+    def activity(
+        self, partition_keys: Sequence[str] | None = None, past: timedelta = HOUR
+    ) -> tuple[dict[str, Tenant], Finishes]:
+        """Return the result of :meth:`tenants`, and when those tenants' jobs finished."""
+        counters = ("leases", "completed", "failed", "retried", "worker_seconds")
+        columns = ("partition_key", *counters, "waits", "start", "finishes")
+        finishes = Finishes(from_microseconds(self.store.now()))
+        # Converting thousands of timestamps is slow, and few of them are needed.
+        start = ExpressionWrapper(F("at"), BigIntegerField())
+        samples = self._samples(PartitionSample, finishes.now - past).annotate(start=start)
         tenants: dict[str, Tenant] = {}
         for rows in (
             [samples] if partition_keys is None else _filter_in_batches(partition_keys, samples)
         ):
             found: list[Any] = self.store.with_retries(partial(list, rows.values_list(*columns)))
-            for key, leases, completed, failed, seconds, waits in found:
+            for key, leases, completed, failed, retried, seconds, waits, at, slots in found:
                 tenant = tenants.get(key)
                 if tenant is None:
                     tenant = tenants[key] = Tenant()
                 tenant.leases += leases
                 tenant.completed += completed
                 tenant.failed += failed
+                tenant.retried += retried
                 tenant.worker_seconds += seconds
                 tenant.waits.merge_dump(waits)
-        return tenants
+                finishes.samples[key].append((at, slots))
+        return tenants, finishes
+
+    def tasks(self, past: timedelta | None = HOUR) -> dict[str, TaskCounts]:
+        """Return each task's attempts during roughly the last ``past``, up to two hours.
+
+        None returns the cumulative counts. The result may include ``OTHER_TASKS``.
+        """
+        rows = self._rows(TaskTotals)
+        if past is not None:
+            rows = self._samples(TaskSample, from_microseconds(self.store.now()) - past)
+        rows = rows.values_list("task_name", "completed", "failed", "retried", "runs")
+        tasks: dict[str, TaskCounts] = {}
+        for name, completed, failed, retried, runs in self.store.with_retries(lambda: list(rows)):
+            more = TaskCounts(completed, failed, retried, Histogram.load(runs))
+            tasks.setdefault(name, TaskCounts()).merge(more)
+        return tasks
 
     def worker_seconds(
         self, partition_keys: Sequence[str], past: timedelta = HOUR
     ) -> tuple[dict[str, float], float]:
         """Return the recent worker time of the given tenants, and the total of all tenants."""
-        samples, total_seconds = self._samples(past).order_by(), Sum("worker_seconds")
+        since = from_microseconds(self.store.now()) - past
+        samples = self._samples(PartitionSample, since).order_by()
+        total_seconds = Sum("worker_seconds")
         keys = list(dict.fromkeys(partition_keys))
         if not keys:
             found = self.store.with_retries(lambda: samples.aggregate(sum=total_seconds))
@@ -167,9 +199,8 @@ class Reader:
             seconds |= self.store.with_retries(partial(dict, sums))
         return seconds, total
 
-    def _samples(self, past: timedelta) -> Any:
-        first = floor(from_microseconds(self.store.now()) - past, TENANT_STEP)
-        return self._rows(PartitionSample).filter(at__gte=first)
+    def _samples(self, model: Any, since: datetime) -> Any:
+        return self._rows(model).filter(at__gte=floor(since, TENANT_STEP))
 
     def attempts(self, job_id: str) -> list[FailedAttempt]:
         """Return a job's most recent failed attempts that were retried, newest first."""

@@ -5,15 +5,13 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from itertools import islice
-from typing import Final, NamedTuple
 from weakref import WeakSet
 
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.domain.histogram import Histogram, bucket_of
+from vtrr_django.domain.histogram import bucket_of
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     UNKNOWN_TASK,
@@ -23,17 +21,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
-
-OTHER_TENANTS: Final = "\x1f"
-"""The key that combines all tenants beyond ``MAX_PARTITIONS``. It is not a valid tenant key."""
-
-MAX_PARTITIONS: Final = 1000
-"""The number of tenants tracked separately, per process and per sample."""
-
-MAX_WORKERS: Final = 500
-
-MAX_ATTEMPTS: Final = 50
-"""The number of recent failed attempts that a process keeps between saves."""
+from vtrr_django.stats.counts import Attempt, Counts, Tenant
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]
 """Maps a lease token to its job's task name, partition key, weight and run time, where known."""
@@ -41,104 +29,6 @@ EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]
 _MAX_TRACKED_LEASES = 20_000
 _EXPIRED_LEASE_SECONDS = 3600.0
 """How long an expired lease is tracked in case its outcome still arrives."""
-
-
-@dataclass(slots=True)
-class Tenant:
-    """One tenant's activity."""
-
-    leases: int = 0
-    completed: int = 0
-    failed: int = 0
-    worker_seconds: float = 0.0
-    waits: Histogram = field(default_factory=Histogram)
-
-    def merge(self, other: Tenant) -> None:
-        self.leases += other.leases
-        self.completed += other.completed
-        self.failed += other.failed
-        self.worker_seconds += other.worker_seconds
-        self.waits.merge(other.waits)
-
-
-class Attempt(NamedTuple):
-    """A failed attempt that will be retried. ``at`` is monotonic time. Unknown values are ""."""
-
-    job_id: str
-    at: float
-    worker_id: str
-    error_class: str
-    reason: str
-
-
-COUNTERS: Final = (
-    *("leases", "completed", "failed", "retried", "snoozed", "released", "reclaimed", "refused"),
-)
-"""Fields of :class:`Counts`, and columns of ``QueueTotals``."""
-
-
-@dataclass(slots=True)
-class Counts:
-    """A queue's activity since the last save.
-
-    ``workers`` counts leases by worker id. ``reclaim_ran`` and ``unknown_task`` record whether
-    reclaim ran and whether a worker leased a job of an unregistered task.
-    """
-
-    leases: int = 0
-    completed: int = 0
-    failed: int = 0
-    retried: int = 0
-    snoozed: int = 0
-    released: int = 0
-    reclaimed: int = 0
-    refused: int = 0
-    waits: Histogram = field(default_factory=Histogram)
-    runs: Histogram = field(default_factory=Histogram)
-    tenants: dict[str, Tenant] = field(default_factory=dict)
-    workers: dict[str, int] = field(default_factory=dict)
-    attempts: deque[Attempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS))
-    reclaim_ran: bool = False
-    unknown_task: bool = False
-
-    @property
-    def is_idle(self) -> bool:
-        """Whether no job changed state."""
-        return not (self.tenants or any(getattr(self, name) for name in COUNTERS))
-
-    def tenant(self, partition_key: str) -> Tenant:
-        """Return a tenant's counters, creating them if necessary."""
-        found = self.tenants.get(partition_key)
-        if found is None:
-            if len(self.tenants) >= MAX_PARTITIONS:
-                partition_key = OTHER_TENANTS
-            found = self.tenants.setdefault(partition_key, Tenant())
-        return found
-
-    def add_leases(self, worker_id: str, leases: int) -> None:
-        if worker_id in self.workers or len(self.workers) < MAX_WORKERS:
-            self.workers[worker_id] = self.workers.get(worker_id, 0) + leases
-
-    def sum_tenants(self) -> None:
-        """Sum the tenants' leases and waits, which is cheaper than counting each job twice."""
-        self.leases, self.waits = 0, Histogram()
-        for tenant in self.tenants.values():
-            self.leases += tenant.leases
-            self.waits.merge(tenant.waits)
-
-    def merge(self, other: Counts) -> None:
-        for name in COUNTERS:
-            setattr(self, name, getattr(self, name) + getattr(other, name))
-        self.waits.merge(other.waits)
-        self.runs.merge(other.runs)
-        for key, tenant in other.tenants.items():
-            self.tenant(key).merge(tenant)
-        for worker_id, leases in other.workers.items():
-            self.add_leases(worker_id, leases)
-        self.attempts.extend(other.attempts)
-        self.reclaim_ran = self.reclaim_ran or other.reclaim_ran
-        self.unknown_task = self.unknown_task or other.unknown_task
-
 
 _ACK, _RELEASE, _SNOOZE = OutcomeKind.ACK, OutcomeKind.RELEASE, OutcomeKind.SNOOZE
 
@@ -225,6 +115,12 @@ class Recorder:
         held = self._held.get(token)
         return held is not None and held[5] is not None
 
+    def identify(self, token: str, task_name: str, weight: int) -> None:
+        """Add the job's details to a lease from :meth:`track_lease`."""
+        with self._lock:
+            if held := self._held.get(token):
+                self._held[token] = *held[:5], task_name, weight
+
     def seen(self, worker_id: str) -> None:
         """Record that a worker is alive, even if it has leased nothing."""
         with self._lock:
@@ -268,7 +164,7 @@ class Recorder:
                 if not accepted:
                     counted.refused += 1
                     continue
-                runtime, tenant = outcome.runtime, None
+                runtime, tenant, task_name = outcome.runtime, None, None
                 if kind is _RELEASE:
                     if held is not None:  # The job may never have started.
                         ended[outcome.token] = held[5], held[0], held[6], runtime
@@ -284,7 +180,7 @@ class Recorder:
                 if runtime is not None:
                     runs.counts[bucket_of(runtime)] += 1
                     runs.total += runtime
-                _count_outcome(kind, counted, tenant)
+                _count_outcome(kind, counted, tenant, task_name, runtime)
                 if kind is not _ACK:
                     _record_reason(outcome, counted, now, "" if held is None else held[1])
         return ended
@@ -297,7 +193,8 @@ class Recorder:
             counted.reclaimed += len(jobs)
             for job in jobs:
                 if job.dead:
-                    _count_outcome(OutcomeKind.FAIL, counted, counted.tenant(job.partition_key))
+                    tenant = counted.tenant(job.partition_key)
+                    _count_outcome(OutcomeKind.FAIL, counted, tenant, job.task_name, None)
                 else:
                     lost = Attempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
                     counted.attempts.append(lost)
@@ -338,16 +235,24 @@ def _record_reason(outcome: Outcome, counted: Counts, now: float, worker_id: str
         counted.unknown_task = True
 
 
-def _count_outcome(kind: OutcomeKind, counted: Counts, tenant: Tenant | None) -> None:
-    if kind is _ACK:
-        counted.completed += 1
-        if tenant is not None:
-            tenant.completed += 1
-    elif kind is OutcomeKind.FAIL:
-        counted.failed += 1
-        if tenant is not None:
-            tenant.failed += 1
-    elif kind is OutcomeKind.RETRY:
-        counted.retried += 1
-    else:  # The caller counts releases.
+def _count_outcome(
+    kind: OutcomeKind,
+    counted: Counts,
+    tenant: Tenant | None,
+    task_name: str | None,
+    runtime: float | None,
+) -> None:
+    if kind is _SNOOZE:  # This includes unregistered tasks, which must not use up MAX_TASKS.
         counted.snoozed += 1
+        return
+    task = counted.task(task_name)
+    if runtime is not None:
+        task.runs.counts[bucket_of(runtime)] += 1
+        task.runs.total += runtime
+    for counters in (counted, task) if tenant is None else (counted, task, tenant):
+        if kind is _ACK:
+            counters.completed += 1
+        elif kind is OutcomeKind.FAIL:
+            counters.failed += 1
+        else:  # The caller counts releases.
+            counters.retried += 1

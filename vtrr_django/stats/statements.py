@@ -9,17 +9,21 @@ from typing import Any, Final
 
 from vtrr_django.domain.batches import batched
 from vtrr_django.engines.sql.cursor import Cursor, placeholders
-from vtrr_django.engines.sql.models import (
+from vtrr_django.models import (
     FailedAttempt,
     PartitionSample,
     QueueSample,
     QueueTotals,
+    TaskSample,
+    TaskTotals,
     WorkerSighting,
 )
 
 TOTALS: Final = QueueTotals._meta.db_table
 MINUTES: Final = QueueSample._meta.db_table
 TENANTS: Final = PartitionSample._meta.db_table
+TASKS: Final = TaskSample._meta.db_table
+TASK_TOTALS: Final = TaskTotals._meta.db_table
 WORKERS: Final = WorkerSighting._meta.db_table
 ATTEMPTS: Final = FailedAttempt._meta.db_table
 
@@ -103,8 +107,22 @@ SAMPLE_MINUTE: Final = Upsert(
 ADD_TENANTS: Final = Upsert(
     table=TENANTS,
     key=("queue", "at", "partition_key"),
-    added=("leases", "completed", "failed", "worker_seconds"),
-    replaced=("waits",),
+    added=("leases", "completed", "failed", "retried", "worker_seconds"),
+    replaced=("waits", "finishes"),
+)
+
+ADD_TASKS: Final = Upsert(
+    table=TASKS,
+    key=("queue", "at", "task_name"),
+    added=("completed", "failed", "retried"),
+    replaced=("runs",),
+)
+
+ADD_TASK_TOTALS: Final = Upsert(
+    table=TASK_TOTALS,
+    key=("queue", "task_name"),
+    added=("completed", "failed", "retried"),
+    replaced=("runs", "at"),
 )
 
 SAVE_WORKERS: Final = Upsert(

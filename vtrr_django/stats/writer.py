@@ -10,22 +10,20 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Final, TypeVar
 
-from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
 from vtrr_django.engines.sql.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.stats.breakdowns import add_tasks, add_tenants, merged
+from vtrr_django.stats.counts import COUNTERS, Counts
 from vtrr_django.stats.pruning import trim
-from vtrr_django.stats.recorder import COUNTERS, MAX_PARTITIONS, OTHER_TENANTS, Counts, Tenant
 from vtrr_django.stats.statements import (
     ADD_ATTEMPT,
     ADD_MINUTE,
-    ADD_TENANTS,
     MICROSECOND,
     SAMPLE_MINUTE,
     SAVE_WORKERS,
-    TENANTS,
     TOTALS,
 )
 
@@ -144,8 +142,8 @@ class Writer:
         counted, minute = report.counted, _floor(now, MINUTE)
         needs_sample = _needs_sample(now, sampled_at)
         values: dict[str, Any] = {
-            "waits": _merged(waits, counted.waits) if counted.waits else None,
-            "runs": _merged(runs, counted.runs) if counted.runs else None,
+            "waits": merged(waits, counted.waits) if counted.waits else None,
+            "runs": merged(runs, counted.runs) if counted.runs else None,
             "leased_at": now if counted.leases else None,
             "reclaimed_at": now if counted.reclaim_ran else None,
             "beat_at": now if report.beat else None,
@@ -157,7 +155,9 @@ class Writer:
         if any(counters):
             ADD_MINUTE.run(cursor, [(self.name, minute, *counters, "")])
         if counted.tenants:
-            self._add_tenants(cursor, _floor(now, TENANT_STEP), counted.tenants)
+            add_tenants(cursor, self.name, _floor(now, TENANT_STEP), now, counted.tenants)
+        if counted.tasks:
+            add_tasks(cursor, self.name, _floor(now, TENANT_STEP), counted.tasks)
         self._add_attempts(cursor, now, counted)
         self._save_workers(cursor, now, report)
         return minute, needs_sample
@@ -196,41 +196,6 @@ class Writer:
                 f"UPDATE {TOTALS} SET {', '.join(changes)} WHERE queue = %s",
                 [*counts.values(), *known.values(), self.name],
             )
-
-    def _add_tenants(self, cursor: Cursor, at: int, tenants: Mapping[str, Tenant]) -> None:
-        """Update the tenants' rows. Near the limit, only the busiest tenants get new rows."""
-        sql = f"SELECT partition_key, waits FROM {TENANTS} WHERE queue = %s AND at = %s"
-        known: dict[str, str] = dict(
-            cursor.rows_in(
-                f"{sql} AND partition_key IN", [self.name, at], [*tenants, OTHER_TENANTS]
-            )
-        )
-        new_keys = [key for key in tenants if key not in known and key != OTHER_TENANTS]
-        overflow: set[str] = set()
-        if new_keys:
-            [(count,)] = cursor.rows(
-                f"SELECT COUNT(*) FROM {TENANTS} WHERE queue = %s AND at = %s "
-                "AND partition_key <> %s",
-                [self.name, at, OTHER_TENANTS],
-            )
-            new_keys.sort(key=lambda key: -tenants[key].leases)
-            overflow.update(new_keys[max(0, MAX_PARTITIONS - count) :])
-        separate = {key: tenant for key, tenant in tenants.items() if key not in overflow}
-        if overflow:
-            separate[OTHER_TENANTS] = rest = Tenant()
-            for key in overflow | (tenants.keys() & {OTHER_TENANTS}):
-                rest.merge(tenants[key])
-        # All writers lock rows in key order.
-        ADD_TENANTS.run(
-            cursor,
-            [
-                (
-                    *(self.name, at, key, tenant.leases, tenant.completed, tenant.failed),
-                    *(tenant.worker_seconds, _merged(known.get(key, ""), tenant.waits)),
-                )
-                for key, tenant in sorted(separate.items())
-            ],
-        )
 
     def _add_attempts(self, cursor: Cursor, now: int, counted: Counts) -> None:
         """Save failed attempts, converting their times to the database's clock."""
@@ -282,9 +247,3 @@ def _needs_sample(now: int, sampled_at: int | None) -> bool:
     """
     minute = _floor(now, MINUTE)
     return sampled_at is None or not minute <= sampled_at <= minute + MINUTE // MICROSECOND
-
-
-def _merged(text: str, more: Histogram) -> str:
-    histogram = Histogram.load(text)
-    histogram.merge(more)
-    return histogram.dump()

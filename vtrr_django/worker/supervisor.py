@@ -209,7 +209,7 @@ class Supervisor:
         deadline = time.monotonic() + FIRST_RECLAIM_SECONDS
         for thread in self._maintenance:
             if not self.fetcher.stopping:
-                thread.first_reclaim_done.wait(max(0.0, deadline - time.monotonic()))
+                thread.ready.wait(max(0.0, deadline - time.monotonic()))
 
     def _wait_for_schedules(self, seconds: float) -> None:
         """Let a burst run the jobs that schedules are enqueuing, or at least store them."""

@@ -26,6 +26,8 @@ COMPLETED, FAILED, PARTITIONS = 1_000_000, 50_000, 10_000
 READY, SCHEDULED, LEASED = 100_000, 10_000, 500
 """Live jobs of all queues."""
 
+BATCHES, MEMBERS = 20, 500
+
 PRIORITIES = {1: 10, 2: -10}
 """Two jobs in ten have a priority."""
 
@@ -143,12 +145,21 @@ def fill_live(scale: float) -> None:
             named = [job._replace(id=job_id) for job, job_id in zip(chunk, ids, strict=True)]
             queue.engine.enqueue(named, {})
     uploads = get_queue("uploads")
+    member = uploads.task(_member)
+    for key in sampler.tenants["uploads"][:BATCHES]:
+        with uploads.batch(partition_key=key):
+            for _ in range(max(1, round(MEMBERS * scale))):
+                member.enqueue()
     for n in range(max(10, round(LEASED * scale)) // 10):
         uploads.lease(10, worker_id=worker(n % ALIVE))
     for key in sampler.tenants["uploads"][5:15]:
         uploads.set_partition(key, share=2)
     uploads.set_partition(sampler.tenants["uploads"][15], limit=3)
     uploads.pause(sampler.tenants["uploads"][16])
+
+
+def _member(self: object) -> None:
+    """The task of the batches, which never runs."""
 
 
 def _new(sampler: Sampler, queue: str, key: str, delay: float | None) -> NewJob:

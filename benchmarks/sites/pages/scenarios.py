@@ -14,7 +14,7 @@ from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.utils import quote
 from django.utils import timezone
 
-from benchmarks.sites.pages.data import ERRORS, OLD_ERROR, OLD_TASK, QUEUES
+from benchmarks.sites.pages.data import ERRORS, OLD_ERROR, OLD_TASK, QUEUES, worker
 from benchmarks.sites.pages.stats import mark_workers_active
 from benchmarks.sites.pages.visitor import Visitor
 from vtrr_django import get_queue
@@ -68,7 +68,7 @@ def _walk_queues(visitor: Visitor, tenants: list[str]) -> None:
     visitor.get("queues", base)
     for name in (LARGEST, SMALLEST):
         visitor.get(f"queue {name}", f"{base}{name}/")
-    for sort in ("ready", "leased", "share", "oldest", "p95", "lag", "seconds"):
+    for sort in ("ready", "leased", "errors", "share", "oldest", "p95", "lag", "seconds"):
         visitor.get(f"queue, by {sort}", here, o=f"-{sort}")
         mark_workers_active()
     for name, query in {
@@ -88,6 +88,12 @@ def _walk_queues(visitor: Visitor, tenants: list[str]) -> None:
     mark_workers_active()
     for name, key in {"largest": tenants[0], "smallest": tenants[-1], "unknown": "nobody"}.items():
         visitor.get(f"tenant, {name}", f"{here}partition/", key=key)
+    visitor.get("tasks", f"{here}tasks/")
+    visitor.get("jobs of a worker", f"{here}jobs/leased/", worker=worker(0))
+    visitor.get("jobs of an unknown tenant", f"{here}jobs/ready/", partition=" no Body")
+    visitor.get("batches", f"{here}batches/")
+    visitor.get("batch", f"{here}batch/{get_queue(LARGEST).batches()[0].id}/")
+    visitor.get("erase a tenant", f"{here}erase/", key=tenants[0])
     visitor.get("purge a queue", f"{here}purge/")
     visitor.get("purge a tenant", f"{here}purge/", key=tenants[0])
     visitor.get("history", f"{here}history/")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
+from itertools import product
 from typing import Any
 
 from django.contrib.admin.models import CHANGE, LogEntry
@@ -19,10 +20,11 @@ from vtrr_django.models import (
     QueueSample,
     QueueState,
     QueueTotals,
+    TaskSample,
     WorkerSighting,
 )
+from vtrr_django.stats.counts import COUNTERS, MAX_PARTITIONS, MAX_TASKS, OTHER_TENANTS
 from vtrr_django.stats.pruning import RETENTION, TENANT_RETENTION
-from vtrr_django.stats.recorder import COUNTERS, MAX_PARTITIONS, OTHER_TENANTS
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 ENTRIES = 5000
@@ -42,6 +44,7 @@ def fill_stats(scale: float) -> None:
         QueueSample.objects.bulk_create(minutes, batch_size=500)
         samples = _samples(sampler, name, now, [one.dump() for one in histograms])
         PartitionSample.objects.bulk_create(samples, batch_size=500)
+        TaskSample.objects.bulk_create(_task_samples(name, now, histograms[1]), batch_size=500)
         totals: dict[str, Any] = {"waits": histograms[0].dump(), "runs": histograms[1].dump()}
         totals |= dict.fromkeys(COUNTERS, round(COMPLETED * scale))
         QueueTotals.objects.update_or_create(queue=name, defaults=totals)
@@ -101,9 +104,25 @@ def _samples(
                 leases=20,
                 completed=19,
                 failed=1,
+                retried=2,
+                finishes=",".join(["1", "1", ""] * 10),
                 worker_seconds=sampler.random.expovariate(1 / 10),
                 waits=sampler.random.choice(waits),
             )
+
+
+def _task_samples(name: str, now: datetime, runs: Histogram) -> Iterator[TaskSample]:
+    last: Any = floor(now, TENANT_STEP)
+    for ago, number in product(range(TENANT_RETENTION // TENANT_STEP + 1), range(MAX_TASKS)):
+        yield TaskSample(
+            queue=name,
+            at=last - ago * TENANT_STEP,
+            task_name=f"{name}.tasks.step_{number}",
+            completed=17,
+            failed=1,
+            retried=2,
+            runs=runs.dump(),
+        )
 
 
 def fill_log(user_id: int, scale: float) -> None:

@@ -18,13 +18,12 @@ from vtrr_django.admin.history.date_hierarchy import DateRange
 from vtrr_django.admin.history.pagination import Position, newest_window
 from vtrr_django.admin.history_queries import HistoryModel, all_rows, queue_spans, recent_names
 from vtrr_django.admin.links import admin_url, job_key
-from vtrr_django.admin.markup import number
+from vtrr_django.admin.markup import REASON_LENGTH, number
 from vtrr_django.admin.search import Selection
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.models import FailedJob
 
-REASON_LENGTH: Final = 200
 BEFORE_VAR: Final = "before"
 INVALID_FILTER: Final = gettext_lazy(
     "The URL contained an invalid filter, so the list is not filtered."

@@ -15,7 +15,6 @@ from django.contrib.admin.views.main import ERROR_FLAG, IGNORED_PARAMS, PAGE_VAR
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
-from django.utils.html import format_html
 from django.utils.module_loading import import_string
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy
@@ -28,7 +27,6 @@ from vtrr_django.admin.history import filters, job_detail
 from vtrr_django.admin.history.changelist import (
     BEFORE_VAR,
     INVALID_FILTER,
-    REASON_LENGTH,
     HistoryChangeList,
     parse_query,
 )
@@ -85,7 +83,7 @@ class HistoryAdmin(ReadOnlyMixin, _ModelAdmin):
 
     @admin.display(description=gettext_lazy("Task"))
     def task(self, row: Any) -> str:
-        return markup.name(row.task_name)
+        return markup.long_name(row.task_name)
 
     @admin.display(description=gettext_lazy("Tenant"))
     def partition(self, row: Any) -> str:
@@ -164,7 +162,7 @@ class CompletedJobAdmin(HistoryAdmin):
 
     @admin.display(description=gettext_lazy("Worker"))
     def worker(self, row: CompletedJob) -> str:
-        return markup.name(row.worker_id)
+        return markup.long_name(row.worker_id)
 
     @admin.display(description=gettext_lazy("Run time"))
     def ran(self, row: CompletedJob) -> str:
@@ -202,17 +200,11 @@ class FailedJobAdmin(HistoryAdmin):
 
     @admin.display(description=gettext_lazy("Error class"))
     def error_class_name(self, row: FailedJob) -> str:
-        return markup.name(row.error_class)
+        return markup.long_name(row.error_class)
 
     @admin.display(description=gettext_lazy("Error"))
     def error(self, row: Any) -> SafeString:
-        text = row.reason_start
-        shown = f"{text[:REASON_LENGTH]}…" if len(text) > REASON_LENGTH else text
-        return format_html(
-            '<div>{}<bdi dir="auto" class="vtrr-reason">{}</bdi></div>',
-            markup.name(row.error_class),
-            shown.removeprefix(f"{row.error_class.rpartition('.')[2]}: "),
-        )
+        return markup.error(row.error_class, row.reason_start)
 
     @admin.display(description=gettext_lazy("Failed at"))
     def failed(self, row: FailedJob) -> str:

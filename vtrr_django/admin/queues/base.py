@@ -13,11 +13,12 @@ from vtrr_django.admin.links import Links
 from vtrr_django.admin.rendering import AdminView, render
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
+from vtrr_django.domain.job import QueueStats
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
-from vtrr_django.queues.tenant_lookup import check_tenant
+from vtrr_django.queues.tenant_lookup import check_quiet_tenant
 
 
 def configured_queue(name: str) -> Queue:
@@ -49,10 +50,10 @@ class QueueView(AdminView):
         template = f"admin/vtrr_django/queuestate/{template}"
         return render(self.model_admin, self.request, template, context, status)
 
-    def unknown_tenant_notes(self, key: str) -> list[str]:
+    def unknown_tenant_notes(self, key: str, depth: QueueStats) -> list[str]:
         """Return a warning if a tenant key seems to be mistyped."""
         try:
-            unknown = check_tenant(self.queue, key)
+            unknown = check_quiet_tenant(self.queue, key, depth)
         except OUTAGE_ERRORS as error:
             return [gettext("Could not look up the tenant. %(error)s") % {"error": error}]
         if unknown is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from django.http import Http404, HttpRequest, HttpResponse
@@ -11,10 +12,12 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.domain.batch_status import BatchStatus
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.engines.sql.batch_models import FAILED, PENDING
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import FailedJob, QueueState
 from vtrr_django.queues.batches.reading import Reader
+from vtrr_django.queues.estimates import estimate_batches
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 
 PER_PAGE: Final = 20
@@ -23,7 +26,17 @@ PER_PAGE: Final = 20
 class BatchView(QueueView):
     """A view that shows batches."""
 
-    def row(self, batch: BatchStatus) -> dict[str, Any]:
+    def estimates(
+        self, batches: Sequence[BatchStatus], context: dict[str, Any]
+    ) -> Mapping[str, Estimate | None]:
+        """Return the estimates, or report an outage. Batches can be shown without Redis."""
+        try:
+            return estimate_batches(self.queue, batches)
+        except OUTAGE_ERRORS as error:
+            context["error"] = str(error)
+            return {}
+
+    def row(self, batch: BatchStatus, estimates: Mapping[str, Estimate | None]) -> dict[str, Any]:
         state = "cancelling" if batch.cancel_requested_at else "running"
         if batch.finished_at:
             state = "cancelled" if batch.cancel_requested_at else "finished"
@@ -35,6 +48,7 @@ class BatchView(QueueView):
             "state": markup.state_badge(state),
             "bar": markup.progress_bar(batch.total - batch.pending, batch.total),
             "cells": {
+                gettext("Estimated time left"): markup.time_left(estimates.get(batch.id)),
                 gettext("Completed"): markup.number(batch.completed),
                 gettext("Failed"): markup.number(batch.failed),
                 gettext("Cancelled"): markup.number(batch.cancelled),
@@ -54,8 +68,9 @@ class BatchListView(BatchView):
             )
         except (*OUTAGE_ERRORS, ValidationError) as error:
             found, context["error"] = [], str(error)
+        estimates = self.estimates(found, context)
         self.names.load([batch.partition_key for batch in found])
-        context["batches"] = [self.row(batch) for batch in found[:PER_PAGE]]
+        context["batches"] = [self.row(batch, estimates) for batch in found[:PER_PAGE]]
         context["last"] = found[PER_PAGE - 1].id if found[PER_PAGE:] else ""
         return self.render("batches.html", context)
 
@@ -70,7 +85,8 @@ class BatchDetailView(BatchView):
             if (batch := self.queue.find_batch(batch_id)) is None:
                 raise Http404(gettext("This batch does not exist. It may have been pruned."))
             self.names.load([batch.partition_key])
-            context |= self.row(batch) | {"batch": batch, "sections": self._sections(batch)}
+            context |= self.row(batch, self.estimates([batch], context))
+            context |= {"batch": batch, "sections": self._sections(batch)}
         except ValidationError as error:
             raise Http404(str(error)) from error
         except OUTAGE_ERRORS as error:

@@ -30,7 +30,7 @@ def tenant_keys(
 
 
 def _label(key: str, names: TenantNames) -> str:
-    return gettext("Other tenants") if key == OTHER_TENANTS else names.label(key)
+    return gettext("Other tenants") if key == OTHER_TENANTS else names.short(key)
 
 
 def _largest_backlogs(minutes: Sequence[Minute]) -> list[str]:

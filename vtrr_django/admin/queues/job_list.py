@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final
 
 from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.html import format_html
 from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import markup
@@ -18,10 +19,14 @@ from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.payload import load_options
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.inspect import MAX_PER_PAGE
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.queues.tenant_lookup import strip_key
 
 PER_PAGE: Final = 50
+MAX_SEARCHED: Final = 2000
+
+_EPOCH = datetime.fromtimestamp(0, UTC)
 
 _TITLES: Final = {
     "ready": gettext_lazy("Ready jobs"),
@@ -38,20 +43,25 @@ class JobListView(QueueView):
             raise Http404(gettext("Unknown job state: %(state)s") % {"state": state})
         key = typed = "" if "none" in request.GET else request.GET.get("partition") or None
         queue, after = self.queue, request.GET.get("after") or None
+        worker = request.GET.get("worker", "") if state == "leased" else ""
         try:
             if typed:
                 key = strip_key(queue, typed) or None
-            page = queue.jobs(state, partition_key=key, after=after, limit=PER_PAGE)
-            now, message = queue.depth().now, ""
+            if worker:
+                page = self._jobs_of_worker(worker, key, after)
+            else:
+                page = queue.jobs(state, partition_key=key, after=after, limit=PER_PAGE)
+            depth, message = queue.engine.depth(), ""
         except (*OUTAGE_ERRORS, ValidationError) as error:
-            page, now, message = JobPage(jobs=[]), None, str(error)
+            page, depth, message = JobPage(jobs=[]), None, str(error)
         notes = [] if key == typed else [gettext("The spaces around the tenant key were ignored.")]
-        if key and not page.jobs and not message:
-            notes += self.unknown_tenant_notes(key)
+        if key and depth and not page.jobs:
+            notes += self.unknown_tenant_notes(key, depth)
         self.names.load([key, *(job.partition_key for job in page.jobs)])
         running = {job.id: job.enqueued_at for job in page.jobs if job.state is State.LEASED}
         progress = progress_cells(self, running)
         url = partial(self.links.jobs, queue.name)
+        here = partial(url, state, key, **({"worker": worker} if worker else {}))
         context = {
             "title": _TITLES[state],
             "state": state,
@@ -60,33 +70,55 @@ class JobListView(QueueView):
             "key_name": None if key is None else self.names.html(key),
             "key_url": None if key is None else self.links.tenant(queue.name, key),
             "all_url": url(state),
-            "first_url": url(state, key) if "after" in request.GET else "",
-            "next_url": page.next and url(state, key, after=page.next),
+            "worker": worker and markup.name(worker),
+            "all_workers_url": url(state, key),
+            "first_url": here() if "after" in request.GET else "",
+            "next_url": page.next and here(after=page.next),
             "error": message,
             "notes": notes,
-            "jobs": [self._row(job, now, progress) for job in page.jobs],
+            "jobs": [self._row(job, depth.now if depth else None, progress) for job in page.jobs],
             "may_cancel": state != "leased" and has_perm(request, PURGE),
         }
         return self.render("jobs.html", context)
 
+    def _jobs_of_worker(self, worker: str, key: str | None, after: str | None) -> JobPage:
+        """Search the running jobs, because no store indexes them by worker."""
+        jobs: list[JobInfo] = []
+        for _ in range(MAX_SEARCHED // MAX_PER_PAGE):
+            page = self.queue.jobs("leased", partition_key=key, after=after, limit=MAX_PER_PAGE)
+            jobs += [job for job in page.jobs if job.worker_id == worker]
+            if (after := page.next) is None or len(jobs) >= PER_PAGE:
+                break
+        return JobPage(
+            jobs=sorted(jobs, key=lambda job: (job.leased_at or _EPOCH, job.id)), next=after
+        )
+
     def _row(self, job: JobInfo, now: datetime | None, progress: dict[str, str]) -> dict[str, Any]:
-        cells = {gettext("Progress"): progress.get(job.id, markup.EMPTY)} if progress else {}
-        cells |= {gettext("Priority"): number(job.priority), gettext("Weight"): number(job.weight)}
+        cells = {}
         if job.state is State.LEASED:
             cells[gettext("Run time")] = markup.elapsed_time(job.leased_at, now)
+            if progress:
+                cells[gettext("Progress")] = progress.get(job.id, markup.EMPTY)
+            url = self.links.jobs(self.queue.name, "leased", worker=job.worker_id or "")
+            link = format_html(
+                '<a href="{}" class="vtrr-wraps">{}</a>', url, markup.long_name(job.worker_id)
+            )
+            cells[gettext("Worker")] = link if job.worker_id else markup.EMPTY
             cells[gettext("Lease expires")] = markup.relative_time(job.lease_expires_at, now)
-            cells[gettext("Worker")] = markup.name(job.worker_id)
         elif job.state is State.SCHEDULED:
             cells[gettext("Due")] = markup.relative_time(job.ready_at, now)
         else:
             cells[gettext("Wait time")] = markup.elapsed_time(job.ready_at, now)
+        if job.state is not State.LEASED:
+            cells[gettext("Priority")] = number(job.priority)
+            cells[gettext("Weight")] = number(job.weight)
         cells[gettext("Retries used")] = number(job.delivery_count)
         cells[gettext("Expired leases")] = number(job.timeouts)
         return {
             "id": job.id,
             "name": markup.name(job.id),
             "url": self.links.job(self.queue.name, job.id),
-            "task": markup.name(job.task_name),
+            "task": markup.long_name(job.task_name),
             "tenant": self.names.html(job.partition_key),
             "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
             "stop_requested": stop_badge(load_options(job.payload), job.enqueued_at),

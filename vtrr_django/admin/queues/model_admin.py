@@ -25,6 +25,7 @@ from vtrr_django.admin.queues.purge import PurgeView
 from vtrr_django.admin.queues.queue_detail import QueueDetailView
 from vtrr_django.admin.queues.queue_list import queue_list_context
 from vtrr_django.admin.queues.schedules import ScheduleActionView
+from vtrr_django.admin.queues.tasks import TaskListView
 from vtrr_django.admin.queues.tenant_detail import TenantDetailView
 from vtrr_django.admin.rendering import render
 from vtrr_django.connections import outside_transactions
@@ -65,6 +66,7 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/partition/", TenantDetailView, "partition"),
             url("<slug:name>/jobs/<slug:state>/", JobListView, "jobs"),
             url("<slug:name>/job/<str:quoted_id>/", JobDetailView, "job"),
+            url("<slug:name>/tasks/", TaskListView, "tasks"),
             url("<slug:name>/batches/", BatchListView, "batches"),
             url("<slug:name>/batch/<str:batch_id>/", BatchDetailView, "batch"),
             url("<slug:name>/purge/", PurgeView, "purge"),

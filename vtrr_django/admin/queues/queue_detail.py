@@ -20,6 +20,7 @@ from vtrr_django.admin.queues.queue_list import Stat, summarize
 from vtrr_django.admin.queues.schedules import schedule_row
 from vtrr_django.admin.queues.tenant_rows import tenant_rows
 from vtrr_django.admin.queues.tenant_table import TenantTable
+from vtrr_django.domain.estimates import Finishes
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.store import Store
@@ -53,6 +54,7 @@ class QueueDetailView(QueueView):
     truncated = False
     minutes: Sequence[Minute] = ()
     last_hour: Mapping[str, Tenant] = {}
+    finishes: Finishes | None = None
     workers: Sequence[SeenWorker] = ()
     active_workers: Sequence[SeenWorker] = ()
     schedules: Sequence[dict[str, Any]] = ()
@@ -63,7 +65,7 @@ class QueueDetailView(QueueView):
         overview = self._load(store)
         stats, activity = overview.stats, overview.activity
         rows = tenant_rows(self.queue, self.tenants, self.last_hour, stats.now if stats else None)
-        table = TenantTable(self, rows)
+        table = TenantTable(self, rows, self.finishes if stats and not stats.paused else None)
         paused = [tenant for tenant in self.tenants if tenant.paused and tenant.ready]
         named = [tenant.partition_key for tenant in paused[:MAX_PAUSED_NAMES]]
         charted = charts.tenant_keys(self.minutes, rows, self.last_hour)
@@ -95,7 +97,7 @@ class QueueDetailView(QueueView):
             "schedules": self.schedules,
             "max_tenants": number(MAX_TENANTS) if self.truncated else "",
             "workers": activity
-            and [_worker_row(w, activity.now) for w in self.workers[:MAX_WORKERS]],
+            and [self._worker_row(w, activity.now) for w in self.workers[:MAX_WORKERS]],
             "more_workers": max(0, len(self.workers) - MAX_WORKERS),
         }
         return self.render("queue.html", context)
@@ -131,8 +133,8 @@ class QueueDetailView(QueueView):
     def _load_activity(self, overview: Overview, store: Store) -> None:
         [activity] = count_history(store, [self.queue.name]).values()
         reader = Reader(self.queue.name, store)
-        self.minutes = reader.minutes()
-        self.last_hour = reader.tenants()
+        self.minutes = activity.minutes = reader.minutes()
+        self.last_hour, self.finishes = reader.activity()
         self.workers = reader.workers()
         self.active_workers = [worker for worker in self.workers if is_active(worker, activity.now)]
         activity.workers = len(self.active_workers)
@@ -151,16 +153,16 @@ class QueueDetailView(QueueView):
         jobs = ngettext("%s ready job is on hold.", "%s ready jobs are on hold.", n) % number(n)
         return format_html("{} {}", format_html(text, tenants=tenants), jobs)
 
-
-def _worker_row(worker: SeenWorker, now: datetime) -> dict[str, Any]:
-    return {
-        "name": markup.name(worker.worker_id),
-        "active": is_active(worker, now),
-        "cells": [
-            markup.relative_time(worker.seen_at, now),
-            markup.relative_time(worker.leased_at, now),
-            number(worker.holding) if is_active(worker, now) else EMPTY,
-            number(worker.jobs),
-            markup.relative_time(worker.started_at, now),
-        ],
-    }
+    def _worker_row(self, worker: SeenWorker, now: datetime) -> dict[str, Any]:
+        return {
+            "name": markup.name(worker.worker_id),
+            "url": self.links.jobs(self.queue.name, "leased", worker=worker.worker_id),
+            "active": is_active(worker, now),
+            "cells": [
+                markup.relative_time(worker.seen_at, now),
+                markup.relative_time(worker.leased_at, now),
+                number(worker.holding) if is_active(worker, now) else EMPTY,
+                number(worker.jobs),
+                markup.relative_time(worker.started_at, now),
+            ],
+        }

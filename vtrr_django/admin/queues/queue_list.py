@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from functools import partial
 from typing import Any, NamedTuple
 
 from django.utils.html import format_html
@@ -10,7 +11,7 @@ from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.links import Links
-from vtrr_django.admin.markup import EMPTY, capped_count, duration, number, state_label
+from vtrr_django.admin.markup import capped_count, duration, number, state_label
 from vtrr_django.admin.queues import charts
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
@@ -40,10 +41,9 @@ def queue_list_context(links: Links) -> dict[str, Any]:
         return {"title": gettext("Queues"), "error": str(error)}
     rows = []
     for index, overview in enumerate(results):
-        row = summarize(overview, links) | {"plot": "", "last_hour": EMPTY}
+        row = summarize(overview, links) | {"plot": ""}
         if activity := overview.activity:
             row["plot"] = charts.throughput_sparkline(f"throughput-{index}", activity.minutes)
-            row["last_hour"] = number(sum(minute.completed for minute in activity.minutes))
         rows.append(row)
     return {"title": gettext("Queues"), "warnings": warnings, "rows": rows}
 
@@ -51,10 +51,15 @@ def queue_list_context(links: Links) -> dict[str, Any]:
 def summarize(overview: Overview, links: Links) -> dict[str, Any]:
     """Return a queue's state and counts."""
     name, stats, activity = overview.queue.name, overview.stats, overview.activity
-    facts = job_counts(links, name, stats)
-    for state, model in (("failed", FailedJob), ("completed", CompletedJob)):
-        count = capped_count(getattr(activity, state, None))
-        facts.append(Stat(state_label(state), count, links.url(model, "changelist", queue=name)))
+    history = partial(links.url, page="changelist", queue=name)
+    # The number of completed jobs in the history is usually just the retention limit.
+    completed = number(sum(minute.completed for minute in activity.minutes) if activity else None)
+    failed = capped_count(activity.failed if activity else None)
+    facts = [
+        *job_counts(links, name, stats),
+        Stat(state_label("failed"), failed, history(FailedJob)),
+        Stat(gettext("Completed in the last hour"), completed, history(CompletedJob)),
+    ]
     oldest = stats.oldest_wait_seconds if stats and stats.oldest_ready_at else None
     throttled = throttle_notes(stats, stats.now) if stats else []
     return {

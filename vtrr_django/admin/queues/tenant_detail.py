@@ -13,6 +13,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.queue_list import Stat, job_counts, throttle_notes
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ConfigurationError, ValidationError
@@ -41,20 +42,22 @@ class TenantDetailView(QueueView):
             "key_is_long": len(key) > markup.MAX_NAME_LENGTH,
             "facts": [],
         }
-        stats = last_hour = None
+        depth = stats = last_hour = estimate = None
         try:
-            now = self.queue.engine.depth().now
+            depth = self.queue.engine.depth()
             [stats] = self.queue.partitions(key) or [self._default_stats(key)]
-            context |= self._current_context(stats, now)
+            context |= self._current_context(stats, depth.now)
         except (*OUTAGE_ERRORS, ValidationError) as error:
             context["error"] = str(error)
         try:
-            last_hour = self.queue.figures.tenants([key]).get(key, Tenant())
+            tenants, finishes = self.queue.figures.activity([key])
+            last_hour = tenants.get(key, Tenant())
+            estimate = finishes.estimate(stats) if stats and depth and not depth.paused else None
         except OUTAGE_ERRORS as error:
             context["history_error"] = str(error)
-        context["facts"] += self._last_hour_stats(key, last_hour)
-        if stats and last_hour and not (stats.ready or stats.scheduled or stats.leased):
-            self.notes += self.unknown_tenant_notes(key)
+        context["facts"] += [_time_left(estimate), *self._last_hour_stats(key, last_hour)]
+        if depth and stats and last_hour and not (stats.ready or stats.scheduled or stats.leased):
+            self.notes += self.unknown_tenant_notes(key, depth)
         return self.render("partition.html", context | {"notes": self.notes})
 
     def _default_stats(self, key: str) -> PartitionStats:
@@ -111,5 +114,13 @@ class TenantDetailView(QueueView):
             stat(gettext("95th percentile wait"), duration(waits.quantile(0.95))),
             stat(gettext("Worker time"), duration(seconds)),
             stat(gettext("Failures"), number(failed), url(FailedJob)),
+            stat(gettext("Retries"), number(tenant.retried if tenant else None)),
             stat(gettext("Completions"), number(completed), url(CompletedJob)),
         ]
+
+
+def _time_left(estimate: Estimate | None) -> Stat:
+    hint = ""
+    if estimate is not None:
+        hint = gettext("at %s jobs per minute") % number(round(estimate.per_second * 60, 1))
+    return Stat(gettext("Estimated time left"), markup.time_left(estimate), hint=hint)

@@ -13,6 +13,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import EMPTY, duration, number, percent
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.tenant_rows import TenantRow
+from vtrr_django.domain.estimates import Finishes
 from vtrr_django.health.status import tenant_state
 from vtrr_django.queues.tenant_lookup import closest_key
 
@@ -22,6 +23,7 @@ SORT_KEYS: Final[Mapping[str, Callable[[TenantRow], Any]]] = {
     "key": lambda row: row.key,
     "ready": lambda row: row.stats.ready,
     "leased": lambda row: row.stats.leased,
+    "errors": lambda row: row.last_hour.retried + row.last_hour.failed,
     "share": lambda row: row.stats.share,
     "oldest": lambda row: row.oldest_wait,
     "p95": lambda row: row.wait(0.95),
@@ -42,8 +44,11 @@ def sort_rows(rows: Iterable[TenantRow], order: str) -> list[TenantRow]:
 class TenantTable:
     """The table for the query parameters ``q`` (search), ``o`` (order) and ``p`` (page)."""
 
-    def __init__(self, view: QueueView, rows: Sequence[TenantRow]) -> None:
+    def __init__(
+        self, view: QueueView, rows: Sequence[TenantRow], finishes: Finishes | None
+    ) -> None:
         self._view = view
+        self._finishes = finishes
         self.query = view.request.GET.get("q", "")
         order = view.request.GET.get("o", "")
         self.order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
@@ -96,6 +101,8 @@ class TenantTable:
                     number(stats.ready),
                     number(stats.scheduled),
                     f"{number(stats.leased)} / {limit}",
+                    markup.time_left(self._finishes.estimate(stats) if self._finishes else None),
+                    _pair(number(row.last_hour.retried), number(row.last_hour.failed)),
                     *([stats.rate or "∞"] if self.has_rates else []),
                     number(stats.share),
                     duration(row.oldest_wait),

@@ -12,7 +12,7 @@ const STATS = {
 
 const setPaused = async (name, verb, key = null) => {
   await api.send(name, verb, { partition_key: key });
-  const what = key === null ? `Queue ${name}` : `Tenant ${quoted(keyName(key))}`;
+  const what = key === null ? `Queue ${name}` : `Tenant ${quoted(tenantLabel(key))}`;
   return `${what} was ${verb}d.`;
 };
 
@@ -34,9 +34,15 @@ const requeueAll = async (name, wanted) => {
   return `Requeued ${count(done, "failed job")} in queue ${name}.`;
 };
 
+// Return a tenant's key, after its name from TENANT_NAMES if it has one.
+const tenantLabel = (key) => {
+  const name = queuePage.names.get(key);
+  return name && name !== key ? `${name} (${key})` : keyName(key);
+};
+
 const jobId = named("Job", (row) => row.id, "id");
 const task = named("Task", (row) => row.task_name);
-const partition = named("Tenant", (row) => keyName(row.partition_key));
+const partition = named("Tenant", (row) => tenantLabel(row.partition_key));
 const ago = (head, of) => numeric(head, (row) => `${duration(age(of(row)))} ago`);
 
 // A tenant's backlog, or null if it wasn't sampled or was too small to be saved.
@@ -47,6 +53,7 @@ const queuePage = {
   name: "",
   row: null, // the queue's counts
   key: "", // the tenant being searched for
+  names: new Map(), // the tenants' names by key
   slots: Array(MAX_SERIES).fill(null), // the tenant that has each colour
 
   facts: Object.entries(STATS).map(([label, of]) => {
@@ -68,7 +75,7 @@ const queuePage = {
     numeric("Oldest wait", (row) =>
       row.oldest_ready_at ? duration(age(row.oldest_ready_at)) : EMPTY),
     button((row) => (row.paused ? "Resume" : "Pause"),
-      (row) => `tenant ${keyName(row.partition_key)}`,
+      (row) => `tenant ${tenantLabel(row.partition_key)}`,
       (row) => setPaused(queuePage.name, row.paused ? "resume" : "pause", row.partition_key)),
   ]),
   failures: new Table("failures", (row) => row.id, [
@@ -101,17 +108,21 @@ const queuePage = {
     // A key can have spaces around it, so they are only removed if nothing matches.
     const search = async (term) => {
       const only = term ? `&partition_key=${encodeURIComponent(term)}` : "";
-      const { partitions } = await request(`${name}/partitions?limit=${MAX_TENANTS}${only}`);
-      return partitions.length || term === term.trim() ? partitions : search(term.trim());
+      const found = await request(`${name}/partitions?limit=${MAX_TENANTS}${only}`);
+      return found.partitions.length || term === term.trim() ? found : search(term.trim());
     };
-    const [all, stats, partitions] = await Promise.all([
+    const [all, stats, found] = await Promise.all([
       request("queues?include=counts"),
       request(`${name}/stats`),
       search(key),
       isStale(name) && loadMinutes(name, request),
     ]);
     const row = all.queues.find((item) => item.queue === name);
-    return () => this.show({ ...row, ...stats }, partitions, minutesOf.get(name).minutes);
+    return () => {
+      const { minutes, names } = minutesOf.get(name);
+      this.names = new Map(Object.entries({ ...names, ...stats.tenant_names, ...found.tenant_names }));
+      this.show({ ...row, ...stats }, found.partitions, minutes);
+    };
   },
 
   show(row, partitions, minutes) {
@@ -153,7 +164,7 @@ const queuePage = {
     this.slots = this.slots.map((key) => (longest.includes(key) ? key : fresh.shift() ?? null));
     const series = [...this.slots.entries()].filter(([, key]) => key !== null).map(
       ([slot, key]) => ({
-        label: escapeInvisible(keyName(key)),
+        label: escapeInvisible(tenantLabel(key)),
         css: `s${slot + 1}`,
         values: minutes.map((item) => backlog(item, key)),
       }));

@@ -5,8 +5,8 @@ const oldestWait = (row) => (row.ready ? duration(row.oldest_wait_seconds) : EMP
 const minutesOf = new Map(); // by queue: {at, minutes}
 
 const loadMinutes = async (queue, request) => {
-  const { minutes } = await request(`${queue}/minutes`);
-  minutesOf.set(queue, { at: Date.now(), minutes });
+  const { minutes, tenant_names: names } = await request(`${queue}/minutes`);
+  minutesOf.set(queue, { at: Date.now(), minutes, names });
 };
 
 const since = (queue) => Date.now() - (minutesOf.get(queue)?.at ?? 0);

@@ -308,6 +308,11 @@ class PartitionSample(models.Model):
     failed = models.IntegerField(default=0)
     worker_seconds = models.FloatField(default=0.0)
     waits = models.TextField(blank=True, help_text="Histogram of waits before a lease.")
+    # Older workers insert rows without these columns.
+    retried = models.IntegerField(db_default=0)
+    finishes = models.CharField(
+        max_length=500, db_default="", help_text="Finished jobs per ten seconds."
+    )
 
     class Meta:
         constraints: ClassVar = [

@@ -8,12 +8,13 @@ for (const form of document.querySelectorAll(".vtrr form[method=post], #changeli
   form.autocomplete = "off";
 }
 
-for (const form of document.querySelectorAll(".vtrr form[method=post]:not(#vtrr-run)")) {
-  form.addEventListener("submit", (event) => {
-    if (form.dataset.vtrrSent) event.preventDefault();
-    form.dataset.vtrrSent = "1";
-  });
-}
+// The listener is on the document because refresh.js replaces the forms.
+document.addEventListener("submit", (event) => {
+  const form = event.target;
+  if (!form.matches(".vtrr form[method=post]:not(#vtrr-run)")) return;
+  if (form.dataset.vtrrSent) event.preventDefault();
+  form.dataset.vtrrSent = "1";
+});
 // A page restored from the back/forward cache can be submitted again.
 window.addEventListener("pageshow", () => {
   for (const form of document.querySelectorAll("form[data-vtrr-sent]")) delete form.dataset.vtrrSent;

@@ -1,0 +1,62 @@
+"""The queue page refreshes itself."""
+
+import pytest
+
+from tests.browser import urls
+from tests.browser.data import measure_now, put
+from tests.races.waiting import until
+
+# Make the page's clock run ten times as fast, and count its timers.
+FASTER = """{
+  const [now, later] = [Date.now, setTimeout];
+  Date.now = () => now() * 10;
+  window.ticks = 0;
+  window.setTimeout = (callback, delay) => later(() => { ticks++; callback(); }, delay / 10);
+}"""
+
+
+@pytest.fixture
+def page(boss, queue):
+    command = boss.driver.execute_cdp_cmd
+    script = command("Page.addScriptToEvaluateOnNewDocument", {"source": FASTER})
+    put(queue, "acme")
+    measure_now(queue)
+    boss.open(urls.queue(queue.name))
+    yield boss
+    command("Page.removeScriptToEvaluateOnNewDocument", script)
+    boss.ask("sessionStorage.clear()")
+    boss.driver.get("about:blank")
+
+
+def ready(page):
+    return page.texts(".vtrr-facts dd")[0]
+
+
+def wait_two_intervals(page):
+    start = page.ask("return ticks")
+    until(lambda: page.ask("return ticks") > start + 40, "the timers")
+
+
+def test_the_page_is_updated_unless_it_is_in_use(page, queue):
+    page.ask("document.querySelector('details').open = true")
+    put(queue, "acme")
+    until(lambda: ready(page) == "2", "an update")
+    assert page.ask("return document.querySelector('details').open")
+
+    page.ask("document.getElementById('vtrr-q').value = 'typed'")
+    put(queue, "acme")
+    wait_two_intervals(page)
+    assert ready(page) == "2"
+
+    page.click("#vtrr-refresh input")
+    page.open(urls.queue(queue.name))
+    put(queue, "acme")
+    wait_two_intervals(page)
+    assert ready(page) == "3"
+
+
+def test_an_expired_session_is_reported(page):
+    page.allow("Could not refresh")
+    page.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
+    assert "Could not update" in page.wait_for("#vtrr-refresh .vtrr-danger")
+    assert ready(page) == "1"

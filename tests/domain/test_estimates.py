@@ -1,0 +1,61 @@
+"""Finish estimates, from the jobs that finished in each ten seconds."""
+
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from vtrr_django.domain.estimates import SLOT, Finishes, add_finishes
+from vtrr_django.domain.job import PartitionStats
+
+NOW = datetime(2026, 11, 30, 12, 0, 14, tzinfo=UTC)
+
+
+def estimate(slots, *, waited=3600, batch=None, **stats):
+    """``slots`` has the finished jobs of each slot. The last one is the current slot."""
+    finishes, samples = Finishes(NOW), {}
+    for ago, jobs in enumerate(reversed(slots)):
+        start, seconds = divmod(int((NOW - ago * SLOT).timestamp()), 300)
+        samples[start] = add_finishes(samples.get(start, ""), seconds // 10, jobs)
+    finishes.samples["a"] = [(start * 300_000_000, text) for start, text in samples.items()]
+    stats = {"ready": 599, "leased": 1, "oldest_ready_at": NOW - timedelta(seconds=waited)} | stats
+    return finishes.estimate(PartitionStats(partition_key="a", **stats), batch)
+
+
+@pytest.mark.parametrize(
+    ("slots", "waited", "per_second"),
+    [
+        pytest.param([20] * 60 + [3], 3600, 2, id="only some workers reported the current slot"),
+        pytest.param([1, 20, 0], 3600, 2, id="workers have just started"),
+        pytest.param([500] * 20 + [20] * 7, 3600, 2, id="the rate has changed"),
+        pytest.param([4] * 3 + [0] * 20 + [1, 3, 0], 25, 0.3, id="idle before this backlog"),
+        pytest.param([1, *[0] * 29] * 3 + [1, 0], 3600, 1 / 300, id="slow jobs"),
+        pytest.param([50, *[0] * 9, 50, 0], 3600, 0.5, id="jobs finish together"),
+        pytest.param([20] * 20 + [0] * 10, 3600, 0.2, id="workers have stopped"),
+    ],
+)
+def test_the_rate_is_recent(slots, waited, per_second):
+    found = estimate(slots, waited=waited, scheduled=1000)
+    assert (found.jobs, found.per_second) == (600, pytest.approx(per_second))
+    assert found.remaining.total_seconds() == pytest.approx(600 / per_second)
+    assert found.finishes_at == NOW + found.remaining
+
+
+def test_there_is_no_estimate_without_a_rate_or_jobs():
+    assert estimate([]) is estimate([20, 20]) is None
+    assert estimate([20] * 9, paused=True) is None
+    assert estimate([20] * 9, ready=0, leased=0, scheduled=5) is None
+
+
+def test_a_throttle_is_added():
+    found = estimate([20] * 9, throttled_until=NOW + timedelta(hours=1))
+    assert found.remaining == timedelta(hours=1, minutes=5)
+
+
+def test_a_batch_waits_for_the_whole_backlog_until_it_has_begun():
+    def jobs(pending, completed=0):
+        batch = SimpleNamespace(pending=pending, completed=completed, failed=0)
+        found = estimate([20] * 9, batch=batch)
+        return found and found.jobs
+
+    assert [jobs(100), jobs(99, 1), jobs(0, 100)] == [600, 99, None]

@@ -1,0 +1,122 @@
+"""The page of a queue's tasks, with their statistics and their failed jobs."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from django.db.models.functions import Left
+from django.http import HttpRequest, HttpResponse
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.history_queries import all_rows
+from vtrr_django.admin.markup import REASON_LENGTH, duration, number, percent
+from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.models import FailedJob
+from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
+
+MAX_GROUPED: Final = 20_000
+"""The number of newest failed jobs that are grouped. No index has their tasks and errors."""
+
+MAX_GROUPS: Final = 100
+DEFAULT_ORDER: Final = "-seconds"
+SORT_KEYS: Final[Mapping[str, Callable[[TaskCounts], float]]] = {
+    "key": lambda task: 0,
+    "attempts": lambda task: task.attempts,
+    "failed": lambda task: task.failed / task.attempts,
+    "retried": lambda task: task.retried / task.attempts,
+    "p50": lambda task: _run_time(task, 0.5) or 0.0,
+    "p95": lambda task: _run_time(task, 0.95) or 0.0,
+    "seconds": lambda task: task.runs.total,
+}
+
+
+class TaskListView(QueueView):
+    """Show the last hour of each task, and the failed jobs by task and error class."""
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        order = request.GET.get("o", "")
+        order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
+        context: dict[str, Any] = {
+            "title": gettext("Tasks"),
+            "table": {"order": order, "anchor": "tasks"},
+            "failed_url": self.links.url(FailedJob, "changelist", queue=self.queue.name),
+        }
+        try:
+            context["tasks"] = _task_rows(self.queue.figures.tasks(), order)
+            if context["failed_url"]:
+                context |= self._failures()
+        except OUTAGE_ERRORS as error:
+            context["history_error"] = str(error)
+        return self.render("tasks.html", context)
+
+    def _failures(self) -> dict[str, Any]:
+        store = self.queue.figures.store
+        table = all_rows(FailedJob, store.alias)
+        rows = table.filter(queue=self.queue.name).order_by("-failed_at")
+        rows = rows.values_list("task_name", "error_class", "partition_key", "seq")
+        found = store.with_retries(lambda: list(rows[: MAX_GROUPED + 1]))
+        tenants: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+        newest: dict[tuple[str, str], int] = {}
+        for task, error, key, seq in found[:MAX_GROUPED]:
+            tenants[task, error][key] += 1
+            newest.setdefault((task, error), seq)
+        groups = sorted(tenants, key=lambda group: -tenants[group].total())[:MAX_GROUPS]
+        jobs = table.only("queue", "id", "task_name", "error_class", "failed_at")
+        jobs = jobs.annotate(reason_start=Left("reason", REASON_LENGTH + 1))
+        examples = store.with_retries(lambda: jobs.in_bulk([newest[group] for group in groups]))
+        self.names.load(tenants[group].most_common(1)[0][0] for group in groups)
+        return {
+            "groups": [
+                self._group_row(*group, tenants[group], examples.get(newest[group]))
+                for group in groups
+            ],
+            "max_grouped": number(MAX_GROUPED) if len(found) > MAX_GROUPED else "",
+            "max_groups": number(MAX_GROUPS) if len(tenants) > MAX_GROUPS else "",
+        }
+
+    def _group_row(self, task: str, error: str, tenants: Counter[str], job: Any) -> dict[str, Any]:
+        """Describe a group. ``job`` is its newest job, or None if that has just been removed."""
+        [(key, _)], others = tenants.most_common(1), len(tenants) - 1
+        show_reason = job and has_perm(self.request, SEE_PAYLOADS)
+        return {
+            "task": markup.long_name(task),
+            "error": markup.error(error, job.reason_start if show_reason else ""),
+            "label": f"{markup.plain_name(task)}, {markup.plain_name(error)}",
+            "count": number(tenants.total()),
+            "url": self.links.url(
+                FailedJob, "changelist", queue=self.queue.name, task=task, error_class=error
+            ),
+            "tenant": self.names.html(key),
+            "tenant_url": self.links.tenant(self.queue.name, key),
+            "others": others and ngettext("and %s more", "and %s more", others) % number(others),
+            "failed_at": markup.absolute_time(job and job.failed_at),
+            "job_url": job and self.links.finished_job(FailedJob, job.queue, job.id),
+        }
+
+
+def _task_rows(tasks: Mapping[str, TaskCounts], order: str) -> list[dict[str, Any]]:
+    get_value = SORT_KEYS[order.removeprefix("-")]
+    names = sorted(tasks, key=lambda name: (get_value(tasks[name]), name), reverse=order[0] == "-")
+    return [_task_row(name, tasks[name]) for name in names]
+
+
+def _task_row(name: str, task: TaskCounts) -> dict[str, Any]:
+    return {
+        "name": gettext("Other tasks") if name == OTHER_TASKS else markup.long_name(name),
+        "cells": [
+            number(task.attempts),
+            *(f"{percent(n / task.attempts)} ({number(n)})" for n in (task.failed, task.retried)),
+            *(duration(_run_time(task, quantile)) for quantile in (0.5, 0.95)),
+            duration(task.runs.total),
+        ],
+    }
+
+
+def _run_time(task: TaskCounts, quantile: float) -> float | None:
+    """Return a quantile. Interpolation could make a single run longer than it was."""
+    return task.runs.total if task.runs.count == 1 else task.runs.quantile(quantile)
