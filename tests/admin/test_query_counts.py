@@ -154,6 +154,17 @@ def test_job_with_relatives_in_other_queues(queue, other_queues, client, few_que
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+@pytest.mark.stores("postgres")  # Unlike SQLite, it needs a query for its clock.
+def test_completed_job_with_relatives(queue, client, few_queries):
+    alias = queue.config.database
+    [parent] = add_failed(alias, queue.name)
+    [job] = add(CompletedJob, alias, queue.name, parent_id=parent.id)
+    [child] = add(CompletedJob, alias, queue.name, parent_id=job.id)
+
+    with few_queries():
+        assert {parent.id, child.id} <= get_page(client, job_url(queue, job.id)).links.keys()
+
+
 def test_history_lists_do_not_count_rows(queue, client, few_queries):
     for model in (FailedJob, CompletedJob):
         add(model, queue.config.database, queue.name, MANY)

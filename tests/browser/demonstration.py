@@ -21,6 +21,7 @@ from vtrr_django.models import (
     Job,
     PartitionSample,
     QueueSample,
+    TaskSample,
     WorkerSighting,
 )
 from vtrr_django.queues.queue import Queue
@@ -69,6 +70,7 @@ def fill() -> None:
         _completed(queue)
         _live(queue)
     _tenants(get_queue("uploads"))
+    _tasks(get_queue("uploads"))
     _age(get_queue("uploads"))
     get_queue("uploads").pause("umbrella")
     get_queue("uploads").set_partition("initech", limit=2)
@@ -146,11 +148,36 @@ def _tenants(queue: Queue) -> None:
                     partition_key=key,
                     leases=jobs,
                     completed=jobs,
+                    retried=_dice.randrange(9) if key == "initech" else 0,
+                    finishes=",".join(
+                        str((jobs + slot) // 30) for slot in _dice.sample(range(30), 30)
+                    ),
                     worker_seconds=seconds / 12,
                     waits=waits.dump(),
                 )
             )
     PartitionSample.objects.bulk_create(rows)
+
+
+def _tasks(queue: Queue) -> None:
+    """Write the outcomes and run times of the last hour."""
+    for name, completed, failed, retried, median in (
+        ("scan", 1790, 2, 9, 1.1),
+        ("make_thumbnails", 880, 5, 47, 7.5),
+        ("extract_text", 240, 0, 0, 14.0),
+    ):
+        runs = Histogram()
+        for _ in range(completed + failed + retried):
+            runs.add(_dice.lognormvariate(math.log(median), 0.6))
+        TaskSample.objects.create(
+            queue=queue.name,
+            at=floor(_now(queue), TENANT_STEP),
+            task_name=f"uploads.tasks.{name}",
+            completed=completed,
+            failed=failed,
+            retried=retried,
+            runs=runs.dump(),
+        )
 
 
 def _workers(queue: Queue) -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import datetime
-from functools import cache, partial
+from functools import partial
+from itertools import product
 from typing import Any, Final
 
 from vtrr_django.admin import markup
@@ -47,18 +48,18 @@ class Lineage:
         self._alias = alias
         self._links = links
         self._finished_url = finished_url
-        self._queue_names = cache(queue_names)
 
     def context(
         self, job_id: str, parent_id: str | None, now: datetime | None = None
     ) -> dict[str, Any]:
         """Return the template context."""
-        parents = (self._finished(id=parent_id) or self._unfinished(parent_id)) if parent_id else []
+        finished = self._finished({"parent_id": job_id} | ({"id": parent_id} if parent_id else {}))
+        parents = (finished["id"] or self._unfinished(parent_id)) if parent_id else []
         attempts = Reader(self._queue, Store(self._alias)).attempts(job_id)
         return {
             # IDs are only unique within a queue, so the job's own queue takes precedence.
             "parents": [job for job in parents if job["queue_name"] == self._queue] or parents,
-            "children": self._finished(parent_id=job_id),
+            "children": finished["parent_id"],
             "attempts": [
                 {
                     "at": markup.absolute_time(attempt.at, now),
@@ -70,23 +71,18 @@ class Lineage:
             ],
         }
 
-    def _finished(self, **filters: str) -> list[dict[str, Any]]:
-        jobs = Store(self._alias).with_retries(partial(self._finished_in, self._alias, filters))
-        for alias in sorted(queue_databases() - {self._alias}):
-            with suppress(*OUTAGE_ERRORS):  # Another queue's outage must not break this page.
-                jobs += Store(alias).with_retries(partial(self._finished_in, alias, filters))
-        return jobs
-
-    def _finished_in(self, alias: str, filters: dict[str, str]) -> list[dict[str, Any]]:
-        jobs = []
-        for model, state in ((FailedJob, "failed"), (CompletedJob, "completed")):
-            queues = self._queue_names(model, alias)
-            rows = all_rows(model, alias).filter(queue__in=queues, **filters).order_by("-seq")
-            for job in rows.only("queue", "id", "task_name")[:MAX_RELATIVES]:
-                has_page = history_database(job.queue) == alias
-                url = self._finished_url(model, job.queue, job.id) if has_page else ""
-                jobs.append(_relative(job, state, url))
-        return jobs
+    def _finished(self, lookups: Mapping[str, str]) -> dict[str, list[dict[str, Any]]]:
+        """Return the finished jobs that match each column's value, from all databases."""
+        found: dict[str, list[dict[str, Any]]] = {column: [] for column in lookups}
+        for alias in sorted({self._alias, *queue_databases()}, key=lambda one: one != self._alias):
+            # Another queue's outage must not break this page.
+            with suppress(*(() if alias == self._alias else OUTAGE_ERRORS)):
+                for column, job in Store(alias).with_retries(partial(_matches, alias, lookups)):
+                    has_page = history_database(job.queue) == alias
+                    url = self._finished_url(type(job), job.queue, job.id) if has_page else ""
+                    state = "failed" if isinstance(job, FailedJob) else "completed"
+                    found[column].append(_relative(job, state, url))
+        return found
 
     def _unfinished(self, job_id: str) -> list[dict[str, Any]]:
         own = [queue for queue in all_queues() if queue.name == self._queue]
@@ -99,6 +95,25 @@ class Lineage:
             _relative(job, job.state.name.lower(), self._links.job(job.queue, job.id))
             for job in jobs
         ]
+
+
+def _matches(alias: str, lookups: Mapping[str, str]) -> list[tuple[str, FinishedJob]]:
+    """Return the newest jobs that match each column's value, with one query for all of them."""
+    models: tuple[HistoryModel, ...] = FailedJob, CompletedJob
+    queues = {model: names for model in models if (names := queue_names(model, alias))}
+    parts, selects, params = list(product(queues, lookups)), [], []
+    for index, (model, column) in enumerate(parts):
+        rows = all_rows(model, alias).filter(queue__in=queues[model], **{column: lookups[column]})
+        rows = rows.order_by("-seq").values_list("seq", "queue", "id", "task_name")
+        sql, values = rows[:MAX_RELATIVES].query.get_compiler(alias).as_sql()
+        # QuerySet.union() can't do this: SQLite only allows LIMIT in a subquery of a UNION.
+        selects.append(f"SELECT {index}, part.* FROM ({sql}) part")  # noqa: S608
+        params += values
+    sql = f"{' UNION ALL '.join(selects)} ORDER BY 1, 2 DESC"
+    return [
+        (parts[index][1], parts[index][0](queue=queue, id=job_id, task_name=task))
+        for index, _, queue, job_id, task in (Store(alias).read(sql, params) if parts else ())
+    ]
 
 
 def _relative(job: JobInfo | FinishedJob, state: str, url: str) -> dict[str, Any]:

@@ -38,7 +38,7 @@
 
   const refresh = async () => {
     // The redirect to the login page is a failure too.
-    const response = await fetch(location.href, { redirect: "error", signal: AbortSignal.timeout(TIMEOUT) });
+    const response = await fetch(location.href, { redirect: "manual", signal: AbortSignal.timeout(TIMEOUT) });
     if (!response.ok) throw new Error(`HTTP status ${response.status}`);
     const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById(page.id);
     if (!fresh) throw new Error("The response is a different page.");
