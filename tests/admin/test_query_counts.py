@@ -25,6 +25,7 @@ from tests.admin.helpers import (
     job_url,
     queue_url,
 )
+from tests.batches.helpers import Tasks
 from tests.contract.jobs import job, put
 from vtrr_django import get_queue
 from vtrr_django.models import (
@@ -154,6 +155,15 @@ def test_job_with_relatives_in_other_queues(queue, other_queues, client, few_que
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+@pytest.mark.stores("postgres")
+def test_batch_with_pending_and_failed_jobs(queue, client, few_queries):
+    batch, _ = Tasks(queue).batch("fail", "ok")
+    assert queue.fail(queue.lease(1)[0], "no")
+
+    with few_queries():
+        assert "Estimated" in get_page(client, queue_url(queue, "batch", batch)).text
+
+
 @pytest.mark.stores("postgres")  # Unlike SQLite, it needs a query for its clock.
 def test_completed_job_with_relatives(queue, client, few_queries):
     alias = queue.config.database

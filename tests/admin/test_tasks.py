@@ -39,10 +39,10 @@ def test_tasks_are_listed_with_rates_and_run_times(queue, root):
     page = get_page(root, url)
 
     assert rows(page, "#tasks") == [
-        ["slow", "1", "0 % (0)", "0 % (0)", "25 s", "25 s", "25 s"],
-        ["flaky", "4", "25 % (1)", "50 % (2)", "0.5 s", "0.6 s", "2.0 s"],
+        ["slow", "1", "0 % (0)", "0 % (0)", "25 s", "25 s", "25 s", "25 s"],
+        ["flaky", "4", "50 % (1)", "50 % (2)", "0.5 s", "0.5 s", "0.6 s", "2.0 s"],
     ]
-    assert rows(get_page(root, page.links["Retried"]), "#tasks")[0][0] == "flaky"
+    assert rows(get_page(root, page.links["Retried attempts"]), "#tasks")[0][0] == "flaky"
     assert rows(get_page(root, f"{url}?o=unknown"), "#tasks")[0][0] == "slow"
 
 
@@ -89,6 +89,32 @@ def test_groups_are_limited(queue, root, limits):
     page = get_page(root, queue_url(queue, "tasks"))
     assert [("Large" in row[0], row[1]) for row in rows(page, "#failures")] == [(True, "2")]
     assert [numbers(note) for note in page.texts(".vtrr-note")] == [[3], [1]]
+
+
+def test_a_job_with_an_expired_lease_has_no_run_time(store, queue, root):
+    put(queue.engine, *"ab")
+    assert all(queue.lease(1, worker) for worker in ("killed", "alive"))
+    store.lapse(queue.name, "killed")
+    jobs = get_page(root, queue_url(queue, "jobs", "leased")).select(".vtrr-jobs tbody tr")
+    assert [("killed" in job.text, "expired" in job.text) for job in jobs] == [
+        (True, True),
+        (False, False),
+    ]
+
+
+def test_errors_of_recent_retries_are_listed(queue, root, staff):
+    put(queue.engine, *"abc")
+    errors = TimeoutError("private"), TimeoutError("private"), KeyError("private")
+    jobs = queue.lease(3)
+    for job, error in zip(jobs, errors, strict=True):
+        assert queue.retry(job, 3600, reason=error)
+        queue.measure()
+    url = queue_url(queue, "tasks")
+    section = get_page(root, url).one("#retries")
+    assert section.urls == [job_url(queue, jobs[n].id) for n in (2, 1)]
+    assert "private" in section.text
+    text = get_page(staff("view_queuestate"), url).one("#retries").text
+    assert ("TimeoutError" in text, "private" in text) == (True, False)
 
 
 @pytest.mark.stores("sqlite", "redis")

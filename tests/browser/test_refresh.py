@@ -45,7 +45,7 @@ def test_the_page_is_updated_unless_it_is_in_use(page, queue):
 
     page.ask("document.getElementById('vtrr-q').value = 'typed'")
     put(queue, "acme")
-    wait_two_intervals(page)
+    until(lambda: "Paused" in page.texts("#vtrr-refresh")[0], "the notice")
     assert ready(page) == "2"
 
     page.click("#vtrr-refresh input")

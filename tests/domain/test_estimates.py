@@ -5,21 +5,26 @@ from types import SimpleNamespace
 
 import pytest
 
-from vtrr_django.domain.estimates import SLOT, Finishes, add_finishes
-from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.estimates import SLOT, Finishes, Forecast, add_finishes
+from vtrr_django.domain.job import PartitionStats, QueueStats
 
 NOW = datetime(2026, 11, 30, 12, 0, 14, tzinfo=UTC)
 
 
-def estimate(slots, *, waited=3600, batch=None, **stats):
-    """``slots`` has the finished jobs of each slot. The last one is the current slot."""
-    finishes, samples = Finishes(NOW), {}
+def tenant(key, waited=3600, **stats):
+    stats = {"ready": 599, "leased": 1, "oldest_ready_at": NOW - timedelta(seconds=waited)} | stats
+    return PartitionStats(partition_key=key, **stats)
+
+
+def estimate(slots, *, others=(), running=4, batch=None, **stats):
+    """``slots`` has each tenant's finished jobs per slot. The last one is the current slot."""
+    samples, tenants = {}, [tenant("a", **stats), *others]
     for ago, jobs in enumerate(reversed(slots)):
         start, seconds = divmod(int((NOW - ago * SLOT).timestamp()), 300)
         samples[start] = add_finishes(samples.get(start, ""), seconds // 10, jobs)
-    finishes.samples["a"] = [(start * 300_000_000, text) for start, text in samples.items()]
-    stats = {"ready": 599, "leased": 1, "oldest_ready_at": NOW - timedelta(seconds=waited)} | stats
-    return finishes.estimate(PartitionStats(partition_key="a", **stats), batch)
+    one = Finishes([(start * 300_000_000, text) for start, text in samples.items()], 0.5)
+    finishes = {each.partition_key: one for each in tenants}
+    return Forecast(QueueStats(leased=running), tenants, finishes, NOW).estimate("a", batch)
 
 
 @pytest.mark.parametrize(
@@ -28,10 +33,10 @@ def estimate(slots, *, waited=3600, batch=None, **stats):
         pytest.param([20] * 60 + [3], 3600, 2, id="only some workers reported the current slot"),
         pytest.param([1, 20, 0], 3600, 2, id="workers have just started"),
         pytest.param([500] * 20 + [20] * 7, 3600, 2, id="the rate has changed"),
-        pytest.param([4] * 3 + [0] * 20 + [1, 3, 0], 25, 0.3, id="idle before this backlog"),
+        pytest.param([4] * 3 + [0] * 2 + [1, 3, 0], 25, 0.3, id="idle before this backlog"),
         pytest.param([1, *[0] * 29] * 3 + [1, 0], 3600, 1 / 300, id="slow jobs"),
         pytest.param([50, *[0] * 9, 50, 0], 3600, 0.5, id="jobs finish together"),
-        pytest.param([20] * 20 + [0] * 10, 3600, 0.2, id="workers have stopped"),
+        pytest.param([20] * 20 + [0] * 10, 3600, 0.2, id="jobs have become slower"),
     ],
 )
 def test_the_rate_is_recent(slots, waited, per_second):
@@ -45,6 +50,30 @@ def test_there_is_no_estimate_without_a_rate_or_jobs():
     assert estimate([]) is estimate([20, 20]) is None
     assert estimate([20] * 9, paused=True) is None
     assert estimate([20] * 9, ready=0, leased=0, scheduled=5) is None
+
+
+def test_there_is_no_estimate_once_the_rate_is_evidently_wrong():
+    slots = [20] * 9 + [0] * 3
+    assert estimate(slots) is not None
+    assert estimate(slots, running=0) is None
+    assert estimate(slots, ready=0, leased=6) is None
+
+
+@pytest.mark.parametrize(
+    ("stats", "other", "seconds"),
+    [
+        # Four workers run 600 + 3 * 200 jobs of half a second.
+        ({}, {}, 150),
+        ({"limit": 2}, {"ready": 19}, 150),
+        ({"rate": "2/s"}, {}, 300),
+        ({}, {"waited": 3}, 300),
+        ({}, {"ready": 5000}, 300),
+    ],
+)
+def test_workers_become_free_as_other_backlogs_end(stats, other, seconds):
+    others = [tenant(key, **{"ready": 199} | other) for key in "bcd"]
+    found = estimate([20] * 9, others=others, **stats)
+    assert found.remaining.total_seconds() == pytest.approx(seconds)
 
 
 def test_a_throttle_is_added():

@@ -1,5 +1,6 @@
 """The statistics of each task, and the counts that estimates use."""
 
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -53,10 +54,21 @@ def test_outcomes_are_counted_by_task_and_tenant(store, make_queue):
             name: (task.completed, task.failed, task.retried, task.runs.count, task.runs.total)
             for name, task in tasks.items()
         } == {"scan": (2, 2, 2, 6, 14.0), "Scan": (2, 0, 0, 2, 60.0), "crash": (0, 2, 0, 0, 0.0)}
-    tenants, finishes = queue.figures.activity()
+    tenants, finishes, _ = queue.figures.activity()
     assert tenants["acme"].retried == 2
-    slots = ",".join(text for _, text in finishes.samples["acme"]).split(",")
+    slots = ",".join(text for _, text in finishes["acme"].samples).split(",")
     assert sum(int(jobs or 0) for jobs in slots) == 8
+    assert finishes["acme"].seconds_per_job == tenants["acme"].worker_seconds / 8
+
+
+def test_a_job_that_hands_over_to_its_retry_counts_as_a_retry(queue):
+    put(queue.engine, "acme", task_name="scan")
+    [job] = queue.lease()
+    assert queue.finish([replace(end(job), retried=True, error_class="Busy")]) == [True]
+    queue.measure()
+    task = queue.figures.tasks()["scan"]
+    assert (task.completed, task.retried, queue.find(job.id).status) == (0, 1, "completed")
+    assert [one.error_class for one in queue.figures.attempts(job.id)] == ["Busy"]
 
 
 def test_the_number_of_tasks_is_limited(queue, monkeypatch):

@@ -43,6 +43,7 @@ _STATES: Final = {
     "no_workers": gettext_lazy("No workers"),
     "blocked": gettext_lazy("Blocked"),
     "active": gettext_lazy("Active"),
+    "expired": gettext_lazy("Lease expired"),
     "overdue": gettext_lazy("Overdue"),
     "stop_requested": gettext_lazy("Stop requested"),
     "stopped": gettext_lazy("Stopped"),
@@ -51,7 +52,7 @@ _STATES: Final = {
     "finished": gettext_lazy("Finished"),
 }
 _STATE_CLASSES: Final = {
-    **dict.fromkeys(["unavailable", "no_workers", "failed", "overdue"], "vtrr-is-bad"),
+    **dict.fromkeys(["unavailable", "no_workers", "failed", "overdue", "expired"], "vtrr-is-bad"),
     **dict.fromkeys(["paused", "blocked", "stop_requested", "cancelling"], "vtrr-is-paused"),
     "rate_limited": "vtrr-is-limited",
     **dict.fromkeys(["idle", "stopped", "cancelled"], "vtrr-is-idle"),

@@ -38,7 +38,7 @@ def queues(call: ApiCall) -> Any:
     wants_counts = "include" in call.data
     if get_settings().standalone and not wants_counts:
         return list(get_settings().queues)
-    return {"queues": [_serialize(overview) for overview in overviews(all_queues())]}
+    return {"queues": [_serialize(one) for one in overviews(all_queues(), completed=True)]}
 
 
 def _serialize(overview: Overview) -> dict[str, Any]:

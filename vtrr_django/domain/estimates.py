@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import Final
+from functools import cached_property
+from itertools import islice
+from typing import Final, NamedTuple
 
 from vtrr_django.domain.batch_status import BatchStatus
-from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.job import PartitionStats, QueueStats
 
 SLOT: Final = timedelta(seconds=10)
 """Finished jobs are counted per slot. Each worker saves its counts about once in this time."""
+
+MAX_COMPARED: Final = 100
+"""The number of largest backlogs whose end an estimate allows for."""
 
 _SLOT_SECONDS = SLOT.seconds
 _MIN_SLOTS = 6
@@ -20,7 +25,7 @@ _ENOUGH_JOBS = 20
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Estimate:
-    """When some jobs will probably have finished, if their rate stays the same.
+    """When some jobs will probably have finished.
 
     Attributes:
         jobs: The number of jobs that must finish first.
@@ -43,50 +48,121 @@ def add_finishes(text: str, slot: int, jobs: int) -> str:
     return ",".join(counts)
 
 
+@dataclass(slots=True)
 class Finishes:
-    """When tenants' jobs finished. ``samples`` has each sample's start in microseconds and text."""
+    """When a tenant's jobs finished, and how long they ran on average.
 
-    def __init__(self, now: datetime) -> None:
-        self.now = now
-        self.samples: dict[str, list[tuple[int, str]]] = defaultdict(list)
+    ``samples`` has each sample's start in microseconds, and its counts.
+    """
 
-    def estimate(self, tenant: PartitionStats, batch: BatchStatus | None = None) -> Estimate | None:
+    samples: list[tuple[int, str]] = field(default_factory=list)
+    seconds_per_job: float = 0.0
+
+
+class _Pace(NamedTuple):
+    """A tenant's jobs per second, the workers that this occupies, and the time since its last."""
+
+    per_second: float
+    workers: float
+    silent_seconds: float
+
+
+class Forecast:
+    """The estimates for one queue. ``tenants`` come with the largest backlog first."""
+
+    def __init__(
+        self,
+        depth: QueueStats,
+        tenants: Sequence[PartitionStats],
+        finishes: Mapping[str, Finishes],
+        now: datetime,
+    ) -> None:
+        self._depth = depth
+        self._tenants = {tenant.partition_key: tenant for tenant in tenants}
+        self._finishes = finishes
+        self._now = now
+
+    def estimate(self, key: str, batch: BatchStatus | None = None) -> Estimate | None:
         """Estimate when a tenant's ready and running jobs, or one of its batches, will finish."""
-        jobs = tenant.ready + tenant.leased
-        if not jobs or tenant.paused or (batch and not batch.pending):
+        tenant = self._tenants.get(key)
+        if tenant is None or tenant.paused or self._depth.paused or (batch and not batch.pending):
             return None
-        if not (rate := self._rate(tenant)):
+        jobs = tenant.ready + tenant.leased
+        if not jobs or (pace := self._pace(tenant)) is None:
             return None
         if batch is not None:
             # A batch without progress may be waiting behind all of the tenant's other jobs.
             jobs = max(batch.pending, 0 if batch.completed + batch.failed else jobs)
-        remaining = timedelta(seconds=jobs / rate)
+        seconds = jobs / pace.per_second
         if tenant.throttled_until is not None:
-            remaining += max(tenant.throttled_until - self.now, timedelta())
+            seconds += max((tenant.throttled_until - self._now).total_seconds(), 0.0)
+        elif self._has_stalled(tenant, pace, seconds):
+            return None
+        elif tenant.ready and tenant.rate is None:
+            seconds = self._as_others_finish(tenant, pace, seconds)
+        remaining = timedelta(seconds=seconds)
         return Estimate(
-            jobs=jobs, per_second=rate, remaining=remaining, finishes_at=self.now + remaining
+            jobs=jobs,
+            per_second=pace.per_second,
+            remaining=remaining,
+            finishes_at=self._now + remaining,
         )
 
-    def _rate(self, tenant: PartitionStats) -> float | None:
-        """Return the jobs per second in the last minute, or longer if few jobs finished in it."""
-        current = _slot(self.now.timestamp())  # Some workers have not reported for it yet.
-        # Before its oldest job was ready, the tenant may have been idle.
-        busy_since = _slot((tenant.oldest_ready_at or self.now).timestamp())
+    def _has_stalled(self, tenant: PartitionStats, pace: _Pace, seconds: float) -> bool:
+        """Return whether the jobs are much slower than earlier ones, or no worker takes them."""
+        is_ignored = not (self._depth.leased or self._depth.rate_limited) and tenant.may_run
+        is_late = pace.silent_seconds > 2 / pace.per_second
+        return pace.silent_seconds > seconds or (is_ignored and is_late)
+
+    def _as_others_finish(self, tenant: PartitionStats, pace: _Pace, seconds: float) -> float:
+        """Shorten a time, because the tenant gets its part of the workers that others free."""
+        workers = max(self._depth.leased, sum(busy for busy, _ in self._backlogs.values()))
+        saved = sum(
+            busy * max(0.0, seconds - left)
+            for key, (busy, left) in self._backlogs.items()
+            if key != tenant.partition_key
+        )
+        if not saved:
+            return seconds
+        at_full_speed = seconds * pace.workers / min(workers, tenant.limit or workers)
+        return min(seconds, max(seconds - saved / workers, at_full_speed))
+
+    @cached_property
+    def _backlogs(self) -> dict[str, tuple[float, float]]:
+        """The workers and remaining seconds of the tenants with the largest lasting backlogs."""
+        backlogs = {}
+        for key, tenant in islice(self._tenants.items(), MAX_COMPARED):
+            # Jobs that hardly wait are a steady flow, which won't end when they have run.
+            is_lasting = self._now - (tenant.oldest_ready_at or self._now) >= 2 * SLOT
+            if is_lasting and not tenant.paused and (pace := self._pace(tenant)):
+                backlogs[key] = pace.workers, (tenant.ready + tenant.leased) / pace.per_second
+        return backlogs
+
+    def _pace(self, tenant: PartitionStats) -> _Pace | None:
+        """Measure the last minute, or longer if few jobs finished in it."""
+        finishes = self._finishes.get(tenant.partition_key) or Finishes()
+        current = _slot(self._now.timestamp())  # Some workers have not reported for it yet.
+        busy_since = _slot((tenant.oldest_ready_at or self._now).timestamp())
         counts = {
             _slot(start / 1_000_000) + index: int(count)
-            for start, text in self.samples.get(tenant.partition_key, ())
+            for start, text in finishes.samples
             for index, count in enumerate(text.split(","))
             if count
         }
-        jobs, rate = 0, None
+        jobs, rate = 0, 0.0
         for slot in sorted((slot for slot in counts if slot < current), reverse=True):
-            enough = rate is not None and jobs >= _ENOUGH_JOBS
-            if slot < current - _MIN_SLOTS and (enough or slot < busy_since):
+            is_old = slot < current - _MIN_SLOTS
+            # Before its oldest job was ready, a gap means that the tenant was idle.
+            was_idle = slot < busy_since and (is_old or bool(jobs and slot + 1 not in counts))
+            if was_idle or (is_old and rate and jobs >= _ENOUGH_JOBS):
                 break
             if jobs:  # The oldest slot only marks the start, because it may be partly idle.
                 rate = jobs / ((current - slot - 1) * _SLOT_SECONDS)
             jobs += counts[slot]
-        return rate
+        if not rate:
+            return None
+        silent_slots = max(0, current - max(counts) - 1)
+        return _Pace(rate, rate * finishes.seconds_per_job, silent_slots * _SLOT_SECONDS)
 
 
 def _slot(timestamp: float) -> int:

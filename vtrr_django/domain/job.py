@@ -185,6 +185,7 @@ class Outcome:
         log_attempt: For RETRY and SNOOZE, whether to keep the worker's id and error with the job.
         delivery_count: Replaces the job's count before the outcome is applied. This undoes a
             ``Renewal`` that used the count to record the start of an attempt.
+        retried: For ACK, whether a new job retries the task. Statistics then count a retry.
     """
 
     kind: OutcomeKind
@@ -198,6 +199,7 @@ class Outcome:
     result: str | None = None
     log_attempt: bool = False
     delivery_count: int | None = None
+    retried: bool = False
 
     @property
     def is_unstarted(self) -> bool:

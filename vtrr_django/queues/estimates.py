@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
 
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batch_status import BatchStatus
-from vtrr_django.domain.estimates import Estimate
+from vtrr_django.domain.estimates import MAX_COMPARED, Estimate, Forecast
+from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import Key
 from vtrr_django.queues.batches.queue import BatchingQueue
 from vtrr_django.queues.inspect import InspectableQueue
 
-_MAX_TENANTS = 10_000
+if TYPE_CHECKING:
+    from vtrr_django.stats.reader import Activity
+
+_MAX_TENANTS = 1000
+"""Statistics are kept for no more tenants, so few others would have a rate."""
 
 
 class EstimatingQueue(InspectableQueue, BatchingQueue):
@@ -23,11 +29,10 @@ class EstimatingQueue(InspectableQueue, BatchingQueue):
         Return None if it has no such jobs, is paused, or has finished too few jobs recently.
         """
         key = checks.check_partition_key(partition_key, "partition_key", required=False)
-        tenants = self.partitions(key)
-        if not tenants or self.engine.depth().paused:
+        if not (tenants := self.partitions(key)):
             return None
-        _, finishes = self.figures.activity([key])
-        return finishes.estimate(tenants[0])
+        found, _ = forecast(self, self.engine.depth(), [key], tenants)
+        return found.estimate(key)
 
     def estimate_batch(self, batch_id: Key) -> Estimate | None:
         """Like :meth:`estimate`, but for a batch. Also return None if it is unknown or finished."""
@@ -35,18 +40,26 @@ class EstimatingQueue(InspectableQueue, BatchingQueue):
         return estimate_batches(self, [batch]).get(batch.id) if batch else None
 
 
+def forecast(
+    queue: InspectableQueue,
+    depth: QueueStats,
+    keys: Collection[str],
+    known: Sequence[PartitionStats] = (),
+) -> tuple[Forecast, Activity]:
+    """Load what the estimates of some tenants need. ``known`` has their counts, if available."""
+    tenants = [*known]
+    if not known or any(tenant.ready for tenant in known):
+        tenants[:0] = queue.partitions(limit=_MAX_TENANTS)
+    busiest = (tenant.partition_key for tenant in tenants[:MAX_COMPARED])
+    activity = queue.figures.activity([*keys, *busiest])
+    return Forecast(depth, tenants, activity.finishes, activity.now), activity
+
+
 def estimate_batches(
     queue: InspectableQueue, batches: Sequence[BatchStatus]
 ) -> dict[str, Estimate | None]:
-    """Return estimates by batch id, with a fixed number of queries. Some ids may be missing."""
-    keys = [*{batch.partition_key for batch in batches if batch.pending}]
-    if not keys or queue.engine.depth().paused:
+    """Return the estimates of unfinished batches by id, with a fixed number of queries."""
+    if not (unfinished := [batch for batch in batches if batch.pending]):
         return {}
-    found = queue.partitions(keys[0] if len(keys) == 1 else None, limit=_MAX_TENANTS)
-    tenants = {tenant.partition_key: tenant for tenant in found}
-    _, finishes = queue.figures.activity(keys)
-    return {
-        batch.id: finishes.estimate(tenants[batch.partition_key], batch)
-        for batch in batches
-        if batch.partition_key in tenants
-    }
+    found, _ = forecast(queue, queue.engine.depth(), {batch.partition_key for batch in unfinished})
+    return {batch.id: found.estimate(batch.partition_key, batch) for batch in unfinished}

@@ -32,6 +32,7 @@ class Activity:
 
     Attributes:
         now: The database's time.
+        completed: The number of completed jobs in the history, or 0 unless it was requested.
         unknown_task_at: When a worker last received a job for an unregistered task.
         minutes: The last hour, oldest first.
         workers: The number of active workers.
@@ -77,14 +78,16 @@ class Overview:
                 self.history_error = str(error)
 
 
-def overviews(queues: Iterable[Queue]) -> list[Overview]:
+def overviews(queues: Iterable[Queue], *, completed: bool = False) -> list[Overview]:
     """Return a summary of each queue. Outages are recorded in it instead of being raised."""
     queues = list(queues)
     result = {queue.name: Overview(queue) for queue in queues}
     for alias in dict.fromkeys(queue.config.database for queue in queues):
         names = [queue.name for queue in queues if queue.config.database == alias]
         try:
-            for name, activity in _load_activity(Store(alias), names).items():
+            for name, activity in _load_activity(
+                Store(alias), names, count_completed=completed
+            ).items():
                 result[name].activity = activity
         except OUTAGE_ERRORS as error:
             for name in names:
@@ -124,11 +127,13 @@ def has_waiting_jobs(stats: QueueStats) -> bool:
     return not stats.paused and stats.ready + stats.scheduled > 0
 
 
-def count_history(store: Store, names: Sequence[str]) -> dict[str, Activity]:
+def count_history(
+    store: Store, names: Sequence[str], *, completed: bool = False
+) -> dict[str, Activity]:
     """Count the finished jobs of several queues in one query, without minutes or workers."""
     count = "(SELECT COUNT(*) FROM (SELECT 1 FROM {} WHERE queue = %s LIMIT {}) t)"
     columns = [
-        count.format(CompletedJob._meta.db_table, MAX_HISTORY_COUNT + 1),
+        count.format(CompletedJob._meta.db_table, MAX_HISTORY_COUNT + 1 if completed else 0),
         count.format(FailedJob._meta.db_table, MAX_HISTORY_COUNT + 1),
         f"(SELECT unknown_at FROM {QueueTotals._meta.db_table} WHERE queue = %s)",  # noqa: S608
     ]
@@ -147,8 +152,10 @@ def count_history(store: Store, names: Sequence[str]) -> dict[str, Activity]:
     }
 
 
-def _load_activity(store: Store, names: Sequence[str]) -> dict[str, Activity]:
-    result = count_history(store, names)
+def _load_activity(
+    store: Store, names: Sequence[str], *, count_completed: bool
+) -> dict[str, Activity]:
+    result = count_history(store, names, completed=count_completed)
     now = result[names[0]].now
     start = floor(now, MINUTE) - HOUR
     samples = QueueSample.objects.using(store.alias).filter(queue__in=names, at__gte=start)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from django.db.models import BigIntegerField, Case, ExpressionWrapper, F, Sum, When
 
@@ -85,6 +86,14 @@ class SeenWorker:
     holding: int
 
 
+class Activity(NamedTuple):
+    """Tenants' recent statistics, with the database's current time."""
+
+    tenants: dict[str, Tenant]
+    finishes: dict[str, Finishes]
+    now: datetime
+
+
 class Reader:
     """Reads one queue's statistics. Methods raise StoreUnavailable if the database fails."""
 
@@ -131,18 +140,18 @@ class Reader:
 
         Without ``partition_keys``, this returns all tenants, including ``OTHER_TENANTS``.
         """
-        return self.activity(partition_keys, past)[0]
+        return self.activity(partition_keys, past).tenants
 
     def activity(
         self, partition_keys: Sequence[str] | None = None, past: timedelta = HOUR
-    ) -> tuple[dict[str, Tenant], Finishes]:
+    ) -> Activity:
         """Return the result of :meth:`tenants`, and when those tenants' jobs finished."""
         counters = ("leases", "completed", "failed", "retried", "worker_seconds")
         columns = ("partition_key", *counters, "waits", "start", "finishes")
-        finishes = Finishes(from_microseconds(self.store.now()))
+        now, finishes = from_microseconds(self.store.now()), defaultdict[str, Finishes](Finishes)
         # Converting thousands of timestamps is slow, and few of them are needed.
         start = ExpressionWrapper(F("at"), BigIntegerField())
-        samples = self._samples(PartitionSample, finishes.now - past).annotate(start=start)
+        samples = self._samples(PartitionSample, now - past).annotate(start=start)
         tenants: dict[str, Tenant] = {}
         for rows in (
             [samples] if partition_keys is None else _filter_in_batches(partition_keys, samples)
@@ -158,8 +167,11 @@ class Reader:
                 tenant.retried += retried
                 tenant.worker_seconds += seconds
                 tenant.waits.merge_dump(waits)
-                finishes.samples[key].append((at, slots))
-        return tenants, finishes
+                finishes[key].samples.append((at, slots))
+        for key, tenant in tenants.items():
+            jobs = tenant.completed + tenant.failed
+            finishes[key].seconds_per_job = tenant.worker_seconds / (jobs or 1)
+        return Activity(tenants, finishes, now)
 
     def tasks(self, past: timedelta | None = HOUR) -> dict[str, TaskCounts]:
         """Return each task's attempts during roughly the last ``past``, up to two hours.
@@ -206,6 +218,12 @@ class Reader:
         """Return a job's most recent failed attempts that were retried, newest first."""
         newest = self._rows(FailedAttempt).filter(job_id=job_id).order_by("-at", "-pk")
         return self.store.with_retries(lambda: list(newest[:MAX_ATTEMPTS]))
+
+    def recent_attempts(self, limit: int = 500) -> list[FailedAttempt]:
+        """Return the newest failed attempts of the last hour that were retried, for all jobs."""
+        since = from_microseconds(self.store.now()) - HOUR
+        newest = self._rows(FailedAttempt).filter(at__gte=since).order_by("-at")
+        return self.store.with_retries(lambda: list(newest[:limit]))
 
     def workers(self) -> list[SeenWorker]:
         """Return the workers of the last 24 hours, most recently seen first."""

@@ -160,7 +160,7 @@ class Recorder:
             pop, tenants = self._held.pop, counted.tenants
             for outcome, accepted in zip(outcomes, done, strict=True):
                 held = pop(outcome.token, None)
-                kind = outcome.kind
+                kind = OutcomeKind.RETRY if outcome.retried else outcome.kind
                 if not accepted:
                     counted.refused += 1
                     continue
@@ -228,7 +228,7 @@ class Recorder:
 
 
 def _record_reason(outcome: Outcome, counted: Counts, now: float, worker_id: str) -> None:
-    if outcome.kind is OutcomeKind.RETRY:
+    if outcome.kind is OutcomeKind.RETRY or outcome.retried:
         error = outcome.error_class, outcome.reason
         counted.attempts.append(Attempt(outcome.job_id, now, worker_id, *error))
     elif outcome.kind is _SNOOZE and outcome.reason == UNKNOWN_TASK:

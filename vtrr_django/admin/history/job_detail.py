@@ -99,19 +99,22 @@ def option_fields(job: JobInfo | FinishedJob) -> list[tuple[str, str]]:
     options = load_options(job.payload)
     expires_at = enqueued_at and expiry_time(options, enqueued_at)
     task_id = _celery_task_id(options)
-    # While a Celery task runs, its count may include the current attempt.
-    is_inexact = (
-        CELERY_MESSAGE in options and isinstance(job, JobInfo) and job.state is State.LEASED
-    )
+    retries = retries_used(job, options)
     return [
         *([(gettext("Celery task ID"), markup.name(task_id))] if task_id else ()),
         *([(gettext("Expires at"), markup.absolute_time(expires_at, None))] if expires_at else ()),
         ("msg_id", markup.name(job.msg_id)),
         (gettext("Weight"), number(job.weight)),
         (gettext("Priority"), number(job.priority)),
-        *(() if is_inexact else [(gettext("Retries used"), number(job.delivery_count))]),
+        *(() if retries is None else [(gettext("Retries used"), number(retries))]),
         (gettext("Expired leases"), number(job.timeouts)),
     ]
+
+
+def retries_used(job: JobInfo | FinishedJob, options: dict[str, Any]) -> int | None:
+    """Return None for a running Celery task, whose count may include the current attempt."""
+    is_running = isinstance(job, JobInfo) and job.state is State.LEASED
+    return None if is_running and CELERY_MESSAGE in options else job.delivery_count
 
 
 def _celery_task_id(options: dict[str, Any]) -> str:

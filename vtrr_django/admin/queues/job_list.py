@@ -11,6 +11,7 @@ from django.utils.html import format_html
 from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import markup
+from vtrr_django.admin.history.job_detail import retries_used
 from vtrr_django.admin.markup import number, state_label
 from vtrr_django.admin.permissions import PURGE, has_perm
 from vtrr_django.admin.queues.base import QueueView
@@ -94,7 +95,7 @@ class JobListView(QueueView):
         )
 
     def _row(self, job: JobInfo, now: datetime | None, progress: dict[str, str]) -> dict[str, Any]:
-        cells = {}
+        cells, options = {}, load_options(job.payload)
         if job.state is State.LEASED:
             cells[gettext("Run time")] = markup.elapsed_time(job.leased_at, now)
             if progress:
@@ -105,6 +106,8 @@ class JobListView(QueueView):
             )
             cells[gettext("Worker")] = link if job.worker_id else markup.EMPTY
             cells[gettext("Lease expires")] = markup.relative_time(job.lease_expires_at, now)
+            if now and job.lease_expires_at and job.lease_expires_at < now:
+                cells[gettext("Run time")] = markup.state_badge("expired")
         elif job.state is State.SCHEDULED:
             cells[gettext("Due")] = markup.relative_time(job.ready_at, now)
         else:
@@ -112,7 +115,7 @@ class JobListView(QueueView):
         if job.state is not State.LEASED:
             cells[gettext("Priority")] = number(job.priority)
             cells[gettext("Weight")] = number(job.weight)
-        cells[gettext("Retries used")] = number(job.delivery_count)
+        cells[gettext("Retries used")] = number(retries_used(job, options))
         cells[gettext("Expired leases")] = number(job.timeouts)
         return {
             "id": job.id,
@@ -121,6 +124,6 @@ class JobListView(QueueView):
             "task": markup.long_name(job.task_name),
             "tenant": self.names.html(job.partition_key),
             "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
-            "stop_requested": stop_badge(load_options(job.payload), job.enqueued_at),
+            "stop_requested": stop_badge(options, job.enqueued_at),
             "cells": cells,
         }

@@ -20,7 +20,7 @@ from vtrr_django.admin.queues.queue_list import Stat, summarize
 from vtrr_django.admin.queues.schedules import schedule_row
 from vtrr_django.admin.queues.tenant_rows import tenant_rows
 from vtrr_django.admin.queues.tenant_table import TenantTable
-from vtrr_django.domain.estimates import Finishes
+from vtrr_django.domain.estimates import Forecast
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.store import Store
@@ -54,7 +54,7 @@ class QueueDetailView(QueueView):
     truncated = False
     minutes: Sequence[Minute] = ()
     last_hour: Mapping[str, Tenant] = {}
-    finishes: Finishes | None = None
+    forecast: Forecast | None = None
     workers: Sequence[SeenWorker] = ()
     active_workers: Sequence[SeenWorker] = ()
     schedules: Sequence[dict[str, Any]] = ()
@@ -65,7 +65,7 @@ class QueueDetailView(QueueView):
         overview = self._load(store)
         stats, activity = overview.stats, overview.activity
         rows = tenant_rows(self.queue, self.tenants, self.last_hour, stats.now if stats else None)
-        table = TenantTable(self, rows, self.finishes if stats and not stats.paused else None)
+        table = TenantTable(self, rows, self.forecast)
         paused = [tenant for tenant in self.tenants if tenant.paused and tenant.ready]
         named = [tenant.partition_key for tenant in paused[:MAX_PAUSED_NAMES]]
         charted = charts.tenant_keys(self.minutes, rows, self.last_hour)
@@ -134,7 +134,9 @@ class QueueDetailView(QueueView):
         [activity] = count_history(store, [self.queue.name]).values()
         reader = Reader(self.queue.name, store)
         self.minutes = activity.minutes = reader.minutes()
-        self.last_hour, self.finishes = reader.activity()
+        self.last_hour, finishes, now = reader.activity()
+        if overview.stats is not None:
+            self.forecast = Forecast(overview.stats, self.tenants, finishes, now)
         self.workers = reader.workers()
         self.active_workers = [worker for worker in self.workers if is_active(worker, activity.now)]
         activity.workers = len(self.active_workers)

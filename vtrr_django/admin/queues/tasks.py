@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
+from itertools import islice
 from typing import Any, Final
 
 from django.db.models.functions import Left
@@ -27,8 +28,9 @@ DEFAULT_ORDER: Final = "-seconds"
 SORT_KEYS: Final[Mapping[str, Callable[[TaskCounts], float]]] = {
     "key": lambda task: 0,
     "attempts": lambda task: task.attempts,
-    "failed": lambda task: task.failed / task.attempts,
+    "failed": lambda task: _failure_rate(task) or 0.0,
     "retried": lambda task: task.retried / task.attempts,
+    "mean": lambda task: _mean(task) or 0.0,
     "p50": lambda task: _run_time(task, 0.5) or 0.0,
     "p95": lambda task: _run_time(task, 0.95) or 0.0,
     "seconds": lambda task: task.runs.total,
@@ -42,17 +44,33 @@ class TaskListView(QueueView):
         order = request.GET.get("o", "")
         order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
         context: dict[str, Any] = {
-            "title": gettext("Tasks"),
+            "title": gettext("Tasks and errors"),
             "table": {"order": order, "anchor": "tasks"},
             "failed_url": self.links.url(FailedJob, "changelist", queue=self.queue.name),
         }
         try:
             context["tasks"] = _task_rows(self.queue.figures.tasks(), order)
+            context["retries"] = self._retries()
             if context["failed_url"]:
                 context |= self._failures()
         except OUTAGE_ERRORS as error:
             context["history_error"] = str(error)
         return self.render("tasks.html", context)
+
+    def _retries(self) -> list[dict[str, Any]]:
+        """Return the latest retry of each recent error class. Attempts don't record their task."""
+        latest: dict[str, Any] = {}
+        for attempt in self.queue.figures.recent_attempts():
+            latest.setdefault(attempt.error_class, attempt)
+        show_reason = has_perm(self.request, SEE_PAYLOADS)
+        return [
+            {
+                "error": markup.error(error, attempt.reason if show_reason else ""),
+                "at": markup.absolute_time(attempt.at),
+                "url": self.links.job(self.queue.name, attempt.job_id),
+            }
+            for error, attempt in islice(latest.items(), MAX_GROUPS)
+        ]
 
     def _failures(self) -> dict[str, Any]:
         store = self.queue.figures.store
@@ -110,11 +128,22 @@ def _task_row(name: str, task: TaskCounts) -> dict[str, Any]:
         "name": gettext("Other tasks") if name == OTHER_TASKS else markup.long_name(name),
         "cells": [
             number(task.attempts),
-            *(f"{percent(n / task.attempts)} ({number(n)})" for n in (task.failed, task.retried)),
+            f"{percent(_failure_rate(task))} ({number(task.failed)})",
+            f"{percent(task.retried / task.attempts)} ({number(task.retried)})",
+            duration(_mean(task)),
             *(duration(_run_time(task, quantile)) for quantile in (0.5, 0.95)),
             duration(task.runs.total),
         ],
     }
+
+
+def _failure_rate(task: TaskCounts) -> float | None:
+    finished = task.completed + task.failed
+    return task.failed / finished if finished else None
+
+
+def _mean(task: TaskCounts) -> float | None:
+    return task.runs.total / task.runs.count if task.runs else None
 
 
 def _run_time(task: TaskCounts, quantile: float) -> float | None:

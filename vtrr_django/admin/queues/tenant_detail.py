@@ -19,6 +19,7 @@ from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.health.status import tenant_state
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
+from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.queues.tenant_lookup import idle_tenants
 from vtrr_django.stats.reader import Tenant
@@ -50,9 +51,12 @@ class TenantDetailView(QueueView):
         except (*OUTAGE_ERRORS, ValidationError) as error:
             context["error"] = str(error)
         try:
-            tenants, finishes = self.queue.figures.activity([key])
-            last_hour = tenants.get(key, Tenant())
-            estimate = finishes.estimate(stats) if stats and depth and not depth.paused else None
+            if depth and stats and (stats.ready or stats.leased):
+                found, activity = forecast(self.queue, depth, [key], [stats])
+                estimate = found.estimate(key)
+            else:
+                activity = self.queue.figures.activity([key])
+            last_hour = activity.tenants.get(key, Tenant())
         except OUTAGE_ERRORS as error:
             context["history_error"] = str(error)
         context["facts"] += [_time_left(estimate), *self._last_hour_stats(key, last_hour)]

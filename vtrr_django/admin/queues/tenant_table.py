@@ -13,7 +13,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import EMPTY, duration, number, percent
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.tenant_rows import TenantRow
-from vtrr_django.domain.estimates import Finishes
+from vtrr_django.domain.estimates import Forecast
 from vtrr_django.health.status import tenant_state
 from vtrr_django.queues.tenant_lookup import closest_key
 
@@ -45,10 +45,10 @@ class TenantTable:
     """The table for the query parameters ``q`` (search), ``o`` (order) and ``p`` (page)."""
 
     def __init__(
-        self, view: QueueView, rows: Sequence[TenantRow], finishes: Finishes | None
+        self, view: QueueView, rows: Sequence[TenantRow], forecast: Forecast | None
     ) -> None:
         self._view = view
-        self._finishes = finishes
+        self._forecast = forecast
         self.query = view.request.GET.get("q", "")
         order = view.request.GET.get("o", "")
         self.order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
@@ -101,7 +101,7 @@ class TenantTable:
                     number(stats.ready),
                     number(stats.scheduled),
                     f"{number(stats.leased)} / {limit}",
-                    markup.time_left(self._finishes.estimate(stats) if self._finishes else None),
+                    markup.time_left(self._forecast.estimate(row.key) if self._forecast else None),
                     _pair(number(row.last_hour.retried), number(row.last_hour.failed)),
                     *([stats.rate or "∞"] if self.has_rates else []),
                     number(stats.share),

@@ -15,7 +15,7 @@
   let touchedAt = 0;
 
   const report = (text) => {
-    status.textContent = text.replace("{time}", updatedAt.toLocaleTimeString());
+    status.textContent = text.replace("{time}", updatedAt.toTimeString().slice(0, 8));
   };
 
   // A row that moves under the pointer or the focus could make the user pause the wrong tenant.
@@ -57,6 +57,8 @@
         status.className = "vtrr-danger";
       });
       triedAt = Date.now();
+    } else if (Date.now() - triedAt >= 2 * INTERVAL && checkbox.checked && !document.hidden) {
+      report(control.dataset.paused);
     }
     setTimeout(tick, 500);
   };

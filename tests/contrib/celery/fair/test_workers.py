@@ -186,6 +186,16 @@ class Scheduling(Worker):
         assert [job.parent_id for job in jobs] == [None, jobs[0].id, jobs[1].id]
         assert site.outcomes(3) == [COMPLETED] * 3
 
+    @pytest.mark.slow  # It waits until the worker saves its statistics.
+    def test_statistics_count_a_retry_as_a_retry(self, site):
+        site.serialize_attempts()
+        tasks.automatic.delay("a", FAIL, FAIL, FAIL)
+        assert site.outcomes(2) == [COMPLETED, "ValueError"]
+        figures, first = site.queue.figures, site.history()[0]
+        [attempt] = until(lambda: figures.attempts(first.id), "the statistics")
+        assert attempt.error_class == "builtins.ValueError"
+        assert figures.tenants()[first.partition_key].retried == 1
+
     def test_a_retry_survives_the_rollback_that_it_causes(self, site):
         work.delay("a", ["retry in transaction", site.store.history_alias])
         assert [start.retries for start in site.starts(2)] == [0, 1]

@@ -189,7 +189,11 @@ class Delivery:
 
     def _after_exception(self, info: Any) -> None:
         exc = internals.exception_of(info)
-        if isinstance(exc, (Ignore, Retry)):  # A retry or replacement is a new job.
+        if isinstance(exc, Retry):  # A retry is a new job.
+            cause = exc if exc.exc is None else exc.exc
+            reason, error_class = error_text.reason(cause), error_text.error_class(cause)
+            self._finish(OutcomeKind.ACK, retried=True, reason=reason, error_class=error_class)
+        elif isinstance(exc, Ignore):  # So is a replacement.
             self._finish(OutcomeKind.ACK)
         elif isinstance(exc, Reject) and self._requeue:
             # The logged attempt marks the next delivery as redelivered.
