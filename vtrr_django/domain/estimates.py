@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from functools import cached_property
@@ -19,7 +19,7 @@ MAX_COMPARED: Final = 100
 """The number of largest backlogs whose end an estimate allows for."""
 
 _SLOT_SECONDS = SLOT.seconds
-_MIN_SLOTS = 6
+_MIN_SLOTS = 3
 _ENOUGH_JOBS = 20
 
 
@@ -139,30 +139,32 @@ class Forecast:
         return backlogs
 
     def _pace(self, tenant: PartitionStats) -> _Pace | None:
-        """Measure the last minute, or longer if few jobs finished in it."""
+        """Measure the last 30 seconds, or longer if few jobs finished in them."""
         finishes = self._finishes.get(tenant.partition_key) or Finishes()
         current = _slot(self._now.timestamp())  # Some workers have not reported for it yet.
         busy_since = _slot((tenant.oldest_ready_at or self._now).timestamp())
-        counts = {
-            _slot(start / 1_000_000) + index: int(count)
-            for start, text in finishes.samples
-            for index, count in enumerate(text.split(","))
-            if count
-        }
-        jobs, rate = 0, 0.0
-        for slot in sorted((slot for slot in counts if slot < current), reverse=True):
+        jobs, rate, newest, previous = 0, 0.0, 0, 0
+        for slot, count in _newest_first(finishes):
+            newest = newest or slot
+            if slot >= current:
+                continue
             is_old = slot < current - _MIN_SLOTS
             # Before its oldest job was ready, a gap means that the tenant was idle.
-            was_idle = slot < busy_since and (is_old or bool(jobs and slot + 1 not in counts))
+            was_idle = slot < busy_since and (is_old or slot + 1 < previous)
             if was_idle or (is_old and rate and jobs >= _ENOUGH_JOBS):
                 break
             if jobs:  # The oldest slot only marks the start, because it may be partly idle.
                 rate = jobs / ((current - slot - 1) * _SLOT_SECONDS)
-            jobs += counts[slot]
-        if not rate:
-            return None
-        silent_slots = max(0, current - max(counts) - 1)
-        return _Pace(rate, rate * finishes.seconds_per_job, silent_slots * _SLOT_SECONDS)
+            jobs, previous = jobs + count, slot
+        silent_seconds = max(0, current - newest - 1) * _SLOT_SECONDS
+        return _Pace(rate, rate * finishes.seconds_per_job, silent_seconds) if rate else None
+
+
+def _newest_first(finishes: Finishes) -> Iterator[tuple[int, int]]:
+    """Yield each slot that has finished jobs, and their number."""
+    for start, text in sorted(finishes.samples, reverse=True):
+        counts = enumerate(text.split(","), _slot(start / 1_000_000))
+        yield from reversed([(slot, int(count)) for slot, count in counts if count])
 
 
 def _slot(timestamp: float) -> int:

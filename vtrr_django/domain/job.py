@@ -323,9 +323,12 @@ class PartitionStats:
     @property
     def may_run(self) -> bool:
         """Whether the tenant is not paused, rate limited or at its concurrency limit."""
-        if self.paused or self.rate_limited:
-            return False
-        return self.limit is None or self.leased < self.limit
+        return tenant_may_run(self.paused, self.rate_limited, self.limit, self.leased)
+
+
+def tenant_may_run(paused: object, rate_limited: object, limit: int | None, leased: int) -> bool:
+    """Return ``PartitionStats.may_run``. Engines need it first, and copying many stats is slow."""
+    return not (paused or rate_limited) and (limit is None or leased < limit)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

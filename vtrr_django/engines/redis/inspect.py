@@ -9,7 +9,7 @@ from datetime import datetime
 
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
 from vtrr_django.domain.limits import SLACK, availability
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
@@ -117,7 +117,11 @@ def _partition_stats(
 ) -> PartitionStats:
     leased, ready, scheduled, share, declared, limit, paused, head, at, since, limits = row
     virtual_time = float(at)
-    stats = PartitionStats(
+    fields = decode_limits(limits, limit).describe(config, now)
+    # A partition stays in `blocked` until the next lease.
+    has_job = bool(head or (int(ready) and fields.get("available_at")))
+    held = paused == "1", fields.get("rate_limited")
+    return PartitionStats(
         partition_key=key,
         ready=int(ready),
         scheduled=int(scheduled),
@@ -127,11 +131,9 @@ def _partition_stats(
         oldest_ready_at=_timestamp(since),
         virtual_time=virtual_time,
         lag=max(0.0, virtual_time - current),
-        **decode_limits(limits, limit).describe(config, now),
+        candidate=has_job and tenant_may_run(*held, fields["limit"], int(leased)),
+        **fields,
     )
-    # A partition stays in `blocked` until the next lease.
-    is_candidate = bool(head or (stats.ready and stats.available_at)) and stats.may_run
-    return replace(stats, candidate=is_candidate)
 
 
 def _timestamp(microseconds: str) -> datetime | None:

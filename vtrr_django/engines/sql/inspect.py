@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from itertools import islice
 from typing import Any
 
@@ -12,7 +11,7 @@ from django.db.models import Count, Min, Q
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
-from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
 from vtrr_django.domain.limits import SLACK, availability
 from vtrr_django.domain.per_tenant import varies
 from vtrr_django.domain.states import State
@@ -193,19 +192,23 @@ def partitions(
     for key in [*counts, *idle][:limit]:
         row = rows.get(key) or PartitionRow()
         virtual_time = row.virtual_time if row.period == period else 0.0
+        fields = row.describe(config, now) | counts.get(key, {})
+        # The row's own flag is outdated until a lease has seen the newest jobs.
+        can_run = bool(fields.get("ready")) and tenant_may_run(
+            row.paused, fields.get("rate_limited"), fields["limit"], fields.get("leased", 0)
+        )
+        if can_run and not row.eligible:
+            virtual_time = max(virtual_time, current)
         tenant = PartitionStats(
             partition_key=key,
             share=row.effective_share,
             paused=bool(row.paused),
-            **row.describe(config, now),
-            **counts.get(key, {}),
+            virtual_time=virtual_time,
+            lag=max(0.0, virtual_time - current),
+            candidate=can_run,
+            **fields,
         )
-        # The row's own flag is outdated until a lease has seen the newest jobs.
-        can_run = bool(tenant.ready) and tenant.may_run
-        if can_run and not row.eligible:
-            virtual_time = max(virtual_time, current)
-        lag = max(0.0, virtual_time - current)
-        stats.append(replace(tenant, virtual_time=virtual_time, lag=lag, candidate=can_run))
+        stats.append(tenant)
     return stats
 
 
