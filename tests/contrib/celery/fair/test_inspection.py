@@ -54,7 +54,7 @@ def admin_pages(site, settings, key):
 
 
 def pages_with(text, pages):
-    return {name for name, html in pages.items() if text in html}
+    return {name for name, html in pages.items() if text in html.replace("<wbr>", "")}
 
 
 def test_the_admin_shows_the_task_and_its_redacted_arguments(site, admin_pages, settings):
