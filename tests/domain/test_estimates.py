@@ -48,6 +48,7 @@ def test_the_rate_is_recent(slots, waited, per_second):
 
 def test_there_is_no_estimate_without_a_rate_or_jobs():
     assert estimate([]) is estimate([20, 20]) is None
+    assert estimate([4, 4, 0, 3, 0], waited=15) is None  # It has just returned from being idle.
     assert estimate([20] * 9, paused=True) is None
     assert estimate([20] * 9, ready=0, leased=0, scheduled=5) is None
 

@@ -12,12 +12,10 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import Key
 from vtrr_django.queues.batches.queue import BatchingQueue
 from vtrr_django.queues.inspect import InspectableQueue
+from vtrr_django.stats.counts import MAX_PARTITIONS
 
 if TYPE_CHECKING:
     from vtrr_django.stats.reader import Activity
-
-_MAX_TENANTS = 1000
-"""Statistics are kept for no more tenants, so few others would have a rate."""
 
 
 class EstimatingQueue(InspectableQueue, BatchingQueue):
@@ -49,7 +47,7 @@ def forecast(
     """Load what the estimates of some tenants need. ``known`` has their counts, if available."""
     tenants = [*known]
     if not known or any(tenant.ready for tenant in known):
-        tenants[:0] = queue.partitions(limit=_MAX_TENANTS)
+        tenants[:0] = queue.partitions(limit=MAX_PARTITIONS)  # Few others would have a rate.
     busiest = (tenant.partition_key for tenant in tenants[:MAX_COMPARED])
     activity = queue.figures.activity([*keys, *busiest])
     return Forecast(depth, tenants, activity.finishes, activity.now), activity
