@@ -6,7 +6,8 @@ from tests.admin.helpers import all_urls, fill
 from tests.browser import urls
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import put
-from vtrr_django.models import WorkerSighting
+from vtrr_django.domain.histogram import Histogram
+from vtrr_django.models import PartitionSample, WorkerSighting
 
 _BOXES = """
 return [...document.querySelectorAll(arguments[0])].map((x) => x.getBoundingClientRect().toJSON())
@@ -52,6 +53,11 @@ def test_long_keys_and_names_fit(boss, queue):
     key, worker = str(UUID(int=2**127 + 1)), "worker-7f9c6d5b4-x2x9z:4127:c33345c2"
     fill(queue, key, worker, "x" * 300, task_name=task)
     queue.pause(key)
+    queue.set_partition(key, rate="1000/h")
+    waits = Histogram()
+    for hours in (1.2, 1.2, 2.5):
+        waits.add(hours * 3600)
+    assert PartitionSample.objects.update(retried=1200, failed=340, waits=waits.dump())
     boss.resize(1400)
     boss.open(urls.FAILED)
     boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")

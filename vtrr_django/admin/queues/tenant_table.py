@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from django.core.paginator import Page, Paginator
+from django.utils.html import format_html
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
@@ -100,7 +101,7 @@ class TenantTable:
                 "cells": [
                     number(stats.ready),
                     number(stats.scheduled),
-                    f"{number(stats.leased)} / {limit}",
+                    _pair(number(stats.leased), limit),
                     markup.time_left(self._forecast.estimate(row.key) if self._forecast else None),
                     _pair(number(row.last_hour.retried), number(row.last_hour.failed)),
                     *([stats.rate or "∞"] if self.has_rates else []),
@@ -114,4 +115,7 @@ class TenantTable:
 
 
 def _pair(first: str, second: str) -> str:
-    return first if second == EMPTY else f"{first} / {second}"
+    """Return ``first / second``, which can only break after the slash."""
+    if second == EMPTY:
+        return first
+    return format_html('<span class="vtrr-half">{} /</span> <span>{}</span>', first, second)
