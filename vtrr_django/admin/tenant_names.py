@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable
 
 from django.utils.html import format_html
@@ -23,12 +24,14 @@ class TenantNames:
 
     def __init__(self, keys: Iterable[str | None] = ()) -> None:
         self._names: dict[str, str] = {}
+        self._shortened: Counter[str] = Counter()
         self.load(keys)
 
     def load(self, keys: Iterable[str | None]) -> None:
         """Look up the names of the keys that are not loaded yet."""
         missing = {key: "" for key in keys if key and key not in self._names}
         self._names |= missing | tenant_names(missing)
+        self._shortened.update(map(self._short, missing))
 
     def name(self, key: str) -> str:
         """Return the display name, or "" if the tenant has none that differs from its key."""
@@ -43,8 +46,8 @@ class TenantNames:
     def short(self, key: str) -> str:
         """Return the name or the start of a UUID, unless another loaded tenant has the same."""
         short = self._short(key)
-        is_unique = not any(self._short(other) == short for other in self._names if other != key)
-        return short if is_unique else self.label(key)
+        others = self._shortened[short] - (key in self._names)
+        return self.label(key) if others else short
 
     def _short(self, key: str) -> str:
         return self.name(key) or (f"{key[:8]}…" if _UUID.fullmatch(key) else key)

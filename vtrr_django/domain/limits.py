@@ -83,9 +83,12 @@ class Limits:
 
     def describe(self, config: QueueConfig, now: int) -> dict[str, Any]:
         """Return the fields of ``PartitionStats`` that are about limits."""
-        rate = self.effective_rate(config)
-        limits = {"limit": self.effective_limit(config), "rate": rate and rate.text}
-        return limits | availability(self.available_at(config), self.throttled_until, now)
+        fields: dict[str, Any] = {"limit": self.effective_limit(config)}
+        if self.is_timed(config):
+            rate = self.effective_rate(config)
+            fields["rate"] = rate and rate.text
+            fields |= availability(self.available_at(config), self.throttled_until, now)
+        return fields
 
 
 def availability(available_at: int, throttled_until: int | None, now: int) -> dict[str, Any]:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from datetime import datetime
+from typing import NamedTuple
 
 from vtrr_django.admin import markup
 from vtrr_django.domain.job import PartitionStats
@@ -13,8 +13,7 @@ from vtrr_django.queues.tenant_lookup import idle_tenants
 from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class TenantRow:
+class TenantRow(NamedTuple):
     """One tenant of a queue.
 
     Attributes:

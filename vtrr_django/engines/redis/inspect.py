@@ -58,7 +58,8 @@ def due(commands: Commands, depth: QueueStats) -> Due:
 
 def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> bool:
     """See :meth:`Engine.is_limited`."""
-    *row, _, now = map(text, commands.run("partition_stats", partition_key))
+    record, _, now = map(text, commands.run("partition_stats", partition_key))
+    row = record.split(" ", _VALUES_PER_PARTITION - 1)
     throttled_until = read_hash(commands, "state", "throttled_until").get("throttled_until", 0)
     limits, paused = decode_limits(row[-1], row[5]), row[6] == "1"
     return paused or int(throttled_until) > int(now) or limits.is_limited(config, int(now))
@@ -106,8 +107,9 @@ def partitions(
     keys = heapq.nsmallest(limit, keys, key=lambda key: _rank(key, records[key]))
     stats = []
     for batch in batched(keys, _PARTITIONS_PER_SCRIPT):
-        *values, current, time = map(text, commands.run("partition_stats", *batch))
-        for key, row in zip(batch, batched(values, _VALUES_PER_PARTITION), strict=True):
+        *found, current, time = map(text, commands.run("partition_stats", *batch))
+        for key, record in zip(batch, found, strict=True):
+            row = record.split(" ", _VALUES_PER_PARTITION - 1)
             stats.append(_partition_stats(config, key, row, float(current), int(time)))
     return stats
 
@@ -115,11 +117,11 @@ def partitions(
 def _partition_stats(
     config: QueueConfig, key: str, row: Sequence[str], current: float, now: int
 ) -> PartitionStats:
-    leased, ready, scheduled, share, declared, limit, paused, head, at, since, limits = row
+    leased, ready, scheduled, share, declared, limit, paused, has_next, at, since, limits = row
     virtual_time = float(at)
     fields = decode_limits(limits, limit).describe(config, now)
     # A partition stays in `blocked` until the next lease.
-    has_job = bool(head or (int(ready) and fields.get("available_at")))
+    has_job = has_next == "1" or bool(int(ready) and fields.get("available_at"))
     held = paused == "1", fields.get("rate_limited")
     return PartitionStats(
         partition_key=key,

@@ -133,22 +133,25 @@ def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str
         f"p.blocked_until > {store.dialect.clock} - {SLACK}",
         store.dialect.clock_params(),
     )
+    # In an outer join, MariaDB would compare every partition with every running one.
+    at_limit = (
+        f"SELECT p.id FROM (SELECT queue, partition_key, COUNT(*) AS jobs FROM {JOB} "
+        f"WHERE queue IN {placeholders(names)} AND state = %s GROUP BY queue, partition_key"
+        f") leased JOIN {PARTITION} p ON p.queue = leased.queue "
+        f"AND p.partition_key = leased.partition_key WHERE leased.jobs >= CASE {limits} END"
+    )
     rows = store.read(
         f"SELECT p.queue, COUNT(CASE WHEN {by_rate} THEN 1 END), COUNT(CASE WHEN {by_rate} "
-        f"OR p.paused OR leased.jobs >= CASE {limits} END THEN ("
+        f"OR p.paused OR p.id IN ({at_limit}) THEN ("
         f"SELECT 1 FROM {JOB}{store.dialect.using('vtrr_job_line')} WHERE queue = p.queue "
         f"AND state = %s AND partition_key = p.partition_key ORDER BY {JOB_ORDER} LIMIT 1"
-        f") END) FROM {PARTITION} p LEFT JOIN ("
-        f"SELECT queue, partition_key, COUNT(*) AS jobs FROM {JOB} "
-        f"WHERE queue IN {placeholders(names)} AND state = %s GROUP BY queue, partition_key"
-        ") leased ON leased.queue = p.queue AND leased.partition_key = p.partition_key "
-        f"WHERE p.queue IN {placeholders(names)} GROUP BY p.queue",
+        f") END) FROM {PARTITION} p WHERE p.queue IN {placeholders(names)} GROUP BY p.queue",
         [
             *clock * 2,
-            *(name for queues in by_limit.values() for name in queues),
-            READY,
             *names,
             LEASED,
+            *(name for queues in by_limit.values() for name in queues),
+            READY,
             *names,
         ],
     )
@@ -280,7 +283,7 @@ def _partition_rows(
             "ORDER BY partition_key LIMIT %s) configured"
         )
         params += [queue, configured]
-    rows = (PartitionRow(*row) for row in store.read(" UNION ".join(selects), params))
+    rows = (PartitionRow(*row) for row in store.read(" UNION ALL ".join(selects), params))
     return {row.partition_key: row for row in rows}
 
 
