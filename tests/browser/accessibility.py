@@ -107,6 +107,11 @@ document.addEventListener("focusin", ({target}) => {
     window.faint.push(target.outerHTML.slice(0, 120));
   window.focused.add(target);
 }, {signal: window.watching.signal});
+// Stay in the page. Focus can return from the toolbar before the window is active, without a ring.
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Tab" && window.expected.every((one) => window.focused.has(one)))
+    event.preventDefault();
+}, {signal: window.watching.signal});
 const focusable = "a[href], button, summary, input:not([type=hidden]), select, textarea, "
   + "[tabindex='0']";
 const [root] = arguments, main = document.querySelector(root);
@@ -124,6 +129,7 @@ while (document.getAnimations().length) document.getAnimations().forEach((one) =
 """
 
 _UNFOCUSED = """
+window.watching.abort();
 const name = (one) => one.outerHTML.slice(0, 120);
 return [window.expected.filter((one) => !window.focused.has(one)).map(name), window.faint];
 """

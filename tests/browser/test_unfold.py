@@ -16,11 +16,12 @@ def boss(unfold, person):
     return unfold
 
 
-# Cells of a list whose text is cut, or that do not fill their row.
+# Cells of a list whose text is cut, or that do not fill their row. Only older versions stack them.
 _CUT = """
 return [...document.querySelectorAll("#result_list tbody :is(td, th)")].filter((one) =>
   one.scrollHeight > one.clientHeight + 1 || one.scrollWidth > one.clientWidth + 1
-  || one.getBoundingClientRect().right < one.parentElement.getBoundingClientRect().right - 2
+  || getComputedStyle(one).display !== "table-cell"
+  && one.getBoundingClientRect().right < one.parentElement.getBoundingClientRect().right - 2
 ).map((one) => one.outerHTML.slice(0, 100));
 """
 
