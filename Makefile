@@ -11,7 +11,8 @@ DEV := $(VENV)/.dev-$(VERSION)
 REDIS := $(VENV)/.redis-$(VERSION)
 # With VTRR_ENGINE=redis, the example also needs the redis and celery extras.
 EXAMPLE := $(if $(filter redis,$(VTRR_ENGINE)),$(REDIS),$(BASE))
-PIP := $(BIN)/python -m pip --disable-pip-version-check --no-input -qq
+# Most installed modules are never imported, and compiling them takes longer than installing them.
+INSTALL := $(BIN)/python -m pip --disable-pip-version-check --no-input -qq install --no-compile
 PYTEST := $(BIN)/python -m pytest --numprocesses auto
 
 # The tests start many Python processes. Without cached bytecode, each one compiles the package.
@@ -58,16 +59,16 @@ $(BASE): pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("Python 3.11 or newer is required, but $(PYTHON) is $(VERSION). Choose another with: make PYTHON=python3.13")'
 	@echo "Creating $(VENV) with Python $(VERSION) ..."
 	@$(PYTHON) -m venv --clear $(VENV)
-	@$(PIP) install --upgrade 'pip>=25.1' # for --group
-	@$(PIP) install --editable . --group example
+	@$(INSTALL) --upgrade 'pip>=25.1' # for --group
+	@$(INSTALL) --editable . --group example
 	@touch $@
 
 $(DEV): $(BASE)
 	@echo "Installing test and lint dependencies ..."
-	@$(PIP) install --group dev
+	@$(INSTALL) --group dev
 	@touch $@
 
 $(REDIS): $(BASE)
 	@echo "Installing the redis and celery extras ..."
-	@$(PIP) install --editable '.[redis,celery]'
+	@$(INSTALL) --editable '.[redis,celery]'
 	@touch $@

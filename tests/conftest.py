@@ -26,6 +26,7 @@ from tests import services
 from tests.own_redis import PROGRAM, OwnRedis
 
 pytest_plugins = ["tests.store_fixtures"]
+pytest.register_assert_rewrite("tests.admin.helpers")
 
 # There is no deadline because the first example of a database test pays for the connection.
 # pytest-randomly doesn't seed Hypothesis, so the quick profile always tries the same examples.
@@ -55,9 +56,23 @@ RUN_FIRST = tuple(
 )
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """Start each process at another folder, so that only one has to compile each new test file."""
+    report = yield
+    worker = getattr(collector.config, "workerinput", None)
+    if worker and collector.nodeid == "tests" and report.passed:
+        first = len(report.result) * int(worker["workerid"][2:]) // worker["workercount"]
+        report.result = report.result[first:] + report.result[:first]
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]):
     """Start the long files first, so that all processes finish at about the same time."""
+    if hasattr(config, "workerinput"):  # They must agree on the order, wherever they started.
+        items.sort(key=lambda item: item.path)
+    yield
     items.sort(key=lambda item: not item.nodeid.startswith(RUN_FIRST))
 
 

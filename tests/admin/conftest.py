@@ -4,9 +4,7 @@ import pytest
 from django.contrib.auth.models import Permission, User
 from django.test import override_settings
 
-pytest.register_assert_rewrite("tests.admin.helpers")
-
-from tests.admin.helpers import LIMITS, log_in  # noqa: E402 - after the registration
+from tests.admin.helpers import LIMITS, log_in
 
 
 @pytest.fixture(autouse=True, scope="module")
