@@ -22,7 +22,7 @@ from vtrr_django.engines.sql.store import Store as Database
 EXPLAIN = {
     "sqlite": "EXPLAIN QUERY PLAN ",
     "postgresql": "EXPLAIN (FORMAT JSON) ",
-    "mysql": "EXPLAIN ",
+    "mysql": "EXPLAIN FORMAT=TRADITIONAL ",
 }
 SORTS = ("USE TEMP B-TREE", '"Sort"', "filesort")
 
