@@ -130,7 +130,10 @@ def has_waiting_jobs(stats: QueueStats) -> bool:
 def count_history(
     store: Store, names: Sequence[str], *, completed: bool = False
 ) -> dict[str, Activity]:
-    """Count the finished jobs of several queues in one query, without minutes or workers."""
+    """Count the failed jobs of several queues in one query, without minutes or workers.
+
+    Completed jobs are much more numerous, so their count is 0 unless ``completed`` is set.
+    """
     count = "(SELECT COUNT(*) FROM (SELECT 1 FROM {} WHERE queue = %s LIMIT {}) t)"
     columns = [
         count.format(CompletedJob._meta.db_table, MAX_HISTORY_COUNT + 1 if completed else 0),

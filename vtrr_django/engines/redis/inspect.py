@@ -59,7 +59,7 @@ def due(commands: Commands, depth: QueueStats) -> Due:
 def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> bool:
     """See :meth:`Engine.is_limited`."""
     record, _, now = map(text, commands.run("partition_stats", partition_key))
-    row = record.split(" ", _VALUES_PER_PARTITION - 1)
+    row = _split(record)
     throttled_until = read_hash(commands, "state", "throttled_until").get("throttled_until", 0)
     limits, paused = decode_limits(row[-1], row[5]), row[6] == "1"
     return paused or int(throttled_until) > int(now) or limits.is_limited(config, int(now))
@@ -109,9 +109,13 @@ def partitions(
     for batch in batched(keys, _PARTITIONS_PER_SCRIPT):
         *found, current, time = map(text, commands.run("partition_stats", *batch))
         for key, record in zip(batch, found, strict=True):
-            row = record.split(" ", _VALUES_PER_PARTITION - 1)
-            stats.append(_partition_stats(config, key, row, float(current), int(time)))
+            stats.append(_partition_stats(config, key, _split(record), float(current), int(time)))
     return stats
+
+
+def _split(record: str) -> list[str]:
+    """Split a record from ``partition_stats``. Its last value, the limits, contains spaces."""
+    return record.split(" ", _VALUES_PER_PARTITION - 1)
 
 
 def _partition_stats(
