@@ -188,13 +188,11 @@ def serve(part):
     part.queue.worker(poll_interval=0.02, backoff_interval=0.02, concurrency=2).run()
 
 
-@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
-@pytest.mark.parametrize(
-    ("jobs", "kills"), [(60, 3), pytest.param(5000, 100, marks=pytest.mark.slow)]
-)
+@pytest.mark.slow
 def test_increments_happen_exactly_once_through_kills(
-    store, make_queue, make_process_group, counter, tmp_path, jobs, kills
+    store, make_queue, make_process_group, counter, tmp_path
 ):
+    jobs, kills = 5000, 100
     queue = make_queue(
         LEASE_SECONDS=1, RECLAIM_INTERVAL=0.2, MAX_TIMEOUTS=None, COMPLETED_RETENTION=None
     )

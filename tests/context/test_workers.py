@@ -51,7 +51,12 @@ class Site:
         return [json.loads(line) for line in (self.folder / name).read_text().splitlines()]
 
 
-@pytest.fixture(params=["vtrr_worker", "celery", pytest.param("drain", marks=pytest.mark.slow)])
+def on_every_runner(quick):
+    runners = [pytest.param(one, marks=() if one == quick else pytest.mark.slow) for one in RUNNERS]
+    return pytest.mark.parametrize("site", runners, indirect=True)
+
+
+@pytest.fixture
 def site(request, tmp_path):
     command, queue = RUNNERS[request.param]
     env = {
@@ -64,6 +69,7 @@ def site(request, tmp_path):
     return Site(tmp_path, command, env)
 
 
+@on_every_runner(quick="vtrr_worker")
 def test_five_requests_give_five_jobs_with_their_own_context_also_after_a_retry(site):
     users = ["ann", "bob", "cho", "dev", "eva"]
     site.run("-m", f"{PROJECT}.web", *users)
@@ -86,6 +92,7 @@ def test_five_requests_give_five_jobs_with_their_own_context_also_after_a_retry(
         assert (send["parent"] and spans[send["parent"]]["kind"]) == (trace and "SERVER")
 
 
+@on_every_runner(quick="celery")
 def test_the_manuals_sentry_setup_reports_each_failed_job_once(site):
     services.need_package("sentry_sdk")
     (package := site.folder / "mysite").mkdir()

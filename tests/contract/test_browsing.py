@@ -53,7 +53,6 @@ def fill(engine: Engine, seed: int = 1) -> int:
 # -- ready -------------------------------------------------------------------------
 
 
-@every_store
 def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store):
     engine = store.engine()
     assert fill(engine) == 1234

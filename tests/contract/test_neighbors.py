@@ -83,7 +83,7 @@ def test_an_empty_poll_does_not_query_each_tenant_that_is_at_its_limit(store):
     assert len(queries) <= 10
 
 
-@pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
+@pytest.mark.stores(slow=SQL_STORES)
 def test_many_new_tenants_are_activated_just_before_their_turn(store):
     engine = store.engine()
     busy = put(engine, "busy", "busy")

@@ -144,7 +144,10 @@ def use(store, engine):
 
 
 @pytest.mark.stores("sqlite", "postgres", slow=["mariadb"])
-@pytest.mark.parametrize("statistics", ["none", "empty table", "two rows", "full table"])
+@pytest.mark.parametrize(
+    "statistics",
+    ["none", "empty table", "two rows", pytest.param("full table", marks=pytest.mark.slow)],
+)
 def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
     with rows_read(store.alias) as statements:
         use(store, flooded)

@@ -173,6 +173,7 @@ def test_python_examples(project, page):
     assert expected in python(project, "manage.py", "shell", "-c", "import examples")
 
 
+@pytest.mark.slow
 def test_redis_and_celery(project, own_redis):
     server = own_redis()
     add_files(project, "redis-and-celery")

@@ -154,6 +154,7 @@ call_command("check")
     assert "no issues" in output_of("-c", program, VTRR_EXAMPLE_DATA=str(tmp_path))
 
 
+@pytest.mark.slow
 def test_the_queue_and_celery_use_the_redis_url_that_serve_saved(tmp_path):
     url = f"redis://127.0.0.1:{claim_port()}/5"
     (tmp_path / "redis-url").write_text(url)

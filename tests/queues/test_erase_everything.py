@@ -6,12 +6,12 @@ it never holds a tenant's data, list it below instead.
 
 import json
 
+import pytest
 from django.apps import apps
 from django.contrib.auth.models import User
 
 from tests.admin.helpers import log_in, run
 from tests.contract.jobs import end, job, put
-from tests.contract.stores import every_store
 from tests.races.roles import Note
 from vtrr_django.domain.progress import Report
 from vtrr_django.engines.redis.codec import text
@@ -118,7 +118,7 @@ def interrupt_bulk_enqueue(queue, key, monkeypatch):
         bulk.store([[job(key)], [job(key)]], {}, packable=True)
 
 
-@every_store
+@pytest.mark.stores("sqlite", "postgres", "redis", slow=["mariadb"])
 def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, settings):
     settings.ROOT_URLCONF = "tests.admin.urls"
     queue = make_queue(COST="runtime", SHARES={TENANT: 3})

@@ -33,7 +33,7 @@ def expected_times(zone, start, end):
     return [at for at in firsts if at > start]
 
 
-@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb", "redis"])
 @pytest.mark.parametrize("day", [(3, 28), (10, 24)])
 def test_three_workers_are_killed_across_a_clock_change(make_queue, clock, monkeypatch, day):
     name, rng = make_queue().name, random.Random(day[0])
@@ -93,9 +93,9 @@ def work(part):
     part.queue.worker().run()
 
 
-@pytest.mark.stores("postgres", slow=["sqlite", "mariadb", "redis"])
-@pytest.mark.parametrize("kills", [1, pytest.param(8, marks=pytest.mark.slow)])
-def test_real_workers_in_real_time(make_queue, make_process_group, kills):
+@pytest.mark.slow
+def test_real_workers_in_real_time(make_queue, make_process_group):
+    kills = 8
     queue = make_queue(LEASE_SECONDS=1, RECLAIM_INTERVAL=0.5, MAX_TIMEOUTS=None)
     group = make_process_group(queue)
     workers = [group.start(f"{__name__}:work") for _ in range(3)]

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
 @pytest.mark.parametrize(
-    "pool", ["prefork", "threads", pytest.param("solo", marks=pytest.mark.slow)]
+    "pool", ["prefork", *(pytest.param(one, marks=pytest.mark.slow) for one in ("threads", "solo"))]
 )
 def test_an_idle_worker_replaces_lost_triggers_and_fires_schedules(open_site, pool):
     queues = {"plain": {"RECLAIM_INTERVAL": 0.2}, "scheduled": {"RECLAIM_INTERVAL": 3600}}

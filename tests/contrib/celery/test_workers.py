@@ -411,6 +411,7 @@ class PreforkPool:
         steps = [["retry without a broker", then] for then in ("throw", "return", "raise")]
         check(site, *[("plain", [step, END], RETRIED, OK) for step in steps])
 
+    @pytest.mark.slow
     def test_lease_is_renewed_while_maintenance_hangs(self, site):
         flag, queue = site.flag(), site.queue("short")
         job_id = site.enqueue("short", "long", ["hang upkeep", str(flag)])
@@ -439,6 +440,7 @@ class PreforkPool:
         ends = [site.heard("state", message)[0][1] for message in site.message_ids("fails")]
         assert sorted(ends) == ["FAILURE", "SUCCESS"]
 
+    @pytest.mark.slow
     def test_draining_applies_time_limits_to_each_job(self, site):
         cancelled = site.enqueue("asyncsoft-drain", "cancelled", ["sleep", 30])
         caught = site.enqueue("asyncsoft-drain", "caught", ["patient"])

@@ -83,6 +83,7 @@ class Elsewhere:
     db_for_write = db_for_read
 
 
+@pytest.mark.slow
 @pytest.mark.django_db(databases="__all__")
 @pytest.mark.service("postgres")
 def test_rows_are_where_the_router_says(settings):

@@ -59,6 +59,7 @@ def test_after_sigkill_only_tasks_that_may_repeat_or_never_started_run(
         assert (site.starts()[-1].label, site.starts()[-1].retries) == ("started", 0)
 
 
+@pytest.mark.slow
 def test_max_timeouts_counts_starts_instead_of_expired_leases(open_site):
     with open_site("redis", "redis", MAX_TIMEOUTS=1) as site:
         tasks.late.delay("late", ["wait", site.flag()])
