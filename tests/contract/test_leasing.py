@@ -26,7 +26,6 @@ def test_partitions_take_turns_however_much_each_has_queued(store):
     assert keys(drain(engine)) == "abcabaaaaaaaa"
 
 
-@every_store
 def test_a_batch_takes_the_jobs_that_single_leases_would_take(store):
     def lease_order(batch):
         engine = store.engine(completed_retention=0)

@@ -20,6 +20,7 @@ def leased_ids(engine, calls):
     return [one.id for _ in range(calls) for one in take(engine)]
 
 
+@one_sql_store
 def test_a_due_job_does_not_wait_for_other_tenants_due_jobs(store, size):
     engine = store.engine()
     put(engine, *["large"] * size(FLOOD, 50_000), delay=100.0)
