@@ -28,8 +28,8 @@ demo: $(EXAMPLE) ## run the example once and print how long each tenant waited
 serve: $(EXAMPLE) ## run the example site until Ctrl-C
 	$(BIN)/python -m example_project.serve $(ARGS)
 
-test: $(DEV) ## run all but the slow tests; ARGS="-k lease -n 0" is passed to pytest
-	$(PYTEST) -m 'not slow' $(ARGS)
+test: $(DEV) ## run the quick tests; ARGS="-k lease -n 0" is passed to pytest
+	$(PYTEST) -m 'not slow and not extended' $(ARGS)
 
 test-all: $(DEV) ## run all tests, with more Hypothesis examples
 	HYPOTHESIS_PROFILE=long $(PYTEST) $(ARGS)

@@ -97,8 +97,8 @@ def pytest_report_header() -> list[str]:
 
 
 def pytest_terminal_summary(terminalreporter, exitstatus, config):
-    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and config.option.markexpr == "not slow":
-        terminalreporter.write_line("To include tests that are marked slow, use make test-all.")
+    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and "not slow" in config.option.markexpr:
+        terminalreporter.write_line("To include extended and slow tests, use make test-all.")
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -66,6 +66,7 @@ def client(staff, settings):
     return staff(*PERMISSIONS)
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", "redis", "postgres", "mariadb")
 def test_every_page(queue, client, few_queries):
     fill(queue)

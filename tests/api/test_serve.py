@@ -31,7 +31,7 @@ from tests.ports import claim_port
 from tests.races.waiting import until
 from vtrr_django.models import Job
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
 LARGEST = 16 * 2**20
 

@@ -9,7 +9,7 @@ from tests.docs.pages import example
 from tests.races.waiting import until
 from vtrr_django.models import CompletedJob, FailedJob
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
 PROJECT = "tests.context.project"
 CELERY = ("-m", "celery", "-A", f"{PROJECT}.celery", "worker", "-Q", "jobs", "--without-mingle")

@@ -26,6 +26,8 @@ from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
 from vtrr_django.domain.rates import check_rate
 from vtrr_django.domain.states import State
 
+pytestmark = pytest.mark.extended
+
 PARTITIONS = st.sampled_from(["", "a", "b", "A", "b "])
 WEIGHTS = st.sampled_from([1, 1, 1, 2, 7, 1000])
 PRIORITIES = st.sampled_from([0, 0, 0, 10, -5])

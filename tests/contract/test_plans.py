@@ -88,6 +88,7 @@ def filled(store):
     return engine
 
 
+@pytest.mark.extended
 def test_queries_use_indexes(store, filled):
     """The checks share one test because filling the table takes most of the time."""
     for key in (None, "tenant-1", "nobody"):

@@ -148,6 +148,7 @@ def use(store, engine):
     "statistics",
     ["none", "empty table", "two rows", pytest.param("full table", marks=pytest.mark.slow)],
 )
+@pytest.mark.extended
 def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
     with rows_read(store.alias) as statements:
         use(store, flooded)

@@ -166,6 +166,7 @@ def test_the_readme_repeats_examples_that_are_run():
     assert re.sub(r"  # .*", "", enqueue) in example("tenant-context", 'with tenant("acme")')
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("page", EXPECTED)
 def test_python_examples(project, page):
     code, expected = EXPECTED[page]

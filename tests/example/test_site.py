@@ -2,7 +2,11 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.contrib.beat.nested import run_pytest
+
+pytestmark = pytest.mark.extended
 
 
 def test_site(request, tmp_path):

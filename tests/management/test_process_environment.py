@@ -25,7 +25,7 @@ from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, FailedJob
 
-pytestmark = pytest.mark.usefixtures("transactional_db")
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("transactional_db")]
 slow = pytest.mark.slow
 
 

@@ -16,7 +16,7 @@ from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, Job
 from vtrr_django.worker import WorkerError, parent
 
-pytestmark = pytest.mark.usefixtures("transactional_db")
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("transactional_db")]
 
 
 def occupy(worker, folder, *names):

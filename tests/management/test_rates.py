@@ -28,6 +28,7 @@ def test_vtrr_share_sets_and_resets_a_rate(ocr, capsys):
     assert "rate 1/m" in call(*command, "--unset-rate")
 
 
+@pytest.mark.extended
 def test_vtrr_stats_shows_rates_and_throttles(ocr):
     put(ocr.engine, "acme")
     ocr.set_partition("acme", rate="2/m")

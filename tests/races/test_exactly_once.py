@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
+pytestmark = pytest.mark.extended
+
 
 def test_two_processes_lease_while_a_third_enqueues_in_transactions(
     store, make_queue, make_process_group, size

@@ -42,6 +42,7 @@ def most_above(times, text):
     return 1 + excess / rate.interval
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", slow=["sqlite", "mariadb", "redis"])
 @pytest.mark.parametrize("kills", [2, pytest.param(20, marks=pytest.mark.slow)])
 def test_no_interval_exceeds_the_burst_and_the_rate(make_queue, make_process_group, kills):

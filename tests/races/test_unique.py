@@ -20,6 +20,7 @@ def request(part):
             part.say("id", part.queue.publish(Note(), unique="until_started"))
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 def test_200_concurrent_requests_create_one_job(make_queue, make_process_group):
     queue = make_queue()

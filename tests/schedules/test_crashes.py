@@ -15,6 +15,8 @@ from tests.schedules.helpers import due_time
 from vtrr_django import Queue, current_job
 from vtrr_django.queues.schedules import run, scheduler
 
+pytestmark = pytest.mark.extended
+
 ZONES = ["Europe/Berlin", "Europe/London", "America/Nuuk", "Asia/Kolkata"]
 TENANTS = {f"t{number}": ZONES[number % 4] for number in range(200)}
 

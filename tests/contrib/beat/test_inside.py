@@ -7,6 +7,8 @@ import pytest
 from tests import services
 from tests.contrib.beat.nested import run_pytest
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("selection", ["fast", pytest.param("slow", marks=pytest.mark.slow)])
 def test_inside(request, selection):

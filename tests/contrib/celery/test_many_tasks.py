@@ -11,7 +11,7 @@ from tests.races.waiting import until
 from vtrr_django.contrib.celery.retry_message import dump_job
 from vtrr_django.models import CompletedJob, FailedJob
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 MANY = ("--include", "tests.contrib.celery.project.many")
 BLOCK, RETRY = ["block"], ["retry", 0]

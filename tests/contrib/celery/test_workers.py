@@ -110,6 +110,7 @@ class AnyPool:
         check(site, ("plain", [LINGER], ONCE, OK))
         assert site.all_up()
 
+    @pytest.mark.extended
     def test_retries_and_snoozes(self, site):
         check(
             site,
@@ -388,6 +389,7 @@ class SingleProcessPool:
 
 
 class PreforkPool:
+    @pytest.mark.extended
     def test_jobs_whose_process_dies_run_again(self, site):
         check(
             site,

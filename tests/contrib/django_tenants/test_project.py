@@ -9,6 +9,8 @@ import pytest
 from tests import launcher, services
 from tests.docs.pages import example
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def database():

@@ -13,13 +13,13 @@ from vtrr_django import tenant
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 PREFORK, THREADS = ("postgres", "redis", "prefork"), ("redis", "rabbitmq", "threads")
 
 
 def setups(*quick):
-    """Run a test with both pools. Only the given ones run in ``make test``."""
+    """Run a test with both pools. Only the given ones run in CI."""
     params = [
         pytest.param(*setup, marks=[] if setup in quick else [pytest.mark.slow])
         for setup in (PREFORK, THREADS)

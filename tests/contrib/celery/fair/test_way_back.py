@@ -14,7 +14,7 @@ from tests.management.manage import call, call_worker
 from vtrr_django import tenant
 from vtrr_django.domain.job import NewJob, Renewal
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 EMPTY = '{"args": [], "kwargs": {}}'
 
