@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 
 import pytest
@@ -237,6 +238,35 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     assert (idle.share, idle.ready, idle.leased) == (2.0, 0, 0)
     assert engine.partitions(partition_key="t7") == [], "it has neither jobs nor settings"
     assert len(drain(engine)) == 1
+
+
+@every_store
+@pytest.mark.parametrize("idle", [1, 10])
+def test_partitions_are_listed_alike_for_any_limit_and_number_of_idle_tenants(store, idle):
+    engine = store.engine()
+    put(engine, *[f"idle{i}" for i in range(idle)])
+    drain(engine)
+    put(engine, "running")
+    take(engine, 1)
+    put(engine, "one", "two", "two")
+    engine.enqueue([job("two", delay=60.0), job("waiting", delay=60.0)], {})
+    engine.set_partition("one", share=3.0)
+    engine.set_partition("configured", share=2.0)
+
+    listed = engine.partitions(limit=sys.maxsize)
+
+    assert [(t.partition_key, t.ready, t.scheduled, t.leased, t.share) for t in listed[:2]] == [
+        ("two", 2, 1, 0, 1.0),
+        ("one", 1, 0, 0, 3.0),
+    ]
+    assert sorted((t.partition_key, t.scheduled, t.leased, t.share) for t in listed[2:]) == [
+        ("configured", 0, 0, 2.0),
+        ("running", 0, 1, 1.0),
+        ("waiting", 1, 0, 1.0),
+    ]
+    assert listed[0].oldest_ready_at is not None
+    for limit in (2, 10):
+        assert engine.partitions(limit=limit) == listed[:limit]
 
 
 def test_one_call_leases_from_very_many_partitions(store):

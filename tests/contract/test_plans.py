@@ -95,6 +95,7 @@ def test_queries_use_indexes(store, filled):
         check_job_listing(store, filled, State.READY, "vtrr_job_line", key)
         check_job_listing(store, filled, State.SCHEDULED, "vtrr_job_due", key)
         check_job_listing(store, filled, State.LEASED, "vtrr_job_lease", key)
+    check_depth(store, filled)
     check_queue_overview(store, filled)
 
 
@@ -115,6 +116,16 @@ def check_job_listing(store, filled, state, index, key):
         # What is leased is little; and not every index tells those of one moment apart.
         if state is not State.LEASED and "scheduled_at = %s AND seq" not in sql:
             assert not [sort for sort in SORTS if sort in plan], f"{sql}\n{plan}"
+
+
+def check_depth(store, filled):
+    """Counting one queue's jobs per tenant follows the index, instead of sorting all of them."""
+    with plans_of(store) as plans:
+        filled.depth()
+    [(_, plan)] = plans
+    if connections[store.alias].vendor == "mysql":
+        [notes] = [row[-1] for row in json.loads(plan) if row[2] == JOB]
+        assert "filesort" not in notes, plan
 
 
 def check_queue_overview(store, filled):

@@ -51,11 +51,13 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
         f"(SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = %s) AS oldest_{n}"
         for n in range(len(names))
     )
+    # If it has to group by a constant column, MariaDB sorts the jobs instead of using the index.
+    queue, groups = ("queue", "queue, state") if len(names) > 1 else ("MIN(queue)", "state")
     rows = store.read(
         f"SELECT parts.*, queues.* FROM (SELECT {clock} AS now, {queues}) queues "
-        "LEFT JOIN (SELECT queue, state, SUM(jobs), COUNT(*) FROM "
-        f"(SELECT queue, state, COUNT(*) AS jobs FROM {JOB} WHERE queue IN {placeholders(names)} "
-        "GROUP BY queue, state, partition_key) by_partition GROUP BY queue, state) parts ON 1 = 1",
+        f"LEFT JOIN (SELECT name, state, SUM(jobs), COUNT(*) FROM (SELECT {queue} AS name, state, "
+        f"COUNT(*) AS jobs FROM {JOB} WHERE queue IN {placeholders(names)} "
+        f"GROUP BY {groups}, partition_key) by_partition GROUP BY name, state) parts ON 1 = 1",
         [
             *store.dialect.clock_params(),
             *(value for name in names for value in (name, name, name, READY)),
@@ -173,21 +175,20 @@ def partitions(
     store: Store, queue: str, config: QueueConfig, partition_key: str | None, limit: int
 ) -> list[PartitionStats]:
     """See :meth:`Engine.partitions`."""
-    period, current, now = _virtual_time(store, queue)
-    jobs = Job.objects.using(store.alias).filter(queue=queue)
+    if partition_key is None and limit <= MAX_KEYS:
+        counts = _busiest(Job.objects.using(store.alias).filter(queue=queue), limit)
+    else:
+        # For many partitions, one scan of all jobs is faster than selecting them first.
+        counts = _counts(store, queue, partition_key, limit)
+    # Reading up to twice as many rows as needed is faster than sending thousands of keys.
+    most = 2 * len(counts) if partition_key is None else 0
+    period, current, now, stored = _queue_state(store, queue, most)
     if partition_key is not None:
-        jobs = jobs.filter(partition_key=partition_key)
-        counts = {row.pop("partition_key"): row for row in _counts(jobs)}
-    elif limit <= MAX_KEYS:
-        counts = _busiest(jobs, limit)
-    else:
-        # For this many partitions, one scan of all jobs is faster than selecting them first.
-        ordered = _counts(jobs).order_by("-ready", "partition_key")
-        counts = {row.pop("partition_key"): row for row in ordered[:limit]}
-    if partition_key is None:
-        rows = _partition_rows(store, queue, list(counts), configured=limit, now=now)
-    else:
         rows = _partition_rows(store, queue, [partition_key])
+    elif stored < most:
+        rows = _partition_rows(store, queue, None)
+    else:
+        rows = _partition_rows(store, queue, list(counts), configured=limit, now=now)
     idle = sorted(
         key for key, row in rows.items() if key not in counts and _is_configured(row, now)
     )
@@ -219,15 +220,19 @@ def _is_configured(row: PartitionRow, now: int) -> bool:
     return bool(row.share or row.paused or row.is_configured(now))
 
 
-def _virtual_time(store: Store, queue: str) -> tuple[int, float, int]:
-    """Return the busy period, the virtual time and the time, without creating the queue's row."""
+def _queue_state(store: Store, queue: str, most: int) -> tuple[int, float, int, int]:
+    """Return the busy period, virtual time, time and number of partition rows, up to ``most``.
+
+    This doesn't create the queue's row.
+    """
     period = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
-    [(number, tag, now)] = store.read(
+    [(number, tag, now, stored)] = store.read(
         f"SELECT {period}, (SELECT leased_tag FROM {PARTITION} WHERE queue = %s "
-        f"AND period = {period} ORDER BY leased_tag DESC LIMIT 1), {store.dialect.clock}",
-        [queue, queue, queue, *store.dialect.clock_params()],
+        f"AND period = {period} ORDER BY leased_tag DESC LIMIT 1), {store.dialect.clock}, "
+        f"(SELECT COUNT(*) FROM (SELECT 1 FROM {PARTITION} WHERE queue = %s LIMIT {most:d}) found)",
+        [queue, queue, queue, *store.dialect.clock_params(), queue],
     )
-    return number or 1, max(FIRST_TAG, tag or 0.0), int(now)
+    return number or 1, max(FIRST_TAG, tag or 0.0), int(now), stored
 
 
 def throttle(store: Store, queue: str) -> tuple[int, int]:
@@ -267,12 +272,19 @@ def waiting_share(store: Store, queue: str) -> float:
 
 
 def _partition_rows(
-    store: Store, queue: str, keys: Sequence[str], configured: int | None = None, now: int = 0
+    store: Store,
+    queue: str,
+    keys: Sequence[str] | None,
+    configured: int | None = None,
+    now: int = 0,
 ) -> dict[str, PartitionRow]:
-    """Read the given partitions, plus up to ``configured`` partitions that have settings."""
+    """Read the given partitions, or all for None, plus up to ``configured`` that have settings."""
     select = f"SELECT {PARTITION_COLUMNS} FROM {PARTITION} WHERE queue = %s"
     selects, params = [], list[Any]()
-    if keys:
+    if keys is None:
+        selects.append(select)
+        params.append(queue)
+    elif keys:
         selects.append(f"{select} AND partition_key IN {placeholders(keys)}")
         params += [queue, *keys]
     if configured is not None:
@@ -287,17 +299,26 @@ def _partition_rows(
     return {row.partition_key: row for row in rows}
 
 
-def _counts(jobs: Any) -> Any:
-    return (
-        jobs.order_by()
-        .values("partition_key")
-        .annotate(
-            ready=Count("seq", filter=Q(state=State.READY)),
-            scheduled=Count("seq", filter=Q(state=State.SCHEDULED)),
-            leased=Count("seq", filter=Q(state=State.LEASED)),
-            oldest_ready_at=Min("scheduled_at", filter=Q(state=State.READY)),
-        )
+def _counts(store: Store, queue: str, key: str | None, limit: int) -> dict[str, dict[str, Any]]:
+    """Count the jobs of one partition, or of the ``limit`` that have the most ready jobs."""
+    where, params = ("", [queue]) if key is None else (" AND partition_key = %s", [queue, key])
+    rows = store.read(
+        f"SELECT partition_key, COUNT(CASE WHEN state = {READY} THEN 1 END) AS ready, "
+        f"COUNT(CASE WHEN state = {SCHEDULED} THEN 1 END), "
+        f"COUNT(CASE WHEN state = {LEASED} THEN 1 END), "
+        f"MIN(CASE WHEN state = {READY} THEN scheduled_at END) FROM {JOB} WHERE queue = %s{where} "
+        f"GROUP BY partition_key ORDER BY ready DESC, partition_key LIMIT {limit:d}",
+        params,
     )
+    return {
+        partition_key: {
+            "ready": ready,
+            "scheduled": scheduled,
+            "leased": leased,
+            "oldest_ready_at": None if oldest is None else from_microseconds(oldest),
+        }
+        for partition_key, ready, scheduled, leased, oldest in rows
+    }
 
 
 def _busiest(jobs: Any, limit: int) -> dict[str, dict[str, Any]]:
