@@ -23,7 +23,7 @@ from tests.ports import claim_port
 from tests.races.waiting import PATIENCE, until
 from vtrr_django.client import RemoteQueue
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
 [BLOCK] = re.findall(r"```nginx\n(.*?)```", read("http"), re.DOTALL)
 [NAME] = re.findall(r"server_name (\S+);", BLOCK)

@@ -9,7 +9,7 @@ from tests.races.waiting import until
 from vtrr_django import SoftTimeLimitExceeded
 from vtrr_django.models import QueueTotals
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 QUEUES = {
     "django": {

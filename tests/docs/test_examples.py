@@ -193,6 +193,7 @@ def test_redis_and_celery(project, own_redis):
         worker.wait_for("Processing d.pdf for acme")
 
 
+@pytest.mark.extended
 def test_existing_celery(project):
     add_files(project, "redis-and-celery")  # This creates the Celery app.
     with (project / "mysite/settings.py").open("a") as settings:

@@ -18,6 +18,8 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.queues.schedules.run import Run
 
+pytestmark = pytest.mark.extended
+
 TENANT, NEIGHBOR = "erased-tenant", "its-neighbor"
 
 WITHOUT_TENANT_DATA = {

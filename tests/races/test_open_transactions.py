@@ -15,6 +15,8 @@ from tests.races.threads import Background, Halt
 from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 
+pytestmark = pytest.mark.extended
+
 
 def _atomic(queue: Queue) -> Any:
     return transaction.atomic(using=queue.engine.transaction_alias or "default")

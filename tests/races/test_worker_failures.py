@@ -64,6 +64,7 @@ def test_the_job_of_a_killed_worker_runs_again_by_itself(store, make_queue, make
     assert heir.exitcode == 0
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 def test_the_result_of_a_suspended_worker_is_dropped(store, make_queue, make_process_group):
     queue = make_queue(LEASE_SECONDS=LEASE)

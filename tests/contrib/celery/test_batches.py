@@ -5,7 +5,7 @@ import pytest
 from tests.batches.helpers import summary
 from tests.races.waiting import until
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 
 @pytest.mark.parametrize(

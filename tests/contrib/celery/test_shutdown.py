@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 
 def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):

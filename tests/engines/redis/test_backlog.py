@@ -17,7 +17,7 @@ from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob, OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 LENGTHS = (15, 16, 100, 101, 250)
 

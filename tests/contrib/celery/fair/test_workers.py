@@ -24,7 +24,7 @@ from tests.races.waiting import until
 from vtrr_django import tenant
 from vtrr_django.contrib.celery import make_fair
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 FAIL, RETRY, CRASH = ["fail"], ["retry"], ["crash"]
 MAX_TIMEOUTS = 2
