@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from datetime import timedelta
 from typing import Any
 
 import pytest
-from django.db import connection
+from django.db import connection, connections
 from django.db.models import F
 
 from tests.aging import bigint
@@ -91,6 +92,21 @@ def test_a_process_records_a_bounded_number(queue, store):
         str(number) for number in range(5, RECORDED + 5)
     }
     assert queue.figures.totals().counts["retried"] == RECORDED + 5
+
+
+@pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
+def test_a_slow_save_keeps_attempts_in_order(queue, store):
+    def slowly(execute, *args):
+        time.sleep(0.01)
+        return execute(*args)
+
+    job_id = queue.publish(Note(), partition_key="a")
+    assert queue.retry(queue.lease()[0], reason="first")
+    queue.measure()
+    assert queue.retry(queue.lease()[0], reason="second")
+    with connections[store.history_alias].execute_wrapper(slowly):
+        queue.measure()
+    assert [reason for _, _, reason in report(queue, job_id)] == ["second", "first"]
 
 
 def test_attempts_are_saved_later_after_a_database_error(queue):

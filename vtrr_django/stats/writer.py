@@ -135,6 +135,8 @@ class Writer:
 
     def _add(self, cursor: Cursor, report: StatsReport) -> tuple[int, bool] | None:
         """Return the minute and whether it needs a sample, or None if the totals are locked."""
+        # Read before the database's clock, or a slow save would date its attempts too early.
+        local_now = time.monotonic()
         row = self._lock(cursor)
         if row is None:
             return None
@@ -158,7 +160,7 @@ class Writer:
             add_tenants(cursor, self.name, _floor(now, TENANT_STEP), now, counted.tenants)
         if counted.tasks:
             add_tasks(cursor, self.name, _floor(now, TENANT_STEP), counted.tasks)
-        self._add_attempts(cursor, now, counted)
+        self._add_attempts(cursor, now, local_now, counted)
         self._save_workers(cursor, now, report)
         return minute, needs_sample
 
@@ -197,9 +199,8 @@ class Writer:
                 [*counts.values(), *known.values(), self.name],
             )
 
-    def _add_attempts(self, cursor: Cursor, now: int, counted: Counts) -> None:
+    def _add_attempts(self, cursor: Cursor, now: int, local_now: float, counted: Counts) -> None:
         """Save failed attempts, converting their times to the database's clock."""
-        local_now = time.monotonic()
         cursor.run_each(
             ADD_ATTEMPT,
             [
