@@ -59,7 +59,10 @@ class Figures:
         for model in models:
             column = "seen_at" if model is WorkerSighting else "at"
             back = F(column) - bigint(delta // timedelta(microseconds=1))
-            self.rows(model).update(**{column: back})
+            times = self.rows(model).values_list(column, flat=True)
+            # Uniqueness is checked row by row, so the rows in the way must move first.
+            for at in sorted(set(times), reverse=delta < timedelta()):
+                self.rows(model).filter(**{column: at}).update(**{column: back})
 
     @property
     def counts(self) -> dict[str, int]:
