@@ -176,7 +176,9 @@ def test_pause_and_resume(board, browser, queue):
     board.enter(queue.name)
     assert {row[0]: row[2] for row in board.rows("partitions")} == {"acme": "2", "globex": "1"}
 
-    for state in ("paused", "no_workers"):
+    for label, state in (("Pause queue", "paused"), ("Resume queue", "no_workers")):
+        # The button and the state come from separate requests, so one can be a poll behind.
+        until(lambda label=label: browser.texts("#pause") == [label], label)
         assert queue.name in board.act("#pause")
         browser.wait_for(f"#state.{state}")
         assert queue.depth().paused == (state == "paused")

@@ -35,7 +35,9 @@ def test_updates_keep_the_focus_selection_and_scroll_position(board, browser, qu
     assert selected
 
     put(queue, *["globex"] * 50, "initech")
+    # The counts and the table come from separate requests, so one can be a poll behind.
     board.wait_for_facts(ready="53")
+    board.wait_for_rows("partitions", 3)
 
     assert board.focused == button
     assert browser.ask("return [scrollY, getSelection().toString()]") == [at, selected]
