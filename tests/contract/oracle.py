@@ -10,6 +10,7 @@ from vtrr_django.domain.fairness import (
     FIRST_TAG,
     after_charge,
     after_lease,
+    after_release,
     initial_charge,
     new_average,
 )
@@ -152,8 +153,11 @@ class FairQueue:
     def release(self, job_id: str, runtime: float = 0.0) -> None:
         """End a lease with the job back at its old place in the line."""
         job = self._end_lease(job_id, runtime, ran=False)
-        heapq.heappush(self._partitions[job.partition].ready, (job.order, job_id))
+        part = self._partitions[job.partition]
+        heapq.heappush(part.ready, (job.order, job_id))
         self._settled(job.partition)
+        if not runtime and not self.measured:
+            part.virtual_time = after_release(part.virtual_time, job.weight, part.share)
 
     def reclaim(self, job_ids: Iterable[str]) -> None:
         """Bring jobs whose lease ran out back, each to the end of its partition's line."""

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 from django.db import connections
 
-from tests.contract.jobs import ack_all, drain, end, job, put, take
+from tests.contract.jobs import ack_all, drain, end, job, outcome, put, take
 from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
 
@@ -207,6 +207,20 @@ def test_a_job_given_back_keeps_its_place(store):
     [leased] = take(engine)
     assert end(engine, leased, OutcomeKind.RELEASE)
     assert [one.id for one in drain(engine)] == ids
+
+
+@every_store
+@pytest.mark.parametrize("leasing", [0, 1])
+@pytest.mark.parametrize(("backlogs", "batch"), [("aaaaabbbbbccccc", 10), ("aaabbbc", 5)])
+def test_prefetched_jobs_that_are_released_keep_their_turns(store, backlogs, batch, leasing):
+    engine = store.engine()
+    engine.set_partition("c", share=2.0)
+    put(engine, *backlogs, weight=2)
+    _, *prefetched = take(engine, batch)
+    outcomes = [outcome(OutcomeKind.RELEASE, one, runtime=0.0) for one in prefetched]
+    _, first = engine.finish_and_lease(outcomes, leasing, worker_id="w", lease_seconds=60)
+    again = first + take(engine, len(prefetched) - leasing)
+    assert [one.id for one in again] == [one.id for one in prefetched]
 
 
 @every_store

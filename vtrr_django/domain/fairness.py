@@ -28,6 +28,15 @@ def after_lease(tag: float, cost: float, share: float) -> float:
     return tag + cost / share
 
 
+def after_release(virtual_time: float, weight: float, share: float) -> float:
+    """Return a partition's virtual time after jobs of ``weight`` were released without starting.
+
+    This may be below the queue's virtual time. Otherwise, a tenant whose job is prefetched behind
+    a slow one could lose its turn in every round.
+    """
+    return virtual_time - weight / share
+
+
 def after_charge(
     virtual_time: float, seconds: float, share: float, current_virtual_time: float
 ) -> float:

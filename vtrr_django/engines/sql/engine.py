@@ -126,7 +126,7 @@ class SQLEngine(Engine):
             if not leasing:
                 return finished, LeaseResult()
             if outcomes:
-                self._partitions.before_lease(cursor, finished.freed, finished.returned)
+                self._partitions.before_lease(cursor, finished)
             return finished, self._leaser.lease(cursor, n, worker_id, lease_seconds, arrivals)
 
         if not outcomes and not leasing:
@@ -142,7 +142,10 @@ class SQLEngine(Engine):
         with self._report_errors(any(finished.done) or bool(leased.jobs)):
             stranded = self._partitions.stranded(leased.deactivated)
             stale = self._partitions.stale(leased.activated, leased.period)
-            self._partitions.refresh([*finished.returned, *stranded, *stale, *leased.unknown_plans])
+            self._partitions.refresh(
+                [*finished.returned, *stranded, *stale, *leased.unknown_plans],
+                refunds=None if leasing else finished.refunds,  # before_lease() applies them.
+            )
             self._partitions.after_finish(
                 finished.freed - leased.still_active, still_busy=bool(leased.jobs)
             )

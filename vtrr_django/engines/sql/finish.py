@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import starmap
@@ -49,11 +49,15 @@ class SwappedTokens(Exception):
 
 @dataclass(slots=True)
 class FinishResult:
-    """Which outcomes were accepted, which partitions had a lease end, and which got a ready job."""
+    """Which outcomes were accepted, which partitions had a lease end, and which got a ready job.
+
+    ``refunds`` has the weight of each partition's jobs that were released without starting.
+    """
 
     done: list[bool] = field(default_factory=list)
     freed: set[str] = field(default_factory=set)
     returned: set[str] = field(default_factory=set)
+    refunds: Counter[str] = field(default_factory=Counter)
 
 
 @dataclass
@@ -77,6 +81,10 @@ class Finisher:
             result.freed.add(job.partition_key)
         if self.config.cost == "runtime":
             self._settle_cost(cursor, outcomes, accepted)
+        elif result.returned:
+            for index, job in accepted.items():
+                if outcomes[index].kind is OutcomeKind.RELEASE and outcomes[index].is_unstarted:
+                    result.refunds[job.partition_key] += job.weight
         return result
 
     def _move_to_history(self, cursor: Cursor, outcomes: dict[int, Outcome]) -> dict[int, EndedJob]:

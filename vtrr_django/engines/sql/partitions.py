@@ -21,8 +21,10 @@ from functools import partial
 from typing import Any
 
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.fairness import after_release
 from vtrr_django.domain.rates import MAX_REFILL, MAX_WAIT, Rate
 from vtrr_django.engines.sql.cursor import Cursor
+from vtrr_django.engines.sql.finish import FinishResult
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import (
@@ -97,15 +99,22 @@ class Partitions:
         rows = self.store.call(lambda cursor: BY_KEY.rows(cursor, self.name, [key]))
         return PartitionRow(*rows[0]) if rows else PartitionRow()
 
-    def refresh(self, keys: Iterable[str], shares: Mapping[str, float] | None = None) -> None:
+    def refresh(
+        self,
+        keys: Iterable[str],
+        shares: Mapping[str, float] | None = None,
+        refunds: Mapping[str, int] | None = None,
+    ) -> None:
         """Recompute the eligibility of partitions from their jobs and settings."""
-        shares = dict(shares or {})
+        shares, refunds = dict(shares or {}), dict(refunds or {})
         pending = sorted(set(keys))
         while pending:
             batch, pending = pending[:REFRESH_BATCH], pending[REFRESH_BATCH:]
-            # If the database crashes and loses this commit, the sweep repeats it.
+            owed = {key: refunds.pop(key) for key in batch if key in refunds}
+            # If the database crashes and loses this commit, the sweep repeats it, without refunds.
             changes = self.store.transact(
-                partial(self._refresh_locked, keys=batch, shares=shares), durable=False
+                partial(self._refresh_locked, keys=batch, shares=shares, refunds=owed),
+                durable=False,
             )
             pending += self._recheck(changes)
             if changes.unknown_plans:
@@ -134,18 +143,18 @@ class Partitions:
             if assignments:
                 sql = f"UPDATE {PARTITION} SET {assignments} WHERE id = %s"
                 cursor.run_each(sql, [[*values, row.id] for row in rows])
-            return self._refresh_locked(cursor, keys, {})
+            return self._refresh_locked(cursor, keys, {}, {})
 
         changes = self.store.transact(work)
         with count_progress(lambda: 1):
             self.refresh(self._recheck(changes))
 
-    def before_lease(self, cursor: Cursor, freed: set[str], returned: set[str]) -> None:
+    def before_lease(self, cursor: Cursor, finished: FinishResult) -> None:
         """Activate partitions that this transaction brought below their limit or gave jobs."""
-        inactive = _INACTIVE.rows(cursor, self.name, freed) if self.seen_limit else []
+        inactive = _INACTIVE.rows(cursor, self.name, finished.freed) if self.seen_limit else []
         full = {key for key, at_limit in inactive if at_limit}
-        if changed := sorted(full | returned):
-            self._refresh_locked(cursor, changed, {})
+        if changed := sorted(full | finished.returned):
+            self._refresh_locked(cursor, changed, {}, finished.refunds)
 
     def after_finish(self, freed: set[str], *, still_busy: bool = False) -> None:
         """After the commit, activate partitions now below their limit, or end the busy period."""
@@ -157,7 +166,11 @@ class Partitions:
                 self.end_busy_period()
 
     def _refresh_locked(
-        self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
+        self,
+        cursor: Cursor,
+        keys: Sequence[str],
+        shares: Mapping[str, float],
+        refunds: Mapping[str, int],
     ) -> _Changes:
         rows, changes = self._lock(cursor, keys, shares)
         heads = self._heads(cursor, [row.partition_key for row in rows if not row.paused])
@@ -186,6 +199,9 @@ class Partitions:
             elif not eligible and key not in blocked and (row.eligible or full):
                 # A job may have finished since the count, without seeing at_limit set.
                 changes.deactivated.append(key)
+            if key in refunds:
+                share = row.effective_share
+                row.virtual_time = after_release(row.virtual_time, refunds[key], share)
             updates.append(row.update(heads.get(key), full, changes.period, blocked.get(key)))
         save_or_create(cursor, self.name, rows, updates)
         return changes

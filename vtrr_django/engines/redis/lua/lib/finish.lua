@@ -156,6 +156,9 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
   end
   -- An ineligible partition with ready jobs may just have dropped below its limit.
   if at_once or (part.head == '' and part.ready > 0) then refresh(part) end
+  if kind == 'release' and not measured and tonumber(runtime) == 0 then
+    move(part, virtual_time_of(part) - job.weight / share_of(part)) -- Give its turn back.
+  end
   return kind == 'ack' or kind == 'fail'
 end
 

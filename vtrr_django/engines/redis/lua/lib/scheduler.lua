@@ -20,9 +20,12 @@ local function take(job, part, tag)
     job.task = call('HGET', key.task, job.id)
     job.cost = cost().first_charge(job)
   end
-  part.virtual_time, part.time_changed = tag + job.cost / share_of(part), true
+  local next_tag = tag + job.cost / share_of(part)
+  part.virtual_time, part.time_changed = next_tag, true
   if part.limits then rates().spend(part) end
   refresh(part, first[2])
+  -- refresh() raises the tag to the queue's time, but the partition may still be owed turns.
+  if virtual_time_of(part) > next_tag then move(part, next_tag) end
 end
 
 -- Return when a blocked partition must next be checked, or nil.
