@@ -6,6 +6,7 @@ import contextlib
 import json
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -14,8 +15,7 @@ from django.db import connections
 from tests.contract.jobs import ack_all, job, put, take
 from tests.contract.stores import SQL_STORES, OrmStore
 from vtrr_django.domain.states import State
-from vtrr_django.engines.sql.dialect import dialect_of
-from vtrr_django.engines.sql.models import JOB, PARTITION
+from vtrr_django.engines.sql.models import JOB, PARTITION, QUEUE
 from vtrr_django.engines.sql.orphans import find_orphans
 from vtrr_django.engines.sql.store import Store as Database
 
@@ -153,21 +153,22 @@ def check_queue_overview(store, filled):
         assert "Using index for group-by" in walk
 
 
+@pytest.mark.stores("postgres")
 def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store):
-    engine = store.engine()
-    relax = dialect_of(connections[store.alias]).relax_commit or "nothing of the kind"
-    said: list[str] = []
+    engine, connection = store.engine(), connections[store.alias]
+    writes = set()
 
-    def note(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
-        said.append(sql)
+    def record(execute, sql, params, many, context):
+        if written := re.search(r"(?:INSERT INTO|UPDATE|DELETE FROM) (vtrr_\w+)", sql):
+            with connection.connection.cursor() as cursor:
+                cursor.execute("SHOW synchronous_commit")
+                writes.add((written[1], cursor.fetchone()[0]))
         return execute(sql, params, many, context)
 
-    with connections[store.alias].execute_wrapper(note):
-        put(engine, "a", "b", "a")  # one that stays, for the end of a busy period is relaxed too
-        assert (relax in said) == (relax != "nothing of the kind")
-        said.clear()
-        leased = take(engine, 2)
-        ack_all(engine, leased)
+    with closing(connection), connection.execute_wrapper(record):
+        engine.store.write("SET synchronous_commit TO on")
+        put(engine, "a", "b", "a")
+        ack_all(engine, take(engine, 2))
         put(engine, "c", msg_id="m")
-    insert = next(i for i, sql in enumerate(said) if "INSERT" in sql and JOB in sql)
-    assert relax not in said[:insert]
+    assert (JOB, "on") in writes
+    assert {table for table, durable in writes if durable == "off"} == {PARTITION, QUEUE}

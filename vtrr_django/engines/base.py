@@ -317,6 +317,10 @@ class Engine(ABC):
         """Explain why missing replicas make enqueues fail. Return "" if they don't."""
         return ""
 
+    def stuck_partitions(self, partition_keys: Sequence[str]) -> list[str]:
+        """Return those of these partitions that a transaction keeps locked, so they get no turn."""
+        return []
+
     def partition_limit(self, partition_key: str) -> int | None:
         """Return the most jobs that a tenant may run at once, or None if it has no limit."""
         found = self.partitions(partition_key=partition_key)

@@ -28,11 +28,11 @@ class Finding:
     """The result of one check.
 
     Attributes:
-        id: "store", "database", "workers", "backlog", "age", "reclaim", "outbox", "beat" or
-            "schedules". A finding about the whole report has the ID "settings".
+        id: "store", "database", "workers", "backlog", "age", "starving", "reclaim", "outbox",
+            "beat" or "schedules". A finding about the whole report has the ID "settings".
         status: "ok", "warning" or "critical".
         sentence: A description. It can include worker IDs and a store's error message, but never
-            tenants or job arguments.
+            job arguments. Only "starving" names tenants.
         facts: The values listed in docs/monitoring.md. Durations are in seconds, and unknown values
             are None.
     """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
@@ -9,6 +10,7 @@ from django.db import OperationalError, transaction
 
 from vtrr_django.domain.job import Outcome
 from vtrr_django.engines.sql.store import is_contention
+from vtrr_django.engines.sql.timeouts import QUICK, Timeouts, limit_rest
 from vtrr_django.exceptions import Snooze, ValidationError
 from vtrr_django.execution.leases import Lease
 from vtrr_django.queues import events
@@ -17,6 +19,7 @@ from vtrr_django.queues.session import WorkerSession
 
 if TYPE_CHECKING:
     from vtrr_django.engines.sql.engine import SQLEngine
+    from vtrr_django.engines.sql.history import EndedJob
 
 Call = Callable[[], Outcome | None]
 
@@ -48,6 +51,7 @@ class AtomicJob:
         self._in_callers_transaction = self._engine.store.in_transaction  # As in eager mode.
         self._session = WorkerSession(self._engine.store, scoped=scoped)
         self._outcome: Outcome | None = None
+        self._ended: EndedJob | None = None
 
     def run(self) -> Outcome | None:
         """Run the job and complete it in one transaction."""
@@ -72,10 +76,14 @@ class AtomicJob:
         return outcome
 
     def _finish(self, outcome: Outcome) -> bool:
+        if not self._in_callers_transaction:
+            # The task has returned. Once its row is locked, the job could never be reclaimed.
+            idle = max(QUICK.idle, math.ceil(self._queue.config.lease_seconds))
+            limit_rest(self._engine.store.connection, Timeouts(idle=idle, lock=None))
         self._session.switch_to_worker()
-        accepted = self._engine.finish_in_transaction(outcome)
+        self._ended = self._engine.finish_in_transaction(outcome)
         self._session.switch_back()  # Deferred triggers run with the role that commits.
-        return accepted
+        return self._ended is not None
 
     def confirm(self) -> None:
         """Raise an exception unless the transaction has ended. Call this outside all scopes."""
@@ -96,7 +104,7 @@ class AtomicJob:
         lease.outcome, lease.saved = self._outcome, True
         tracker.settle([lease], outcomes, [accepted])
         ended = queue.recorder.finished(outcomes, [accepted])
-        if accepted:
+        if accepted and self._ended is not None:
             self._session.switch_to_worker()
-            self._engine.after_commit(lease.job.partition_key)
+            self._engine.after_commit(self._outcome, self._ended)
             events.finished(queue, outcomes, [True], ended, {}, worker_id=tracker.worker_id)

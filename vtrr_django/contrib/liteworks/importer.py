@@ -29,6 +29,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.cursor import Cursor, insert_batches, placeholders
 from vtrr_django.engines.sql.limits import text_length
 from vtrr_django.engines.sql.store import Conflict, Store
+from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
 from vtrr_django.queues.enqueue import store
@@ -120,7 +121,7 @@ class Importer:
             self._record_reimport(cursor, reimported)
             return statuses
 
-        return self._store.transact(attempt)
+        return self._store.transact(attempt, timeouts=slow())
 
     def _classify(
         self,

@@ -46,6 +46,7 @@ from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.rates import encode_rate
 from vtrr_django.engines.sql.history import History, requeue_in_batches
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100
@@ -73,7 +74,7 @@ class RedisEngine(Engine):
         if client is None:
             client = config.options.get("CLIENT")  # from VTRRQueue
         self.commands = Commands(name, config, client)
-        self.store = Store(config.database)
+        self.store = Store(config.database, slow())
         self._history = History(name, config, self.store, self.changed_batches)
         self._outbox = Outbox(self.commands, self._history, self.store)
         self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)

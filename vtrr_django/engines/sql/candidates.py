@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from vtrr_django.domain.fairness import FIRST_TAG
-from vtrr_django.engines.sql.cursor import Cursor, Row
+from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.models import PARTITION, QUEUE
 from vtrr_django.engines.sql.partition_rows import (
@@ -16,6 +17,7 @@ from vtrr_django.engines.sql.partition_rows import (
     PartitionRow,
     current_virtual_time,
 )
+from vtrr_django.engines.sql.stuck import StuckPartitions
 
 # Most candidates have the same flags, and each column costs time in the MySQL driver.
 _COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
@@ -59,7 +61,7 @@ class Candidate(PartitionRow):
 
 
 def lock_candidates(
-    cursor: Cursor, queue: str, n: int, outdated: set[str]
+    cursor: Cursor, queue: str, n: int, outdated: set[str], stuck: StuckPartitions
 ) -> tuple[list[Candidate], int]:
     """Lock the ``outdated`` partitions and the next ``n`` eligible ones. Also return the period.
 
@@ -75,7 +77,7 @@ def lock_candidates(
         by_id[candidate.id] = candidate
     rows = _eligible(cursor, queue, n, cursor.dialect.lock_skip) if has_eligible else []
     if not rows and not by_id:
-        rows = _wait_for_eligible(cursor, queue, n)
+        rows = _wait_for_eligible(cursor, queue, n, stuck)
     # A new period may have begun while this transaction waited for a lock.
     latest = max([period, *(one.period for one in by_id.values())])
     for queue_period, *values in rows:
@@ -85,6 +87,7 @@ def lock_candidates(
     if latest != period:
         period, current = latest, 0.0
     for candidate in by_id.values():
+        stuck.keys.discard(candidate.partition_key)
         if candidate.period != period:
             candidate.virtual_time = candidate.leased_tag = 0.0
             candidate.outdated = True
@@ -116,22 +119,31 @@ def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
     return lookup.rows(cursor, queue, keys, [*[queue] * 4, True])
 
 
-def _wait_for_eligible(cursor: Cursor, queue: str, n: int) -> list[Row]:
-    rows: list[Row] = []
-    for _ in range(_MAX_LOCK_WAITS):
-        if rows or cursor.dialect.serial or not _eligible(cursor, queue, 1, ""):
+def _wait_for_eligible(cursor: Cursor, queue: str, n: int, stuck: StuckPartitions) -> list[Row]:
+    for _ in range(0 if cursor.dialect.serial else _MAX_LOCK_WAITS):
+        excluded = list(stuck.keys)
+        if not (first := _eligible(cursor, queue, 1, "", excluded)):
             break
         # Other workers hold every eligible partition. Waiting for one is cheaper than polling.
         # It may be empty by then, so check the others again too.
-        rows = _eligible(cursor, queue, 1, cursor.dialect.lock_wait)
-        rows = rows or _eligible(cursor, queue, n, cursor.dialect.lock_skip)
-    return rows
+        keys, rows = [Candidate(*first[0][1:]).partition_key], []
+        if excluded:  # InnoDB would wait for a stuck row before excluding it.
+            stuck.lock(cursor, keys)
+        else:
+            with stuck.waiting_for(keys):
+                rows = _eligible(cursor, queue, 1, cursor.dialect.lock_wait)
+        if rows := rows or _eligible(cursor, queue, n, cursor.dialect.lock_skip):
+            return rows
+    return []
 
 
-def _eligible(cursor: Cursor, queue: str, n: int, lock: str) -> list[Row]:
+def _eligible(
+    cursor: Cursor, queue: str, n: int, lock: str, excluded: Sequence[str] = ()
+) -> list[Row]:
+    where = f" AND partition_key NOT IN {placeholders(excluded)}" if excluded else ""
     return cursor.rows(
         f"SELECT {_PERIOD}, {_COLUMNS} "
-        f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
-        f"WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT %s{lock}",
-        [queue, queue, True, n],
+        f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} WHERE queue = %s "
+        f"AND eligible = %s{where} ORDER BY virtual_time, head_id LIMIT %s{lock}",
+        [queue, queue, True, *excluded, n],
     )

@@ -14,7 +14,7 @@ from django.db.utils import (
 from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.engines.sql import planner
 from vtrr_django.engines.sql.dialect import MYSQL, Dialect
-from vtrr_django.engines.sql.limits import check_packet, raise_if_rejected
+from vtrr_django.engines.sql.limits import check_packet, raise_if_rejected, text_length
 from vtrr_django.exceptions import DataRejected
 
 T = TypeVar("T")
@@ -103,11 +103,22 @@ class Cursor:
             for row in params:  # The drivers send a large row in its own statement.
                 check_packet(self._connection, sql, row, 0)
         try:
+            if hasattr(self._connection.connection, "pgconn"):
+                return sum(self._run_joined(sql, b) for b in insert_batches(params, text_length))
             self._raw.executemany(sql, params)
         except (DataError, OperationalError) as error:
             raise_if_rejected(error, params)
             raise
         count: int = self._raw.rowcount
+        return count
+
+    def _run_joined(self, sql: str, params: Sequence[Sequence[Any]]) -> int:
+        """Avoid psycopg's pipeline, in the middle of which PostgreSQL never times out."""
+        values = [value for row in params for value in row]
+        planner.execute_several(self._connection, self._raw, "; ".join([sql] * len(params)), values)
+        count: int = self._raw.rowcount
+        while self._raw.nextset():
+            count += self._raw.rowcount
         return count
 
     def insert(

@@ -39,7 +39,6 @@ class Dialect:
         skips_equal_keys: Whether GROUP BY can use a loose index scan.
         named_locks: Whether enqueues of the same key are serialized with GET_LOCK. In InnoDB, two
             transactions waiting for a third deadlock when it rolls back.
-        relax_commit: A statement that lets the commit return before it is on disk, if any.
         json_rows: Whether to send many rows as one JSON value. psycopg parses a statement again
             each time if it has over 50 parameters, which costs more than the INSERT.
         lateral: Whether to read several partitions with one LATERAL join instead of a UNION.
@@ -62,7 +61,6 @@ class Dialect:
     order_selects_index: bool = False
     skips_equal_keys: bool = False
     named_locks: bool = False
-    relax_commit: str = ""
     json_rows: bool = False
     lateral: bool = False
     union_part: str = "({})"
@@ -121,7 +119,6 @@ POSTGRESQL = Dialect(
     clock="(EXTRACT(EPOCH FROM statement_timestamp()) * 1000000)::bigint",
     lock_skip=" FOR NO KEY UPDATE SKIP LOCKED",
     lock_wait=" FOR NO KEY UPDATE",
-    relax_commit="SET LOCAL synchronous_commit TO off",
     order_selects_index=True,
     json_rows=True,
     lateral=True,

@@ -31,7 +31,7 @@ from vtrr_django.domain.per_tenant import Plan
 from vtrr_django.domain.rates import Rate
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.sql import inspect
+from vtrr_django.engines.sql import inspect, timeouts
 from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals, read_unblocked
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
@@ -41,13 +41,14 @@ from vtrr_django.engines.sql.enqueue import Enqueuer
 from vtrr_django.engines.sql.erase import erase_history, erase_partition
 from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
-from vtrr_django.engines.sql.history import History, requeue_in_batches
+from vtrr_django.engines.sql.history import EndedJob, History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
 from vtrr_django.engines.sql.models import JOB, SCHEDULED
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.engines.sql.unique import take_msg_id
 from vtrr_django.exceptions import VTRRError, count_progress
 
@@ -79,17 +80,18 @@ class SQLEngine(Engine):
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
-        self.store = Store(config.database)
+        self.store = Store(config.database, timeouts.for_leases(config.lease_seconds))
         self.transaction_alias = config.database
         self._notifier = Notifier(name, self.store, enabled=config.notify)
+        self._stuck = stuck = StuckPartitions(name)
         self._partitions = Partitions(
-            name, config, self.store, self._notifier, self._shares_of, self._on_unknown_plans
+            name, config, self.store, self._notifier, stuck, self._shares_of, self._on_unknown_plans
         )
         self.controls = Controls(name, self.store, self._partitions)
         self._history = History(name, config, self.store, self.changed_batches)
         self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
-        self._leaser = Leaser(name, config)
-        self._finisher = Finisher(name, config, self._history)
+        self._leaser = Leaser(name, config, stuck)
+        self._finisher = Finisher(name, config, self._history, stuck)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
         self._in_flood = False
@@ -138,6 +140,7 @@ class SQLEngine(Engine):
             with self._report_errors(any(done)):
                 jobs = self.lease(n, worker_id=worker_id, lease_seconds=lease_seconds)
             return done, jobs
+        self._stuck.log()
         self._partitions.seen_limit |= leased.has_limits
         with self._report_errors(any(finished.done) or bool(leased.jobs)):
             stranded = self._partitions.stranded(leased.deactivated)
@@ -153,14 +156,21 @@ class SQLEngine(Engine):
                 leased.jobs = self._retry_lease(leased, arrivals, n, worker_id, lease_seconds)
         return finished.done, arrivals.add_wait(leased.jobs, leased.waits)
 
-    def finish_in_transaction(self, outcome: Outcome) -> bool:
-        """Complete a job in the caller's transaction. Call :meth:`after_commit` once it commits."""
-        return self.store.in_cursor(lambda cursor: self._finisher.finish(cursor, [outcome])).done[0]
+    def finish_in_transaction(self, outcome: Outcome) -> EndedJob | None:
+        """Complete a job in the caller's transaction. Call :meth:`after_commit` once it commits.
 
-    def after_commit(self, partition_key: str) -> None:
-        """Update the partition of a job from :meth:`finish_in_transaction`."""
+        Return None if its lease was lost.
+        """
+        move = partial(self._finisher.move_to_history, outcomes={0: outcome})
+        return self.store.in_cursor(move).get(0)
+
+    def after_commit(self, outcome: Outcome, job: EndedJob) -> None:
+        """Update the job's partition, which its own transaction must not lock or wait for."""
         with self._report_errors(done=True):
-            self._partitions.after_finish({partition_key})
+            if self.config.cost == "runtime":
+                settle = partial(self._finisher.settle_cost, outcomes=[outcome], accepted={0: job})
+                self.store.transact(settle, durable=False)
+            self._partitions.after_finish({job.partition_key})
 
     @contextlib.contextmanager
     def _report_errors(self, done: bool) -> Iterator[None]:
@@ -433,6 +443,11 @@ class SQLEngine(Engine):
         until, now = inspect.throttle(self.store, self.name)
         row = self._partitions.get(partition_key)
         return until > now or bool(row.paused) or row.is_limited(self.config, now)
+
+    def stuck_partitions(self, partition_keys: Sequence[str]) -> list[str]:
+        if self.store.dialect.serial or self.store.in_transaction:
+            return []
+        return self.store.call(partial(find_stuck, queue=self.name, keys=partition_keys))
 
     def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
         return inspect.count_waiting(self.store, self.name, partition_keys, most)

@@ -32,6 +32,7 @@ from vtrr_django.engines.sql.models import (
 )
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.store import Conflict, Store
+from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.engines.sql.transactions import after_commit
 
 _OWN_COLUMNS = (
@@ -67,9 +68,13 @@ class Enqueuer:
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         ids, stored, marked = [job.id for job in jobs], jobs, False
         if any(job.msg_id is not None or job.given_id for job in jobs):
-            ids, stored = self.store.transact(lambda cursor: self._insert_keyed(cursor, jobs))
+            ids, stored = self.store.transact(
+                lambda cursor: self._insert_keyed(cursor, jobs), timeouts=slow(len(jobs))
+            )
         elif len(jobs) != 1:
-            self.store.transact(lambda cursor: self._insert_all(cursor, jobs))
+            self.store.transact(
+                lambda cursor: self._insert_all(cursor, jobs), timeouts=slow(len(jobs))
+            )
         else:
             # Run time is charged between leases, so it matters when the partition is activated.
             marked = not (jobs[0].delay or jobs[0].due_at or self.config.cost == "runtime")

@@ -13,6 +13,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 _POSTGRESQL_READ_ONLY = "25006"
 # ER_OPTION_PREVENTS_STATEMENT, ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION, ER_READ_ONLY_MODE
 _MYSQL_READ_ONLY = (1290, 1792, 1836)
+_POSTGRESQL_DENIED, _MYSQL_DENIED = "42501", 1142
 
 _EXPIRED = -math.inf
 
@@ -31,6 +32,11 @@ def error_code(error: Exception) -> object:
 def is_read_only(error: Exception) -> bool:
     """Return whether a write was rejected because the server or the session is read-only."""
     return error_code(error) in (_POSTGRESQL_READ_ONLY, *_MYSQL_READ_ONLY)
+
+
+def is_forbidden(error: Exception) -> bool:
+    """Return whether a statement was rejected as a write, or for lack of a privilege."""
+    return is_read_only(error) or error_code(error) in (_POSTGRESQL_DENIED, _MYSQL_DENIED)
 
 
 def expire(connection: BaseDatabaseWrapper) -> None:

@@ -30,11 +30,8 @@ from vtrr_django.engines.sql.models import (
     READY,
     SCHEDULED,
 )
-from vtrr_django.engines.sql.partition_rows import (
-    current_period,
-    current_virtual_time,
-    lock_partitions,
-)
+from vtrr_django.engines.sql.partition_rows import current_period, current_virtual_time
+from vtrr_django.engines.sql.stuck import StuckPartitions
 
 _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
 _WITHOUT_PAYLOAD = ENDED_COLUMNS.replace("payload", "''")
@@ -67,12 +64,13 @@ class Finisher:
     name: str
     config: QueueConfig
     history: History
+    stuck: StuckPartitions
 
     def finish(self, cursor: Cursor, outcomes: Sequence[Outcome]) -> FinishResult:
         result = FinishResult(done=[False] * len(outcomes))
         accepted: dict[int, EndedJob] = {}
         if final := {i: o for i, o in enumerate(outcomes) if o.kind in _FINAL}:
-            accepted |= self._move_to_history(cursor, final)
+            accepted |= self.move_to_history(cursor, final)
         if others := {i: o for i, o in enumerate(outcomes) if i not in final}:
             accepted |= self._reschedule(cursor, others, result.returned)
             self._refund(cursor, [job for i, job in accepted.items() if outcomes[i].is_unstarted])
@@ -80,14 +78,14 @@ class Finisher:
             result.done[index] = True
             result.freed.add(job.partition_key)
         if self.config.cost == "runtime":
-            self._settle_cost(cursor, outcomes, accepted)
+            self.settle_cost(cursor, outcomes, accepted)
         elif result.returned:
             for index, job in accepted.items():
                 if outcomes[index].kind is OutcomeKind.RELEASE and outcomes[index].is_unstarted:
                     result.refunds[job.partition_key] += job.weight
         return result
 
-    def _move_to_history(self, cursor: Cursor, outcomes: dict[int, Outcome]) -> dict[int, EndedJob]:
+    def move_to_history(self, cursor: Cursor, outcomes: dict[int, Outcome]) -> dict[int, EndedJob]:
         """Complete or fail jobs. Return the accepted ones by the index of their outcome."""
         jobs = {job.id: job for job in self._delete(cursor, list(outcomes.values()))}
         accepted = {}
@@ -174,7 +172,8 @@ class Finisher:
     def _refund(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
         """Return the tokens of unstarted jobs. Partitions without a rate are not locked."""
         spent = _HAS_BUCKET.rows(cursor, self.name, [job.partition_key for job in jobs])
-        for row in lock_partitions(cursor, self.name, [key for (key,) in spent]):
+        rows, _ = self.stuck.lock(cursor, [key for (key,) in spent])
+        for row in rows:
             if (rate := row.effective_rate(self.config)) and (empty_at := row.empty_at):
                 for job in jobs:
                     if job.partition_key == row.partition_key:
@@ -230,7 +229,7 @@ class Finisher:
         update_all(cursor, "payload = %s", [payload], seqs)
         return bool(seqs)
 
-    def _settle_cost(
+    def settle_cost(
         self, cursor: Cursor, outcomes: Sequence[Outcome], accepted: dict[int, EndedJob]
     ) -> None:
         """Charge or refund the difference from the actual run time, and update the averages."""
@@ -240,20 +239,23 @@ class Finisher:
             owed[job.partition_key].append(job.runtime - job.charged)
             if outcomes[index].kind is not OutcomeKind.RELEASE:
                 samples[job.partition_key, job.task_name].append(job.runtime)
-        self._charge(cursor, owed)
-        self._update_averages(cursor, samples)
+        stuck = self._charge(cursor, owed)
+        self._update_averages(cursor, {key: samples[key] for key in samples if key[0] not in stuck})
 
-    def _charge(self, cursor: Cursor, owed: dict[str, list[float]]) -> None:
+    def _charge(self, cursor: Cursor, owed: dict[str, list[float]]) -> set[str]:
+        """Charge seconds to partitions, and return those that were skipped as stuck."""
         if not owed:
-            return
+            return set()
         current = current_virtual_time(cursor, self.name, current_period(cursor, self.name))
         updates = []
-        for row in lock_partitions(cursor, self.name, list(owed)):
+        rows, stuck = self.stuck.lock(cursor, list(owed))
+        for row in rows:
             virtual_time = row.virtual_time
             for seconds in owed[row.partition_key]:
                 virtual_time = after_charge(virtual_time, seconds, row.effective_share, current)
             updates.append((virtual_time, row.id))
         cursor.run_each(f"UPDATE {PARTITION} SET virtual_time = %s WHERE id = %s", updates)
+        return stuck
 
     def _update_averages(self, cursor: Cursor, samples: dict[tuple[str, str], list[float]]) -> None:
         for (key, task), runtimes in sorted(samples.items()):

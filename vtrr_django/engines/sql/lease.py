@@ -30,6 +30,7 @@ from vtrr_django.engines.sql.lookups import Lookup, update_all, update_each
 from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, READY
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.store import Conflict
+from vtrr_django.engines.sql.stuck import StuckPartitions
 
 _COLUMNS = ", ".join(name for name in ReadyJob._fields if name != "now")
 _job_order = attrgetter("precedence", "scheduled_at", "seq")
@@ -58,12 +59,13 @@ class Leaser:
 
     name: str
     config: QueueConfig
+    stuck: StuckPartitions
 
     def lease(
         self, cursor: Cursor, n: int, worker_id: str, lease_seconds: float, arrivals: Arrivals
     ) -> LeaseResult:
         """Lease up to ``n`` jobs, and activate the partitions of the jobs in ``arrivals``."""
-        candidates, period = lock_candidates(cursor, self.name, n, arrivals.outdated)
+        candidates, period = lock_candidates(cursor, self.name, n, arrivals.outdated, self.stuck)
         result = LeaseResult(period=period)
         picks: list[tuple[ReadyJob, float]] = []
         if candidates:

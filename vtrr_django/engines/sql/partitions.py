@@ -49,6 +49,7 @@ from vtrr_django.engines.sql.partition_rows import (
     save_or_create,
 )
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.engines.sql.transactions import record_partition_locks
 from vtrr_django.exceptions import count_progress
 
@@ -89,6 +90,7 @@ class Partitions:
     config: QueueConfig
     store: Store
     notifier: Notifier
+    stuck: StuckPartitions
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
     on_unknown_plans: Callable[[Collection[str]], None]
     seen_limit: bool = False
@@ -135,7 +137,7 @@ class Partitions:
         """Update partitions' settings and eligibility in one transaction."""
 
         def work(cursor: Cursor) -> _Changes:
-            rows, changes = self._lock(cursor, keys, shares)
+            rows, changes = self._lock(cursor, keys, shares, wait=True)
             if changes.created:
                 new = [row for row in rows if not row.id]
                 save_or_create(cursor, self.name, new, [row.update(None, False, 0) for row in new])
@@ -203,7 +205,8 @@ class Partitions:
                 share = row.effective_share
                 row.virtual_time = after_release(row.virtual_time, refunds[key], share)
             updates.append(row.update(heads.get(key), full, changes.period, blocked.get(key)))
-        save_or_create(cursor, self.name, rows, updates)
+        with self.stuck.creating(changes.created):
+            save_or_create(cursor, self.name, rows, updates)
         return changes
 
     def _blocked(
@@ -222,11 +225,22 @@ class Partitions:
         return blocked
 
     def _lock(
-        self, cursor: Cursor, keys: Sequence[str], shares: Mapping[str, float]
+        self,
+        cursor: Cursor,
+        keys: Sequence[str],
+        shares: Mapping[str, float],
+        *,
+        wait: bool = False,
     ) -> tuple[list[PartitionRow], _Changes]:
-        """Lock partitions and update their declared shares. Missing ones are returned with id 0."""
+        """Lock partitions and update their declared shares. Missing ones are returned with id 0.
+
+        Without ``wait``, stuck ones are left out.
+        """
         changes = _Changes(period=current_period(cursor, self.name))
-        rows = lock_partitions(cursor, self.name, keys)
+        if wait:
+            rows, stuck = lock_partitions(cursor, self.name, keys), set[str]()
+        else:
+            rows, stuck = self.stuck.lock(cursor, keys)
         record_partition_locks(self.store.connection)
         new_shares = [
             (shares[row.partition_key], row.id)
@@ -236,7 +250,7 @@ class Partitions:
         cursor.run_each(f"UPDATE {PARTITION} SET declared_share = %s WHERE id = %s", new_shares)
         # A new period may have begun while this transaction waited for the locks.
         changes.period = max([changes.period, *(row.period for row in rows)])
-        changes.created = sorted(set(keys) - {row.partition_key for row in rows})
+        changes.created = sorted(set(keys) - stuck - {row.partition_key for row in rows})
         rows += [
             PartitionRow(partition_key=key, declared_share=shares.get(key, 1.0))
             for key in changes.created
@@ -310,11 +324,11 @@ class Partitions:
     def _end_period(self, cursor: Cursor) -> int | None:
         # The idle check is a separate query. Inside the UPDATE, InnoDB would lock the rows it reads
         # at some isolation levels, and wait for transactions that are enqueuing.
-        period = self._idle_period(cursor)
+        period = self._idle_period(cursor, cursor.dialect.lock_skip)
         sql = f"UPDATE {QUEUE} SET period = period + 1 WHERE queue = %s AND period = %s"
         return period if period and cursor.run(sql, [self.name, period]) else None
 
-    def _idle_period(self, cursor: Cursor) -> int | None:
+    def _idle_period(self, cursor: Cursor, lock: str = "") -> int | None:
         """Return the number of the busy period, or None if jobs are ready or leased."""
         using = cursor.dialect.using
         rows = cursor.rows(
@@ -324,7 +338,8 @@ class Partitions:
             f"AND (SELECT 1 FROM {JOB}{using('vtrr_job_due')} "
             f"WHERE queue = %s AND state = {READY} ORDER BY scheduled_at LIMIT 1) IS NULL "
             f"AND (SELECT 1 FROM {JOB}{using('vtrr_job_lease')} WHERE queue = %s "
-            f"AND lease_expires_at >= {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1) IS NULL",
+            f"AND lease_expires_at >= {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1) IS NULL"
+            + lock,
             [self.name, self.name, True, self.name, self.name],
         )
         return rows[0][0] if rows else None

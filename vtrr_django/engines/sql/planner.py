@@ -29,19 +29,26 @@ def execute_with_settings(connection: Any, cursor: Any, sql: str, params: Sequen
 
     In autocommit mode, PostgreSQL runs them in one transaction.
     """
-    driver = connection.connection
-    if hasattr(cursor, "mogrify"):
-        cursor.execute(_DISABLE + sql, params)
-    else:
-        # With server-side binding, several statements can't have parameters or be prepared.
-        threshold, driver.prepare_threshold = driver.prepare_threshold, None
-        try:
-            cursor.execute(_DISABLE + connection.ops.compose_sql(sql, params))
-        finally:
-            driver.prepare_threshold = threshold
-    if hasattr(driver, "pgconn"):  # psycopg2 already points at the last result.
+    execute_several(connection, cursor, _DISABLE + sql, params)
+    if hasattr(connection.connection, "pgconn"):  # psycopg2 already points at the last result.
         for _ in _SETTINGS:
             cursor.nextset()
+
+
+def execute_several(
+    connection: Any, cursor: Any, sql: str, params: Sequence[Any] | None = None
+) -> None:
+    """Send several statements to PostgreSQL in one message."""
+    if hasattr(cursor, "mogrify"):
+        cursor.execute(sql, params)
+        return
+    # With server-side binding, several statements can't have parameters or be prepared.
+    driver = connection.connection
+    threshold, driver.prepare_threshold = driver.prepare_threshold, None
+    try:
+        cursor.execute(sql if params is None else connection.ops.compose_sql(sql, params))
+    finally:
+        driver.prepare_threshold = threshold
 
 
 def swap_settings(connection: Any, values: Sequence[str] = _OFF) -> Sequence[str]:

@@ -17,6 +17,7 @@ from django.conf import settings
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.utils import (
+    Error,
     InterfaceError,
     InternalError,
     OperationalError,
@@ -31,6 +32,7 @@ from vtrr_django.engines.sql.cursor import Cursor, Row
 from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
 from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.engines.sql.timeouts import QUICK, Timeouts, begin, is_idle_timeout
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
 T = TypeVar("T")
@@ -46,7 +48,6 @@ _POSTGRESQL_CONTENTION = ("40001", "40P01", "55P03")
 _MYSQL_CONTENTION = (1020, 1205, 1213)
 _POSTGRESQL_NO_TABLE, _MYSQL_NO_TABLE = "42P01", 1146
 _SQLITE_BUSY, _SQLITE_LOCKED = 5, 6
-_READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 
 _lock_timeout: ContextVar[float | None] = ContextVar("vtrr_lock_timeout", default=None)
 
@@ -73,8 +74,9 @@ class Store:
     after all retries. They raise ConfigurationError if the alias doesn't exist.
     """
 
-    def __init__(self, alias: str) -> None:
+    def __init__(self, alias: str, timeouts: Timeouts = QUICK) -> None:
         self.alias = alias
+        self._timeouts = timeouts
 
     @property
     def connection(self) -> BaseDatabaseWrapper:
@@ -127,20 +129,37 @@ class Store:
         _locked.discard(self.alias)
         return count
 
-    def transact(self, work: Callable[[Cursor], T], *, durable: bool = True) -> T:
+    def transact(
+        self, work: Callable[[Cursor], T], *, durable: bool = True, timeouts: Timeouts | None = None
+    ) -> T:
         """Call ``work`` in a transaction, and retry the whole transaction on contention.
 
         ``work`` must be safe to repeat. Pass ``durable=False`` if its writes can be recomputed, so
-        that the commit doesn't have to wait for the disk.
+        that the commit doesn't have to wait for the disk. ``timeouts`` replaces the store's.
+        Neither applies inside the caller's transaction.
         """
-        owns_transaction = not self.in_transaction
-        relaxed = not durable and owns_transaction and self.dialect.relax_commit
+        connection, limits = self.connection, timeouts or self._timeouts
 
         def attempt() -> T:
-            with self._begin():
-                if relaxed:
-                    self.in_cursor(lambda cursor: cursor.run(self.dialect.relax_commit))
-                return self.in_cursor(work, owns_transaction=owns_transaction)
+            nonlocal limits
+            connection.close_if_health_check_failed()
+            connection.ensure_connection()
+            if in_transaction(connection):
+                self.lock_for_writing()
+                with transaction.atomic(using=self.alias):
+                    return self.in_cursor(work)
+            driver, began, committing = connection.connection, time.monotonic(), False
+            try:
+                with begin(connection, limits, durable=durable):
+                    result = self.in_cursor(work, owns_transaction=True)
+                    committing = True
+            except Error as error:
+                closed = connection.connection is not driver and not committing
+                if is_idle_timeout(error) or (closed and time.monotonic() > began + limits.idle):
+                    limits = limits._replace(idle=4 * limits.idle)  # This process is only slow.
+                    raise Conflict("The server ended a transaction that took too long.") from error
+                raise
+            return result
 
         result = self.with_retries(attempt)
         _locked.discard(self.alias)
@@ -170,27 +189,6 @@ class Store:
             result = work(cursor)
             cursor.restore_settings()  # After an error, the rollback does this.
             return result
-
-    @contextlib.contextmanager
-    def _begin(self) -> Iterator[None]:
-        connection = self.connection
-        if in_transaction(connection):
-            self.lock_for_writing()
-            with transaction.atomic(using=self.alias):
-                yield
-            return
-        connection.ensure_connection()
-        if connection.vendor == "sqlite":
-            with _immediate(connection), transaction.atomic(using=self.alias):
-                yield
-            return
-        demote = not _is_read_committed(connection)
-        if demote and connection.vendor == "mysql":
-            self.in_cursor(lambda cursor: cursor.run(_READ_COMMITTED))
-        with transaction.atomic(using=self.alias):
-            if demote and connection.vendor == "postgresql":
-                self.in_cursor(lambda cursor: cursor.run(_READ_COMMITTED))
-            yield
 
     def with_retries(self, attempt: Callable[[], T]) -> T:
         """Retry ``attempt`` on contention, up to ``MAX_ATTEMPTS`` and the :func:`lock_timeout`."""
@@ -311,27 +309,6 @@ def _busy_timeout(connection: BaseDatabaseWrapper, deadline: float) -> Iterator[
     finally:
         with contextlib.suppress(sqlite3.ProgrammingError):  # The connection was closed.
             raw.execute(f"PRAGMA busy_timeout = {before}")
-
-
-def _is_read_committed(connection: BaseDatabaseWrapper) -> bool:
-    level = getattr(connection, "isolation_level", None)
-    name = str(getattr(level, "name", level)).lower().replace("_", " ")
-    return name == "read committed"
-
-
-@contextlib.contextmanager
-def _immediate(connection: BaseDatabaseWrapper) -> Iterator[None]:
-    """Make the next SQLite transaction take its write lock at BEGIN, whatever the settings.
-
-    Otherwise a transaction that reads before it writes fails with "database is locked" instead of
-    waiting for the lock.
-    """
-    before = getattr(connection, "transaction_mode", None)
-    connection.transaction_mode = "IMMEDIATE"  # type: ignore[attr-defined]
-    try:
-        yield
-    finally:
-        connection.transaction_mode = before  # type: ignore[attr-defined]
 
 
 def is_missing_table(error: Exception) -> bool:

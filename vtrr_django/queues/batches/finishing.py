@@ -33,6 +33,7 @@ from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.erase import delete_rows
 from vtrr_django.engines.sql.fields import InstantField, from_microseconds
 from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
 from vtrr_django.queues.base import BaseQueue, logger
@@ -176,7 +177,7 @@ class Finisher(Reader):
                     insert(engine, jobs, declared)
             return True
 
-        if (closed := self.store.transact(write)) and jobs:
+        if (closed := self.store.transact(write, timeouts=slow())) and jobs:
             announce(other, engine, jobs, [batch_id], declared)
         return closed
 

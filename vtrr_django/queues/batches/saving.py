@@ -15,6 +15,7 @@ from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.queues.base import BaseQueue
 from vtrr_django.queues.batches.finishing import Finisher
 from vtrr_django.queues.enqueue import announce, insert, store_now
@@ -49,7 +50,7 @@ def save(
         for addition in additions:
             addition.write(cursor, state)
 
-    store.transact(write)
+    store.transact(write, timeouts=slow(sum(len(one.jobs) for one in additions)))
     for one in additions if state == PENDING else ():
         announce(one.queue, one.queue.engine, one.jobs, one.ids, one.declared)
     if fields is not None and not any(one.has_members for one in additions):

@@ -11,6 +11,7 @@ from django.db.models import QuerySet
 from vtrr_django.domain.timetable import is_zone
 from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.store import Store
+from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.queues.schedules.definition import Definition
 
 if TYPE_CHECKING:
@@ -91,7 +92,7 @@ class Schedule(Definition):
             also()
             return True
 
-        if saved := self.store.transact(work):
+        if saved := self.store.transact(work, timeouts=slow()):
             vars(row).update(values, version=row.version + 1)
         return saved
 

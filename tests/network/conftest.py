@@ -1,0 +1,67 @@
+"""Real workers that reach their database through a relay."""
+
+import json
+from contextlib import ExitStack, closing, contextmanager
+
+import pytest
+from django.db import connections
+
+from tests.management.manage import call_worker
+from tests.races.waiting import until
+from tests.relay import Relay
+from vtrr_django import get_queue
+from vtrr_django.models import CompletedJob
+
+SECONDS = 45
+
+
+class Site:
+    def __init__(self, store, settings, stack):
+        self.store, self.settings, self.stack = store, settings, stack
+        self.relay = stack.enter_context(Relay.to_service(store.name))
+        self.queue = get_queue("default")
+        self.configure()
+
+    def configure(self, **config):
+        self.settings.VTRR = {"QUEUES": {"default": self.store.settings(**config)}}
+
+    def worker(self, *arguments, relayed=True, **database):
+        env = {"VTRR_TEST_DATABASE": json.dumps(database)}
+        env |= self.relay.environment if relayed else {}
+        worker = call_worker(
+            *arguments, settings="tests.network.settings", vtrr=self.settings.VTRR, env=env
+        )
+        self.stack.callback(lambda: print(worker.err))  # noqa: T201 - shown if the test fails
+        self.stack.enter_context(worker).wait_for(" started (")
+        return worker
+
+    def enqueue(self, tenant, *steps, count=1, task="plain", **options):
+        return self.queue.put_each(task, [(tenant, {"args": steps, **options})] * count)
+
+    def completed(self, ids):
+        """Wait until these jobs have completed, and return them."""
+        jobs = CompletedJob.objects.using(self.store.alias).filter(id__in=ids)
+        until(lambda: jobs.count() == len(ids), "the jobs to complete", SECONDS)
+        return list(jobs)
+
+    @contextmanager
+    def another_connection(self, **changes):
+        """Give this thread a new connection for the block. It stays open until the test ends."""
+        alias = self.store.alias
+        own, other = connections[alias], connections.create_connection(alias)
+        other.settings_dict = other.settings_dict | changes
+        connections[alias] = self.stack.enter_context(closing(other))
+        try:
+            yield other
+        finally:
+            connections[alias] = own
+
+    def relayed(self):
+        return self.another_connection(HOST="127.0.0.1", PORT=self.relay.port)
+
+
+@pytest.fixture
+def site(store, settings, monkeypatch):
+    monkeypatch.setenv("PGSSLMODE", "disable")
+    with ExitStack() as stack:
+        yield Site(store, settings, stack)
