@@ -317,6 +317,10 @@ class Engine(ABC):
         """Explain why missing replicas make enqueues fail. Return "" if they don't."""
         return ""
 
+    def memory_use(self) -> float:
+        """Return the used part of the store's memory limit. It is 1 only if enqueues fail."""
+        return 0.0
+
     def stuck_partitions(self, partition_keys: Sequence[str]) -> list[str]:
         """Return those of these partitions that a transaction keeps locked, so they get no turn."""
         return []

@@ -22,6 +22,9 @@ from vtrr_django.stats.reader import Totals
 MAX_OUTBOX_JOBS: Final = 10_000
 """Workers empty the Redis outbox every second, so more jobs than this indicate a problem."""
 
+MAX_MEMORY_USE: Final = 0.9
+"""A full Redis stays just below its limit while workers finish jobs, so this is a warning."""
+
 STARVING_SECONDS: Final = 5.0
 """Tenants are only checked for locks if their jobs have waited this long."""
 
@@ -73,19 +76,30 @@ def _run_checks(
         yield schedules_finding(probe, totals.now)
 
 
-def _store(probe: Probe) -> Finding:
-    depth, rejected = probe.stats, None
-    if depth is not None:
-        rejected = probe.query_store(probe.queue.engine.replication_problem, "counting replicas")
+def _store_state(probe: Probe) -> tuple[Status, str]:
+    """Return whether a store that can be read also accepts jobs."""
+    engine = probe.queue.engine
+    if problem := probe.query_store(engine.replication_problem, "counting replicas"):
+        return "critical", f"Jobs cannot be enqueued. {problem}"
     store = {"orm": "The database", "redis": "Redis"}.get(probe.queue.config.engine, "The store")
+    memory = probe.query_store(engine.memory_use, "measuring memory") or 0.0
+    if memory >= 1:
+        return "critical", f"Jobs cannot be enqueued. {store} has reached its maxmemory."
+    if memory >= MAX_MEMORY_USE:
+        return "warning", f"{store} is using {memory:.0%} of its maxmemory."
+    return "ok", f"{store} is available."
+
+
+def _store(probe: Probe) -> Finding:
+    if (depth := probe.stats) is not None:
+        status, state = _store_state(probe)
     if depth is None or probe.error:
         return finding("store", "critical", f"The queue cannot be read. {probe.error}")
     paused = " The queue is paused." if depth.paused else ""
     counts = f"{depth.ready:,} ready, {depth.scheduled:,} scheduled, {depth.leased:,} running"
-    state = f"Jobs cannot be enqueued. {rejected}" if rejected else f"{store} is available."
     return finding(
         "store",
-        "critical" if rejected else "ok",
+        status,
         f"{state} Jobs: {counts}.{paused}",
         paused=depth.paused,
         ready=depth.ready,

@@ -13,6 +13,7 @@ from tests.own_redis import OwnRedis
 from vtrr_django.domain.job import NewJob, OutcomeKind, Renewal
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.health import check_health
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -161,3 +162,16 @@ def test_a_dead_letter_that_does_not_fit_in_stays_one(server):
     server.client().config_set("maxmemory", "0")
     assert engine.requeue([job_id]) == [job_id]
     assert engine.stats().failed == 0
+
+
+def test_health_reports_it(server, settings):
+    settings.VTRR = {"QUEUES": {"default": {"ENGINE": "redis", "URL": server.url()}}}
+    client = server.client()
+    client.setrange("ballast", 20_000_000, "x")
+    used = client.info("memory")["used_memory"]
+    for factor, status in [(2, "ok"), (1.05, "warning"), (0.9, "critical")]:
+        client.config_set("maxmemory", int(used * factor))
+        store = check_health().queues[0].findings[0]
+        assert (store.id, store.status) == ("store", status)
+        assert ("maxmemory" in store.sentence) == (status != "ok")
+    assert client.keys() == [b"ballast"]

@@ -107,6 +107,21 @@ class Commands:
         info = self._execute(lambda node: server_info(node, "replication"))
         return missing_replicas(info, self._min_replicas)
 
+    def memory_use(self) -> float:
+        """See :meth:`Engine.memory_use`."""
+
+        def measure(node: Any) -> float:
+            try:
+                node.set(self._router.absent_key, "", xx=True)  # This never stores anything.
+            except errors.ResponseError as error:
+                if _is_out_of_memory(error):  # Other checks report other reasons.
+                    return 1.0
+            info = server_info(node, "memory")
+            used = info.get("used_memory", 0) - info.get("mem_not_counted_for_evict", 0)
+            return min(0.99, used / info["maxmemory"]) if info.get("maxmemory") else 0.0
+
+        return float(self._execute(measure))
+
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _ENQUEUE_SCRIPTS
 
@@ -186,7 +201,7 @@ class Commands:
                 self._verify()
             except ConfigurationError as found:
                 return found
-        if isinstance(error, errors.OutOfMemoryError) or "OOM command not allowed" in str(error):
+        if _is_out_of_memory(error):
             return StoreUnavailable(
                 f"Redis is out of memory and rejected a write for queue {self.queue!r}. Nothing "
                 "was stored. Waiting jobs will still run. Increase maxmemory or wait for them to "
@@ -230,6 +245,10 @@ def server_info(node: Any, *sections: str) -> dict[str, Any]:
         return dict(node.info(*sections))
     except errors.ResponseError:
         return {}
+
+
+def _is_out_of_memory(error: Exception) -> bool:
+    return isinstance(error, errors.OutOfMemoryError) or "OOM command not allowed" in str(error)
 
 
 def _size(value: object) -> int:

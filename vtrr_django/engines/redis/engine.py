@@ -364,6 +364,9 @@ class RedisEngine(Engine):
     def replication_problem(self) -> str:
         return self.commands.replication_problem()
 
+    def memory_use(self) -> float:
+        return self.commands.memory_use()
+
     def is_limited(self, partition_key: str) -> bool:
         return inspect.is_limited(self.commands, self.config, partition_key)
 
