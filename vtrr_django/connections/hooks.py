@@ -26,7 +26,7 @@ from vtrr_django.connections.pools import (
     queue_for_pools,
     return_pooled_connections,
 )
-from vtrr_django.engines.sql import failover
+from vtrr_django.engines.sql import deadlines, failover
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.threads import StoreThread
@@ -146,10 +146,12 @@ def prepare_thread() -> None:
 
 
 def _watch_for_failover(connection: BaseDatabaseWrapper) -> None:
-    """Detect read-only errors in a job's own queries, even if the job catches them."""
+    """Detect a silent or read-only connection in a job's own queries, even if it catches errors."""
     wrappers = connection.execute_wrappers
     if _thread.prepared and connection.vendor != "sqlite" and _expire_if_read_only not in wrappers:
         wrappers.insert(0, _expire_if_read_only)  # execute_wrapper() removes the last one on exit.
+        if connection.vendor in deadlines.VENDORS:
+            deadlines.watch(connection)
 
 
 def _on_connection_created(connection: BaseDatabaseWrapper, **_: Any) -> None:

@@ -11,11 +11,11 @@ from functools import partial
 from typing import Any, Final
 
 from django.core.cache import caches
-from django.db import connections
+from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.engines.sql import failover
+from vtrr_django.engines.sql import deadlines, failover
 
 RECHECK_SECONDS: Final = 1.0
 """How often a waiting job wakes up, which also lets a soft time limit interrupt it."""
@@ -80,13 +80,15 @@ def _get_pooled_connection(connection: Any, params: dict[str, Any]) -> Any:
     pool = connection.pool
     if pool is None:
         return get()
+    if getattr(pool, "_check", None) is pool.check_connection:  # From CONN_HEALTH_CHECKS.
+        pool._check = partial(_check, connection.alias, pool)
     raw = _queues[connection.alias].get(connection.alias, pool, get)
     if connection.settings_dict["CONN_HEALTH_CHECKS"]:  # The pool has checked it.
         return raw
     for _ in range(pool.max_size):
         try:
-            pool.check_connection(raw)
-        except connection.Database.Error:
+            _check(connection.alias, pool, raw)
+        except Error:
             raw.close()
             pool.putconn(raw)
             raw = get()
@@ -96,6 +98,17 @@ def _get_pooled_connection(connection: Any, params: dict[str, Any]) -> Any:
         else:
             break
     return raw
+
+
+def _check(alias: str, pool: Any, raw: Any) -> None:
+    """Check a pool's connection, with a deadline."""
+    watch = deadlines.watch(connections[alias])
+    watch.candidate = raw
+    try:
+        with deadlines.own_calls(connections[alias]), watch:
+            pool.check_connection(raw)
+    finally:
+        watch.candidate = None
 
 
 class _PoolQueue:

@@ -16,6 +16,9 @@ from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.logs import Outage, logger
 
+QUIET_SECONDS = 120.0
+"""A connection that reports nothing for this long is replaced, in case it has gone silent."""
+
 
 @runtime_checkable
 class Watchable(Protocol):
@@ -77,8 +80,10 @@ class ListenerThread(threading.Thread):
             self._outage.recovered()
             self._on_jobs(self._names)  # Jobs may have arrived while nothing was listening.
             repeat_at: dict[str, float] = {}
-            while not self._stopping.is_set():
-                due = min(repeat_at.values(), default=math.inf)
+            quiet = math.inf if fileno is None else QUIET_SECONDS
+            replace_at = time.monotonic() + quiet
+            while not self._stopping.is_set() and time.monotonic() < replace_at:
+                due = min([replace_at, *repeat_at.values()])
                 selector.select(min(listener.interval, due - time.monotonic()))
                 new, now = listener.read(), time.monotonic()
                 names = {*new, *(name for name, at in repeat_at.items() if at <= now)}
@@ -87,4 +92,5 @@ class ListenerThread(threading.Thread):
                     # Report again later, for the jobs that producers send no notification for.
                     repeat_at |= dict.fromkeys(new, now + 2 * NOTIFY_INTERVAL)
                 if names:
+                    replace_at = now + quiet
                     self._on_jobs(names)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, cast
 
 from django.db import OperationalError, transaction
 
 from vtrr_django.domain.job import Outcome
+from vtrr_django.engines.sql.deadlines import own_calls
 from vtrr_django.engines.sql.store import is_contention
 from vtrr_django.engines.sql.timeouts import QUICK, Timeouts, limit_rest
 from vtrr_django.exceptions import Snooze, ValidationError
@@ -57,15 +59,17 @@ class AtomicJob:
         """Run the job and complete it in one transaction."""
         store, started = self._engine.store, False
         try:
-            with transaction.atomic(using=store.alias):
+            with ExitStack() as deadline, transaction.atomic(using=store.alias):
                 store.lock_for_writing()
                 started = True
+                transaction.on_commit(deadline.close, using=store.alias)
                 # This precedes the job's own callbacks, because one of them may raise an exception.
                 transaction.on_commit(lambda: self._settle(True), using=store.alias, robust=True)
                 # This isn't robust, so the job's callbacks never run with the worker's role.
                 transaction.on_commit(self._session.switch_back, using=store.alias)
                 self._outcome = outcome = self._call()
                 self._lease.committing = True
+                deadline.enter_context(own_calls(store.connection))
                 if outcome is None or not self._finish(outcome):
                     transaction.set_rollback(True, using=store.alias)
                     self._settle(False)

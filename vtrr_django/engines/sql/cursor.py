@@ -13,6 +13,7 @@ from django.db.utils import (
 
 from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.engines.sql import planner
+from vtrr_django.engines.sql.deadlines import allow_for
 from vtrr_django.engines.sql.dialect import MYSQL, Dialect
 from vtrr_django.engines.sql.limits import check_packet, raise_if_rejected, text_length
 from vtrr_django.exceptions import DataRejected
@@ -83,6 +84,7 @@ class Cursor:
         """
         if self.dialect is MYSQL:
             check_packet(self._connection, sql, params, reserve)
+        allow_for(self._connection, len(sql) + text_length(params))
         try:
             self._execute(sql, params)
         except (DataError, OperationalError) as error:
@@ -115,6 +117,7 @@ class Cursor:
     def _run_joined(self, sql: str, params: Sequence[Sequence[Any]]) -> int:
         """Avoid psycopg's pipeline, in the middle of which PostgreSQL never times out."""
         values = [value for row in params for value in row]
+        allow_for(self._connection, text_length(values))
         planner.execute_several(self._connection, self._raw, "; ".join([sql] * len(params)), values)
         count: int = self._raw.rowcount
         while self._raw.nextset():

@@ -15,8 +15,10 @@ from typing import Any
 from django.db import connections
 
 from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
+from vtrr_django.engines.sql.deadlines import own_calls
 from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE
 from vtrr_django.engines.sql.planner import execute_with_settings
+from vtrr_django.engines.sql.sessions import copy_without_pool
 from vtrr_django.engines.sql.store import Store, is_contention
 from vtrr_django.engines.sql.transactions import after_commit
 
@@ -72,7 +74,11 @@ class Notifier:
         connection = self._store.connection
         connection.ensure_connection()
         # The driver's cursor keeps this occasional query out of assertNumQueries().
-        with connection.wrap_database_errors, connection.connection.cursor() as cursor:
+        with (
+            own_calls(connection),
+            connection.wrap_database_errors,
+            connection.connection.cursor() as cursor,
+        ):
             execute_with_settings(connection, cursor, sql, [self._name] * sql.count("%s"))
             if cursor.rowcount:
                 self._quiet_until = now + NOTIFY_INTERVAL
@@ -83,16 +89,10 @@ def open_listener(alias: str, names: Sequence[str]) -> Listener | None:
     django: Any = connections[alias]
     if django.vendor == "sqlite" and not django.is_in_memory_db():
         # Checking an in-memory database would make concurrent writes fail instead of wait.
-        return _open_sqlite_listener(_copy_without_pool(django), names)
+        return _open_sqlite_listener(copy_without_pool(django), names)
     if django.vendor == "postgresql":
-        return _open_postgresql_listener(_copy_without_pool(django), names)
+        return _open_postgresql_listener(copy_without_pool(django), names)
     return None
-
-
-def _copy_without_pool(django: Any) -> Any:
-    """Return a new instance of the project's database backend, which may be a custom one."""
-    options = {k: v for k, v in django.settings_dict["OPTIONS"].items() if k != "pool"}
-    return type(django)(django.settings_dict | {"OPTIONS": options}, django.alias)
 
 
 def _open_sqlite_listener(django: Any, names: Sequence[str]) -> Listener:
@@ -109,7 +109,7 @@ def _open_postgresql_listener(django: Any, names: Sequence[str]) -> Listener | N
     params = django.get_connection_params()
     if not (params.get("service") or os.environ.get("PGSERVICE")):  # Its file may set this.
         params = {"keepalives_idle": 60} | params
-    with ExitStack() as stack, django.wrap_database_errors:
+    with ExitStack() as stack, own_calls(django), django.wrap_database_errors:
         stack.callback(django.close)
         # connect() would also send connection_created. The receiver in django.contrib.postgres
         # queries the thread's own connection, which would then never be returned to the pool.

@@ -29,6 +29,7 @@ from django.utils.functional import cached_property
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.cursor import Cursor, Row
+from vtrr_django.engines.sql.deadlines import NoReply, own_calls
 from vtrr_django.engines.sql.dialect import Dialect, dialect_of
 from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
 from vtrr_django.engines.sql.fields import from_microseconds
@@ -153,6 +154,8 @@ class Store:
                 with begin(connection, limits, durable=durable):
                     result = self.in_cursor(work, owns_transaction=True)
                     committing = True
+            except NoReply:
+                raise
             except Error as error:
                 closed = connection.connection is not driver and not committing
                 if is_idle_timeout(error) or (closed and time.monotonic() > began + limits.idle):
@@ -192,9 +195,14 @@ class Store:
 
     def with_retries(self, attempt: Callable[[], T]) -> T:
         """Retry ``attempt`` on contention, up to ``MAX_ATTEMPTS`` and the :func:`lock_timeout`."""
-        pause, reconnected = _MIN_BACKOFF, False
-        if self.in_transaction:
+        connection = self.connection
+        if in_transaction(connection):
             return self._retry_in_transaction(attempt)
+        with own_calls(connection):
+            return self._retry(attempt)
+
+    def _retry(self, attempt: Callable[[], T]) -> T:
+        pause, reconnected = _MIN_BACKOFF, False
         seconds = current_lock_timeout(self.alias)
         deadline = math.inf if seconds is None else time.monotonic() + seconds
         for tries_left in reversed(range(MAX_ATTEMPTS)):
@@ -238,7 +246,8 @@ class Store:
         if isinstance(error, InternalError | ProgrammingError):
             raise error
         if not is_contention(error):
-            if self.connection.connection is not None and not self.connection.is_usable():
+            is_open = self.connection.connection is not None
+            if is_open and (isinstance(error, NoReply) or not self.connection.is_usable()):
                 discard(self.connection)
             raise StoreUnavailable(f"Database {self.alias!r} is unavailable: {error}") from error
 

@@ -19,6 +19,7 @@ from vtrr_django.conf import get_config
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key, pluralize
+from vtrr_django.engines.sql.deadlines import own_calls
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.models import Job, JobResult
 from vtrr_django.queues.queue import Queue
@@ -235,7 +236,7 @@ def require_tables(queues: Iterable[Queue]) -> None:
     for alias in dict.fromkeys(queue.engine.transaction_alias for queue in queues):
         if alias is None:
             continue
-        with contextlib.suppress(DatabaseFailure):
+        with contextlib.suppress(DatabaseFailure), own_calls(connections[alias]):
             tables = connections[alias].introspection.table_names()
             if Job._meta.db_table not in tables or JobResult._meta.db_table not in tables:
                 raise CommandError(

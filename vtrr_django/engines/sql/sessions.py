@@ -1,0 +1,101 @@
+"""Inspect or interrupt a connection that another thread is waiting on, whatever its driver."""
+
+from __future__ import annotations
+
+import enum
+import os
+import socket
+import sys
+from contextlib import closing
+from typing import Any, Final
+
+CONNECT_SECONDS: Final = 10
+
+# The last parameters are the range of seconds for which the statement may have been running.
+_POSTGRESQL = (
+    "SELECT CASE wait_event_type WHEN 'Lock' THEN 2 WHEN 'Client' THEN 1 ELSE 3 END "
+    "FROM pg_stat_activity WHERE datname = current_database() AND state NOT LIKE 'idle%%' "
+    "AND wait_event IS DISTINCT FROM 'ClientRead' AND CASE WHEN pg_backend_pid() = %s "
+    "THEN pid = %s ELSE EXTRACT(EPOCH FROM now() - query_start) BETWEEN %s AND %s END"
+)
+_MYSQL = (
+    "SELECT CASE WHEN state LIKE 'Waiting for %% lock' THEN 2 "
+    "WHEN state IN ('Writing to net', 'Sending to client') THEN 1 ELSE 3 END "
+    "FROM information_schema.processlist WHERE db = DATABASE() AND command <> 'Sleep' "
+    "AND CASE WHEN CONNECTION_ID() = %s THEN id = %s ELSE time BETWEEN %s AND %s END"
+)
+
+_TCP_COUNTERS = slice(120, 136)
+"""The bytes acknowledged and received, in Linux's ``struct tcp_info``."""
+
+
+class Activity(enum.IntEnum):
+    """What the server is doing for a connection."""
+
+    NOTHING = 0
+    SENDING = 1
+    LOCKED = 2
+    RUNNING = 3
+
+
+def copy_without_pool(django: Any) -> Any:
+    """Return a new instance of the project's database backend, which may be a custom one."""
+    options = {k: v for k, v in django.settings_dict["OPTIONS"].items() if k != "pool"}
+    return type(django)(django.settings_dict | {"OPTIONS": options}, django.alias)
+
+
+def connect_with_timeout(django: Any, params: dict[str, Any]) -> Any:
+    """Call ``get_new_connection()``, with a default for ``connect_timeout``."""
+    if django.vendor != "postgresql" or "PGCONNECT_TIMEOUT" not in os.environ:
+        params = {"connect_timeout": CONNECT_SECONDS} | params
+    connect = type(django).get_new_connection
+    if django.Database.__name__ != "pymysql" or params.get("read_timeout"):
+        return connect(django, params)
+    # Its connect_timeout doesn't cover the handshake.
+    driver = connect(django, params | {"read_timeout": params["connect_timeout"]})
+    driver._read_timeout = None
+    return driver
+
+
+def session_id(driver: Any) -> int:
+    """Return the number that the server, or a pooler, gave a connection."""
+    return int(driver.thread_id() if hasattr(driver, "thread_id") else driver.info.backend_pid)
+
+
+def read_activity(django: Any, session: int, seconds: float) -> Activity:
+    """Open ``django``, and look up a session whose statement was sent about ``seconds`` ago.
+
+    A pooler invents the ids of its clients, so any statement of that age counts there.
+    """
+    with closing(django), django.wrap_database_errors:
+        # connect() would also run the project's receivers, and assume a role that sees less.
+        driver = django.connection = django.get_new_connection(django.get_connection_params())
+        django.set_autocommit(True)
+        with closing(driver.cursor()) as cursor:
+            params = [session_id(driver), session, seconds - 2, seconds + 3]
+            cursor.execute(_POSTGRESQL if django.vendor == "postgresql" else _MYSQL, params)
+            return Activity(max((row[0] for row in cursor.fetchall()), default=0))
+
+
+def cancel(driver: Any) -> None:
+    """Cancel PostgreSQL's statement, which would keep waiting after its client has left."""
+    if hasattr(driver, "cancel_safe"):
+        driver.cancel_safe(timeout=CONNECT_SECONDS)
+    elif hasattr(driver, "cancel"):
+        driver.cancel()
+
+
+def copy_socket(driver: Any) -> socket.socket:
+    """Return another handle on a connection's socket."""
+    descriptor = (getattr(driver, "_sock", None) or driver).fileno()  # PyMySQL has no fileno().
+    # Without this flag, socket.setdefaulttimeout() would change the driver's blocking mode.
+    kind = socket.SOCK_STREAM | getattr(socket, "SOCK_NONBLOCK", 0)
+    return socket.socket(type=kind, fileno=os.dup(descriptor))
+
+
+def traffic(connection: socket.socket) -> bytes | None:
+    """Return a value that changes whenever data is transferred, or None if that is unknown."""
+    if sys.platform != "linux" or connection.family == socket.AF_UNIX:
+        return None
+    info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_COUNTERS.stop)
+    return info[_TCP_COUNTERS] if any(info[_TCP_COUNTERS]) else None
