@@ -97,3 +97,15 @@ def test_a_transaction_that_is_only_slow_is_repeated_with_more_time(store):
 
     Store(store.alias, Timeouts(idle=1, lock=1)).transact(work)
     assert sorted(rows.values_list("queue", flat=True)) == ["first", "second"]
+
+
+def test_the_limits_cost_no_round_trip(site):
+    database = Store(site.store.alias)
+    with site.relayed():
+        database.now()
+        start = site.relay.round_trips
+        with transaction.atomic(database.alias):
+            database.now()
+        middle = site.relay.round_trips
+        database.transact(lambda cursor: cursor.now())
+    assert site.relay.round_trips - middle == middle - start > 0

@@ -76,6 +76,7 @@ class Watch(DatabaseErrorWrapper):
         self._depth = self._calls = 0
         self._connected_at = time.monotonic()
         self._wait = _Wait()
+        self._seen: Any = None
         self._closed: Any = None
         self._reason = ""
 
@@ -88,10 +89,11 @@ class Watch(DatabaseErrorWrapper):
         return self.own or failover.last_expiry(self.django.alias) > self._connected_at
 
     def __enter__(self) -> None:
+        if (driver := self.django.connection) is not self._seen:
+            self._seen, self._connected_at = driver, time.monotonic()
+            sessions.remember(driver)
         self._depth += 1
         self._calls += 1
-        if self.django.connection is None:
-            self._connected_at = time.monotonic()
         _monitor.waiting.add(self)
         if not _monitor.running and self.has_deadline:
             _monitor.start()
@@ -126,13 +128,13 @@ class Watch(DatabaseErrorWrapper):
         calls, driver = self._calls, self.driver
         if driver is None or not self._depth:
             return
-        with sessions.copy_socket(driver) as copy:
-            traffic = sessions.traffic(copy)
+        with sessions.socket_of(driver) as borrowed:
+            traffic = sessions.traffic(borrowed)
             if self._wait.progress != (calls, traffic):
                 self._wait = _Wait((calls, traffic), unconfirmed=-self.allowance)
             elif (reason := self._check(driver, traffic is not None)) and calls == self._calls:
                 self._closed, self._reason = driver, reason
-                copy.shutdown(socket.SHUT_RDWR)
+                borrowed.shutdown(socket.SHUT_RDWR)
                 # A log handler may use the database, and need this thread to interrupt it.
                 message = "Closed a connection to database %r. %s"
                 _start_thread(logger.warning, message, self.django.alias, reason)
@@ -169,7 +171,7 @@ class Watch(DatabaseErrorWrapper):
                 answer = Activity.RUNNING
             elif answer is Activity.LOCKED:
                 self._closed, self._reason = driver, _LOCKED
-                sessions.cancel(driver)
+                sessions.cancel(other, driver)
             wait.answer = answer
         except Exception:
             logger.debug("Could not check on a slow statement.", exc_info=True)

@@ -6,7 +6,8 @@ import enum
 import os
 import socket
 import sys
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from typing import Any, Final
 
 CONNECT_SECONDS: Final = 10
@@ -57,9 +58,27 @@ def connect_with_timeout(django: Any, params: dict[str, Any]) -> Any:
     return driver
 
 
+def remember(driver: Any) -> None:
+    """Record what mysqlclient doesn't let other threads read while it is in use."""
+    if hasattr(driver, "thread_id") and hasattr(driver, "fileno") and driver.open:
+        driver.vtrr_session, driver.vtrr_descriptor = driver.thread_id(), driver.fileno()
+
+
 def session_id(driver: Any) -> int:
     """Return the number that the server, or a pooler, gave a connection."""
-    return int(driver.thread_id() if hasattr(driver, "thread_id") else driver.info.backend_pid)
+    if hasattr(driver, "thread_id"):
+        return int(getattr(driver, "vtrr_session", None) or driver.thread_id())
+    return int(driver.info.backend_pid)
+
+
+@contextmanager
+def _new_cursor(django: Any) -> Iterator[Any]:
+    with closing(django), django.wrap_database_errors:
+        # connect() would also run the project's receivers, and assume a role that sees less.
+        django.connection = django.get_new_connection(django.get_connection_params())
+        django.set_autocommit(True)
+        with closing(django.connection.cursor()) as cursor:
+            yield cursor
 
 
 def read_activity(django: Any, session: int, seconds: float) -> Activity:
@@ -67,30 +86,37 @@ def read_activity(django: Any, session: int, seconds: float) -> Activity:
 
     A pooler invents the ids of its clients, so any statement of that age counts there.
     """
-    with closing(django), django.wrap_database_errors:
-        # connect() would also run the project's receivers, and assume a role that sees less.
-        driver = django.connection = django.get_new_connection(django.get_connection_params())
-        django.set_autocommit(True)
-        with closing(driver.cursor()) as cursor:
-            params = [session_id(driver), session, seconds - 2, seconds + 3]
-            cursor.execute(_POSTGRESQL if django.vendor == "postgresql" else _MYSQL, params)
-            return Activity(max((row[0] for row in cursor.fetchall()), default=0))
+    with _new_cursor(django) as cursor:
+        params = [session_id(django.connection), session, seconds - 2, seconds + 3]
+        cursor.execute(_POSTGRESQL if django.vendor == "postgresql" else _MYSQL, params)
+        return Activity(max((row[0] for row in cursor.fetchall()), default=0))
 
 
-def cancel(driver: Any) -> None:
-    """Cancel PostgreSQL's statement, which would keep waiting after its client has left."""
+def cancel(django: Any, driver: Any) -> None:
+    """Cancel the statement of ``driver``, which would keep waiting after its client has left."""
     if hasattr(driver, "cancel_safe"):
         driver.cancel_safe(timeout=CONNECT_SECONDS)
-    elif hasattr(driver, "cancel"):
+    elif django.vendor == "postgresql":
         driver.cancel()
+    else:
+        with _new_cursor(django) as cursor:
+            cursor.execute("SELECT CONNECTION_ID()")
+            if cursor.fetchone()[0] == session_id(django.connection):  # There is no pooler.
+                cursor.execute(f"KILL QUERY {session_id(driver)}")
 
 
-def copy_socket(driver: Any) -> socket.socket:
-    """Return another handle on a connection's socket."""
-    descriptor = (getattr(driver, "_sock", None) or driver).fileno()  # PyMySQL has no fileno().
+@contextmanager
+def socket_of(driver: Any) -> Iterator[socket.socket]:
+    """Borrow a connection's socket."""
+    owner = getattr(driver, "_sock", driver)  # PyMySQL has no fileno().
+    descriptor = getattr(driver, "vtrr_descriptor", None) or owner.fileno()
     # Without this flag, socket.setdefaulttimeout() would change the driver's blocking mode.
     kind = socket.SOCK_STREAM | getattr(socket, "SOCK_NONBLOCK", 0)
-    return socket.socket(type=kind, fileno=os.dup(descriptor))
+    borrowed = socket.socket(type=kind, fileno=descriptor)
+    try:
+        yield borrowed
+    finally:
+        borrowed.detach()
 
 
 def traffic(connection: socket.socket) -> bytes | None:
