@@ -21,6 +21,7 @@ os.environ["VTRR_TEST_DATABASES"] = '{"default": ":memory:"}'
 import tests.races.child  # noqa: F401 - It calls django.setup().
 from tests.chaos.celery_run import CeleryRun
 from tests.chaos.conftest import choose_seed
+from tests.chaos.network_run import NetworkRun
 from tests.chaos.run import Run
 from tests.chaos.scenarios import SCENARIOS
 
@@ -54,7 +55,7 @@ def run_scenario(name, arguments, seed):
     """Return the scenario's table row, or None if it didn't finish, and whether it passed."""
     scenario, started = SCENARIOS[name], time.monotonic()
     folder = Path(tempfile.mkdtemp(prefix=f"vtrr-chaos-{name}-"))
-    run_class = CeleryRun if scenario.celery else Run
+    run_class = CeleryRun if scenario.celery else NetworkRun if scenario.network else Run
     try:
         row, problems = run_class(scenario, folder, f"{seed}-{name}").execute(
             jobs=scenario.jobs if arguments.jobs is None else arguments.jobs,
@@ -113,7 +114,7 @@ def main():
     )
     results = [result for _, names in groups for result in run_together([*names], arguments, seed)]
     for _, rows in itertools.groupby((row for row, _ in results if row), list):
-        print_table([*rows])  # The Celery scenarios have other columns.
+        print_table([*rows])  # Each kind of scenario has its own columns.
     return 0 if all(passed for _, passed in results) else 1
 
 

@@ -56,6 +56,7 @@ class Audit:
         self.maybe_cancelled: Counter[str] = Counter()
         self.cut_off_leases = self.cut_off_requeues = 0
         self.twice: list[str] = []
+        self.deployed: set[str] = set()
         self._trying: dict[str, int] = {}
         self._lines_read = 0
         self.update([*entries])
@@ -127,6 +128,9 @@ class Audit:
     def _cancelled(self, line: int, ids: list[str], gone: list[str]) -> None:
         self.maybe_cancelled.subtract(ids)
         self.cancelled.update(gone)
+
+    def _deployed(self, line: int, worker_id: str) -> None:
+        self.deployed.add(worker_id)
 
     def _requeueing(self, line: int) -> None:
         self.cut_off_requeues += 1
@@ -259,6 +263,9 @@ class Audit:
         if not retried <= row["delivery_count"] <= retried + tried:
             yield f"job {row['id']} was retried {retried} times: {row}"
         ran_out = sum(lease.ended is None for lease in leases)
-        unsure = sum(lease.ended is None and +lease.cut_off != {} for lease in leases)
+        unsure = sum(
+            lease.ended is None and (+lease.cut_off != {} or lease.worker_id in self.deployed)
+            for lease in leases
+        )
         if not ran_out - unsure <= row["timeouts"] <= ran_out + self.cut_off_leases:
             yield f"job {row['id']} ran out of {ran_out} leases: {row}"

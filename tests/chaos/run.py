@@ -30,6 +30,8 @@ QUEUE_SETTINGS = {
 
 
 class Run:
+    settings, threads = QUEUE_SETTINGS, THREADS
+
     def __init__(self, scenario, folder, seed):
         self.scenario = scenario
         self.folder = folder
@@ -44,7 +46,7 @@ class Run:
     def execute(self, *, jobs, kills, faults):
         """Run the scenario. Return its row of the results table and a list of problems."""
         with self.scenario.setup(self.folder) as self.store:
-            vtrr = {"QUEUES": {QUEUE: QUEUE_SETTINGS | self.store.queue}}
+            vtrr = {"QUEUES": {QUEUE: self.settings | self.store.queue}}
             with closing(ProcessGroup(self.folder, vtrr, QUEUE)) as self.group:
                 self.group.join(self._start(workload.prepare))
                 self._start_workers()
@@ -55,19 +57,20 @@ class Run:
                 [(history, stats)] = self.group.journal.said("exported")
         return self._evaluate(history, stats)
 
-    def _start(self, function, **options):
+    def _start(self, function, store=None, **options):
+        store = store or self.store
         return self.group.start(
             "tests.chaos.workload:main",
             function=function,
-            database=self.store.database,
-            caches=self.store.caches,
+            database=store.database,
+            caches=store.caches,
             **options,
         )
 
     def _start_worker(self, worker_id=None, **options):
         worker_id = worker_id or f"worker-{next(self._numbers)}"
         self._workers[worker_id] = self._start(
-            workload.work, worker_id=worker_id, concurrency=THREADS, **options
+            workload.work, worker_id=worker_id, concurrency=self.threads, **options
         )
         return worker_id
 
@@ -158,12 +161,15 @@ class Run:
         self._wait_for_more(lambda: len(ledger.accepted), "the producers to recover")
         self._wait_for_more(lambda: ledger.acks_by_worker[SURVIVOR], "the worker to recover")
 
-    def _drain(self):
-        self.group.join(self._start(workload.wait_until_empty), seconds=float("inf"))
+    def _wait_for_workers(self):
         self._wait(
             lambda: self._workers.keys() <= {*self.group.journal.first_words("begun")},
             "the workers to install their signal handlers",
         )
+
+    def _drain(self):
+        self.group.join(self._start(workload.wait_until_empty), seconds=float("inf"))
+        self._wait_for_workers()
         for process in self._workers.values():
             process.terminate()
         self.group.join(*self._workers.values())

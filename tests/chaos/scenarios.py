@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from tests.chaos.databases import MariaDB, PostgreSQL, find_program
@@ -35,7 +35,8 @@ class Scenario:
 
     ``keeps_leases`` is false if the fault can undo leases and acks. Stale acks and exceeded limits
     are then reported, but they don't fail the run. With ``celery``, Celery's workers run the jobs,
-    and the faults affect the broker instead of the store.
+    and the faults affect the broker instead of the store. With ``network``, they affect the
+    workers' connections, and each kill is a deployment.
     """
 
     title: str
@@ -47,6 +48,7 @@ class Scenario:
     jobs: int = 10_000
     keeps_leases: bool = True
     celery: bool = False
+    network: bool = False
 
     def missing_programs(self):
         return [name for name in self.programs if find_program(name) is None]
@@ -128,4 +130,8 @@ SCENARIOS = {
         "PostgreSQL", partial(database, PostgreSQL), "initdb", "postgres"
     ),
     "celery-redis": _celery_scenario("Redis", redis),
+}
+SCENARIOS |= {
+    f"network-{name}": replace(SCENARIOS[name], network=True, kills=6, jobs=5000)
+    for name in ("postgres", "mariadb", "redis")
 }

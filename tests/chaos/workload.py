@@ -45,7 +45,7 @@ def prepare(part):
 
 
 def register_task(part, *, overrun=False):
-    """Return the task that every job runs.
+    """Return the task that every job runs. If its ``seconds`` is None, it lasts for the whole run.
 
     With ``overrun``, a job keeps running until its lease has expired and another worker has started
     it. That worker holds the job until the first one has sent its stale ack. Only jobs with a
@@ -68,7 +68,9 @@ def register_task(part, *, overrun=False):
         elif overrun and job.priority and not part.sees("enough"):
             part.flag(f"overrun-{job.id}")
             wait_for(f"restarted-{job.id}")
-        time.sleep(seconds)
+        while seconds is None and not part.sees("enough"):
+            time.sleep(0.1)
+        time.sleep(seconds or 0)
         part.say("finished", worker_id, job.id, job.token)
 
     return run
@@ -92,14 +94,35 @@ def produce(part, *, seed, rate):
             for marker in markers
         ]
         next_at = time.monotonic() + len(jobs) / (rate / 5 if part.sees("slow") else rate)
-        part.say("publishing", markers)
-        try:
-            ids = task.queue(tenant, jobs)
-        except StoreUnavailable as error:
-            part.say("rejected", markers, str(error))
-        else:
-            part.say("published", [[*pair, None] for pair in zip(markers, ids, strict=True)])
+        _enqueue(part, task, tenant, jobs)
         time.sleep(max(0, next_at - time.monotonic()))
+
+
+def produce_evenly(part):
+    """Enqueue a job for each tenant in turn, so that none is idle for long."""
+    task = register_task(part)
+    for number, tenant in enumerate(itertools.cycle(LIMITS)):
+        if part.sees("enough"):
+            return
+        _enqueue(part, task, tenant, [{"args": [0.02], "parent_id": f"even-{number}"}])
+        time.sleep(0.02)
+
+
+def enqueue_long_jobs(part, *, count):
+    jobs = [{"args": [None], "parent_id": f"long-{number}"} for number in range(count)]
+    part.say("long jobs", _enqueue(part, register_task(part), "long", jobs))
+
+
+def _enqueue(part, task, tenant, jobs):
+    markers = [job["parent_id"] for job in jobs]
+    part.say("publishing", markers)
+    try:
+        ids = task.queue(tenant, jobs)
+    except StoreUnavailable as error:
+        part.say("rejected", markers, str(error))
+        return []
+    part.say("published", [[*pair, None] for pair in zip(markers, ids, strict=True)])
+    return ids
 
 
 def work(part, *, worker_id, concurrency, overrun=False):
