@@ -5,7 +5,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import textwrap
 from pathlib import Path
 
 import pytest
@@ -21,26 +20,13 @@ from tests.management.manage import (
     start_worker,
 )
 from tests.management.output import numbers
+from tests.management.project import enqueue, install
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("transactional_db")]
 slow = pytest.mark.slow
-
-
-def install(folder, **modules):
-    """Write an app, and return the environment that installs it."""
-    app = folder / "own_app"
-    app.mkdir()
-    for name, source in {"__init__": "", **modules}.items():
-        head = "from vtrr_django import get_queue\n" if name == "tasks" else ""
-        (app / f"{name}.py").write_text(head + textwrap.dedent(source))
-    return {"VTRR_TEST_EXTRA_APP": app.name, "PYTHONPATH": str(folder), "FOLDER": str(folder)}
-
-
-def enqueue(task, count=1):
-    get_queue().put_all([{"task": f"own_app.tasks.{task}"}] * count)
 
 
 def test_jobs_have_the_projects_logging_and_start_method(tmp_path):

@@ -11,24 +11,12 @@ from django.core.management import CommandError
 from tests.app import tasks
 from tests.management.manage import call, call_worker, is_running, start_worker
 from tests.management.output import numbers
+from tests.management.project import counts, occupy
 from tests.races.waiting import until
-from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob, Job
-from vtrr_django.worker import WorkerError, parent
+from vtrr_django.worker import WorkerError, parent, places
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("transactional_db")]
-
-
-def occupy(worker, folder, *names):
-    """Run a job for each name until ``folder / "go"`` exists. Return their process ids."""
-    for name in names:
-        tasks.wait.enqueue(str(folder / name), str(folder / "go"), partition_key="acme")
-    return [int(worker.wait_for_file(folder / name)) for name in names]
-
-
-def counts(*names):
-    stats = get_queue().stats()
-    return [stats[name] for name in names]
 
 
 def test_a_signal_to_every_process_lets_every_job_finish(tmp_path):
@@ -97,7 +85,7 @@ def test_the_heartbeat_stops_with_that_of_any_process(tmp_path):
 
 def test_a_burst_gives_up_if_no_process_can_start(monkeypatch, caplog):
     monkeypatch.setattr(os, "fork", Mock(side_effect=BlockingIOError("temporarily unavailable")))
-    monkeypatch.setattr(parent, "MIN_RESTART_INTERVAL", 0)
+    monkeypatch.setattr(places, "MIN_RESTART_INTERVAL", 0)
     monkeypatch.setattr(parent, "CHECK_INTERVAL", 0.001)
     made = parent.Parent(parent.ParentOptions(burst=True), Mock())
     with pytest.raises(WorkerError, match="crashed 5 times"):

@@ -26,23 +26,14 @@ from vtrr_django.execution.summary import WorkerSummary
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.channel import Assignment, Death
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
+from vtrr_django.worker.places import CRASHING, MAX_CRASHES, Place
 from vtrr_django.worker.process import SIGNALS, handle_signals
 from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
 
 CHECK_INTERVAL = 0.1
 
-MIN_RESTART_INTERVAL = 1.0
-"""A process that crashes without running a job is replaced no sooner than this after its start."""
-
-MAX_HEARTBEAT_AGE = 30.0
-
-MAX_CRASHES = 5
-"""After this many such crashes in a row, each before ``MAX_HEARTBEAT_AGE``, it is unhealthy."""
-
 IN_PLACE_SECONDS = 600.0
 """After a process has failed to start, suspects run without one of their own for this long."""
-
-_CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the log for the cause."
 
 
 @dataclass(kw_only=True)
@@ -57,21 +48,6 @@ class ParentOptions:
     heartbeat_file: str | None = None
 
 
-@dataclass
-class _Place:
-    """One of the ``--processes``. It has no ``process`` while it waits for ``start_at``."""
-
-    number: int
-    process: WatchedProcess | None = None
-    start_at: float = math.inf
-    started_at: float = 0.0
-    crashes: int = 0
-
-    @property
-    def is_young(self) -> bool:
-        return time.monotonic() - self.started_at < MAX_HEARTBEAT_AGE
-
-
 class Parent:
     """Keeps a process in each place. Others run one job alone, or finish their last jobs.
 
@@ -81,7 +57,7 @@ class Parent:
     def __init__(self, options: ParentOptions, launch: Launch, *, dedicated: bool = False) -> None:
         self._options, self._launch, self._dedicated = options, launch, dedicated
         numbers = range(1, options.processes + 1) if options.processes > 1 else [0]
-        self._places = [_Place(number) for number in numbers]
+        self._places = [Place(number) for number in numbers]
         self._places[0].start_at = 0.0  # The others wait, so that errors are reported once.
         self._processes: dict[int, WatchedProcess] = {}
         self._suspects = Suspects()
@@ -113,7 +89,7 @@ class Parent:
         if len(self._received) > 1 or self._status:
             raise SystemExit(self._status or 128 + self._received[-1])
         if self._options.burst and any(place.crashes >= MAX_CRASHES for place in self._places):
-            raise WorkerError(_CRASHING)
+            raise WorkerError(CRASHING)
         return WorkerSummary(aborted=False, **self._counts)
 
     def forward(self, number: int, frame: object = None) -> None:
@@ -147,7 +123,7 @@ class Parent:
                 place.start_at, place.started_at = math.inf, time.monotonic()
                 place.process = self._start(number=place.number, first=not self._loaded)
                 if place.process is None:
-                    self._on_crash(place)
+                    place.count_crash(burst=self._options.burst)
         will_start = any(place.start_at < math.inf for place in self._places)
         self._tell_processes()
         self._assign_leases(will_start=will_start)
@@ -266,7 +242,7 @@ class Parent:
         self._revisit_at = max(self._revisit_at or 0.0, now + delay)
         process.channel.send("reply", delay)
 
-    def _vacate(self, process: WatchedProcess) -> _Place | None:
+    def _vacate(self, process: WatchedProcess) -> Place | None:
         place = next((place for place in self._places if place.process is process), None)
         if place is not None:
             place.process = None
@@ -319,12 +295,7 @@ class Parent:
         elif place and running:
             place.start_at = 0.0
         elif place:
-            self._on_crash(place)
-
-    def _on_crash(self, place: _Place) -> None:
-        place.crashes = place.crashes + 1 if place.is_young else 1
-        if place.crashes < MAX_CRASHES or not self._options.burst:
-            place.start_at = place.started_at + MIN_RESTART_INTERVAL
+            place.count_crash(burst=self._options.burst)
 
     def _kill_all(self) -> None:
         for process in self._processes.values():
@@ -334,13 +305,5 @@ class Parent:
             process.close()
 
     def _heartbeat_problem(self) -> str:
-        for place in self._places:
-            if place.is_young and place.crashes >= MAX_CRASHES:
-                return _CRASHING
-            if place.is_young or place.process is None:
-                continue
-            with contextlib.suppress(FileNotFoundError):  # It is still starting.
-                written = os.stat(f"{self._options.heartbeat_file}.{place.number}").st_mtime
-                if time.time() - written > MAX_HEARTBEAT_AGE:
-                    return f"Worker process {place.process.pid} is not responding."
-        return ""
+        problems = (place.problem(self._options.heartbeat_file) for place in self._places)
+        return next(filter(None, problems), "")

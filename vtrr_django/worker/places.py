@@ -1,0 +1,52 @@
+"""The places that the parent keeps filled with a worker process, and their health."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import time
+from dataclasses import dataclass
+
+from vtrr_django.worker.watched import WatchedProcess
+
+MIN_RESTART_INTERVAL = 1.0
+"""A process that crashes without running a job is replaced no sooner than this after its start."""
+
+MAX_HEARTBEAT_AGE = 30.0
+
+MAX_CRASHES = 5
+"""After this many such crashes in a row, each before ``MAX_HEARTBEAT_AGE``, it is unhealthy."""
+
+CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the log for the cause."
+
+
+@dataclass
+class Place:
+    """One of the ``--processes``. It has no ``process`` while it waits for ``start_at``."""
+
+    number: int
+    process: WatchedProcess | None = None
+    start_at: float = math.inf
+    started_at: float = 0.0
+    crashes: int = 0
+
+    @property
+    def is_young(self) -> bool:
+        return time.monotonic() - self.started_at < MAX_HEARTBEAT_AGE
+
+    def count_crash(self, *, burst: bool) -> None:
+        """Schedule the next start after a crash without a job. A burst eventually gives up."""
+        self.crashes = self.crashes + 1 if self.is_young else 1
+        if self.crashes < MAX_CRASHES or not burst:
+            self.start_at = self.started_at + MIN_RESTART_INTERVAL
+
+    def problem(self, heartbeat_file: str | None) -> str:
+        """Return why the command's heartbeat must stop, or ""."""
+        if self.is_young:
+            return CRASHING if self.crashes >= MAX_CRASHES else ""
+        with contextlib.suppress(FileNotFoundError):  # It is still starting.
+            written = os.stat(f"{heartbeat_file}.{self.number}").st_mtime
+            if self.process and time.time() - written > MAX_HEARTBEAT_AGE:
+                return f"Worker process {self.process.pid} is not responding."
+        return ""
