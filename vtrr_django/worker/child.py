@@ -37,6 +37,7 @@ from vtrr_django.worker.process import (
     SIGNALS,
     die_with_parent,
     exit_hard,
+    exit_within,
     handle_signals,
     kill_descendants,
     memory_used,
@@ -117,9 +118,7 @@ class ParentLink:
             kill_descendants(os.getpid())
             exit_hard(0)
         if assignment.number or assignment.job or self._too_large:
-            timer = threading.Timer(EXIT_SECONDS, exit_hard, [0])
-            timer.daemon = True
-            timer.start()
+            exit_within(EXIT_SECONDS)
 
     def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner:
         self._trackers = trackers

@@ -47,9 +47,6 @@ def main() -> None:
     _, options, verbose = json.loads(os.environ.pop(_PARENT))
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     parent = Parent(ParentOptions(**options), _launch, dedicated=True)
-    for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2):
-        if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
-            signal.signal(number, parent.forward)
     for number in SIGNALS:  # They are ignored from when the parent has finished until it exits.
         signal.signal(number, lambda number, frame: None)
     try:

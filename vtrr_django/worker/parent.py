@@ -2,8 +2,6 @@
 
 It never uses a store. When a process dies, another one ends its leases, so that the project's
 logging and signal receivers apply and an outage cannot block the parent.
-
-Signals can reach the parent and its children at once, so only the parent counts them.
 """
 
 from __future__ import annotations
@@ -27,7 +25,7 @@ from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.channel import Assignment, Death
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.places import CRASHING, MAX_CRASHES, Place
-from vtrr_django.worker.process import SIGNALS, handle_signals
+from vtrr_django.worker.signals import Signals
 from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
 
 CHECK_INTERVAL = 0.1
@@ -46,6 +44,7 @@ class ParentOptions:
     max_jobs: int | None = None
     worker_id: str | None = None
     heartbeat_file: str | None = None
+    shutdown_timeout: float | None = None
 
 
 class Parent:
@@ -62,8 +61,7 @@ class Parent:
         self._processes: dict[int, WatchedProcess] = {}
         self._suspects = Suspects()
         self._deaths: list[Death] = []
-        self._received: list[int] = []
-        self._forwarded: set[int] = set()
+        self._signals = Signals(self._stop, self._forward, options.shutdown_timeout)
         self._counts: Counter[str] = Counter()
         self._loaded = self._stopping = False
         self._status = 0
@@ -72,37 +70,31 @@ class Parent:
 
     def run(self) -> WorkerSummary:
         """Run until a signal arrives or a burst ends. Return the sum of the workers' summaries."""
-        heartbeat, path = None, self._options.heartbeat_file
+        heartbeat, path, received = None, self._options.heartbeat_file, self._signals.received
         with contextlib.ExitStack() as stack:
             if path is not None and len(self._places) > 1:
                 heartbeat = HeartbeatFile(path, self._options.worker_id or new_worker_id())
                 heartbeat.create()
             for suffix in {"", *(f".{p.number}" for p in self._places if p.number)} if path else ():
                 stack.callback(HeartbeatFile(f"{path}{suffix}", "").remove)
-            stack.callback(handle_signals(self._on_signal))
+            stack.enter_context(self._signals.handled())
             stack.callback(self._kill_all)
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
-            while len(self._received) < 3 and self._step():
+            while len(received) < 3 and self._step():
                 if heartbeat is not None and not heartbeat.due_in:
                     heartbeat.update(self._heartbeat_problem())
                 self._wait()
-        if len(self._received) > 1 or self._status:
-            raise SystemExit(self._status or 128 + self._received[-1])
+        if len(received) > 1 or self._status:
+            raise SystemExit(self._status or 128 + received[-1])
         if self._options.burst and any(place.crashes >= MAX_CRASHES for place in self._places):
             raise WorkerError(CRASHING)
         return WorkerSummary(aborted=False, **self._counts)
 
-    def forward(self, number: int, frame: object = None) -> None:
+    def _forward(self, number: int) -> None:
         """Pass on a signal that the project may handle. If it doesn't, the worker exits."""
-        self._forwarded.add(number)
         for process in list(self._processes.values()):
-            if process.ready or not self._loaded:  # The others have no handlers yet.
+            has_handlers = process.ready and not process.assignment.stopped
+            if has_handlers or not self._loaded:
                 process.signal(number)
-
-    def _on_signal(self, number: int) -> None:
-        self._received.append(number)
-        if len(self._received) == 1:
-            self._stop()
 
     def _stop(self) -> None:
         self._stopping = True
@@ -166,7 +158,7 @@ class Parent:
             if process.suspects != suspects:
                 process.suspects = suspects
                 process.channel.send("suspects", suspects)
-            level = 2 if len(self._received) > 1 else int(self._stopping)
+            level = 2 if self._signals.should_abort else int(self._stopping)
             if process.stop_level < level:
                 process.stop_level = level
                 process.channel.send("stop" if level == 1 else "abort")
@@ -174,13 +166,17 @@ class Parent:
     def _assign_leases(self, *, will_start: bool) -> None:
         """Have a working process renew the leases of frozen ones, and end those of dead ones."""
         able = [p.process for p in self._places if p.process and not p.process.is_frozen]
-        helper = max(able, key=lambda process: process.ready, default=None)
+        responding = [process for process in self._processes.values() if not process.is_frozen]
+        able = able or [process for process in responding if process.ready and not process.done]
+        helper = max(
+            (p for p in able if not p.assignment.stopped), key=lambda p: p.ready, default=None
+        )
         if helper is not None:
             for renewal in [one for p in self._processes.values() for one in p.renewals()]:
                 helper.channel.send("renew", renewal)
         if not self._deaths:
             return
-        if helper is None and not will_start:
+        if not responding and not will_start:  # Another process could hold a port that it needs.
             helper = self._start(stopped=True)
         if helper is not None:
             helper.deaths += self._deaths
@@ -268,7 +264,7 @@ class Parent:
                 self._deaths.append(Death(process.assignment.prefix, "", "", {}, {}))
             return
         process.kill_group()
-        death, suspects = process.post_mortem(status, aborted=len(self._received) > 1)
+        death, suspects = process.post_mortem(status, stopped=self._signals.caused(status))
         self._suspects.crashed([(job.job_id, job.group) for job in suspects], time.monotonic())
         if death.interrupted:
             self._revisit_at = self._revisit_at or 0.0
@@ -284,12 +280,12 @@ class Parent:
         if not process.ready and self._loaded and not self._stopping:
             logger.error("Worker process %s %s while starting.", process.pid, describe_exit(status))
             self._alone_from = time.monotonic() + IN_PLACE_SECONDS
-        if self._stopping or (place is None and -status not in self._forwarded):
+        if self._stopping or (place is None and -status not in self._signals.forwarded):
             return
         # Another process may hold something that it needs, such as a port.
         is_last = len(self._places) == 1 and not self._processes
         is_fatal = not self._loaded or (is_last and status >= 0 and not running)
-        if is_fatal or -status in self._forwarded:
+        if is_fatal or -status in self._signals.forwarded:
             self._status = status if status >= 0 else 128 - status
             self._stop()
         elif place and running:

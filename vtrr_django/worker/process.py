@@ -69,6 +69,13 @@ def exit_hard(status: int) -> NoReturn:
         os._exit(status)
 
 
+def exit_within(seconds: float) -> None:
+    """Exit with status 0 if threads keep the process alive for this long."""
+    timer = threading.Timer(seconds, exit_hard, [0])
+    timer.daemon = True
+    timer.start()
+
+
 def flush_output() -> None:
     """Flush logs and streams before skipping Python's normal shutdown."""
     logging.shutdown()

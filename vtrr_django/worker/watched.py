@@ -139,10 +139,11 @@ class WatchedProcess:
         self._renewed_at = now
         return [Renewal(job_id=job.job_id, token=job.token) for job in self.ledger.running()]
 
-    def post_mortem(self, status: int, *, aborted: bool) -> tuple[Death, list[Running]]:
+    def post_mortem(self, status: int, *, stopped: bool) -> tuple[Death, list[Running]]:
         """Return what to do with the leases, and the jobs that may have ended the process.
 
-        A job can only fail if it ran alone, or if the process itself found it stuck.
+        A job can only fail if it ran alone, or if the process itself found it stuck. If the
+        process was ``stopped`` from outside, its jobs are released.
         """
         running, traceback = self.ledger.running(), self.ledger.traceback()
         overdue = "The job exceeded its hard time limit, and its process was stopped."
@@ -151,8 +152,11 @@ class WatchedProcess:
         reason = f"The job's process {how}."
         if status == -signal.SIGKILL:
             reason += " It may have used too much memory."
-        if self.done or aborted:
-            running, suspects, message = [], [job for job in running if job.token in self.stuck], ""
+        ended = self.ledger.ended()
+        if self.done or self.stop_level == 2 or (stopped and not self._frozen):
+            ended = {token: runtime for token, runtime in ended.items() if runtime >= 0}
+            running, suspects = [], [job for job in running if job.token in self.stuck]
+            message = "" if self.done or self.stop_level == 2 else message
         elif self._frozen and self._frozen_too_long:
             suspects, reason = self._frozen, ""
             message = f"Worker process {self.pid} was killed because a job blocked all its threads."
@@ -166,7 +170,7 @@ class WatchedProcess:
         message = f"{message}\n{traceback}".strip() if self.ready else ""
         traceback = "" if self.stuck else traceback  # A stuck job must not get another job's stack.
         prefix = self.assignment.prefix
-        return Death(prefix, message, traceback, interrupted, self.ledger.ended()), suspects
+        return Death(prefix, message, traceback, interrupted, ended), suspects
 
 
 def describe_exit(status: int) -> str:

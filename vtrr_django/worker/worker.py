@@ -90,6 +90,7 @@ class Worker:
         self.replace_grace = _seconds("replace_grace", replace_grace)
         self.heartbeat_file = heartbeat_file
         self.parent: ParentLink | None = None
+        self.on_first_signal: Callable[[], None] = lambda: None
         self._supervisor: Supervisor | None = None
         self._stopped = False
         self._has_run = False
@@ -141,6 +142,7 @@ class Worker:
         self._signals += 1
         if self._signals == 1:
             self.stop()
+            self.on_first_signal()
             return
         self._exit_status = 128 + number
         if self._signals > 2 or self._supervisor is None:

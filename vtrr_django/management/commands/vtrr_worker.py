@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 import re
 import signal
@@ -37,12 +38,16 @@ from vtrr_django.worker import Worker, launch, replace_process
 from vtrr_django.worker.child import EXIT_SECONDS, ParentLink
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.parent import Parent, ParentOptions
-from vtrr_django.worker.process import exit_hard
+from vtrr_django.worker.process import exit_hard, exit_within
 from vtrr_django.worker.shutdown import join_all
+from vtrr_django.worker.shutdown_timeout import stop_on_signals
 
 BACKOFF_INTERVAL = 2.0
 RELOAD_SECONDS = 5.0
 """How long to wait for leases to be released before reloading."""
+
+CLEANUP_SECONDS = 2.0
+"""How long the caller's cleanup may take after ``--shutdown-timeout``, without a parent."""
 
 _UNITS = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
 
@@ -108,6 +113,15 @@ class Command(QueueCommand):
             ),
         )
         parser.add_argument(
+            "--shutdown-timeout",
+            type=float,
+            metavar="SECONDS",
+            help=(
+                "After SIGTERM or Ctrl-C, wait this long for running jobs, then return them to "
+                "the queue and exit with status 0. Default: no limit."
+            ),
+        )
+        parser.add_argument(
             "--reload",
             action="store_true",
             help=(
@@ -167,11 +181,7 @@ class Command(QueueCommand):
                 self._work_in_forks(queues, options)
             else:
                 self._prepare(queues, options)
-                restore = worker.install_signal_handlers()
-                try:
-                    self._work(worker, options)
-                finally:
-                    restore()
+                self._work_here(worker, options)
 
     def _prepare(
         self, queues: Sequence[Queue], options: dict[str, Any], *, quiet: bool = False
@@ -190,9 +200,13 @@ class Command(QueueCommand):
             if not connection.in_atomic_block:
                 connection.close()  # the worker's threads have their own
 
-    def _work(self, worker: Worker, options: dict[str, Any]) -> None:
-        summary = worker.run()
+    def _work_here(self, worker: Worker, options: dict[str, Any]) -> None:
+        with stop_on_signals(worker, options["shutdown_timeout"]):
+            summary = worker.run()
         self.info(format_summary(summary), options)
+        if summary.aborted and options["shutdown_timeout"] is not None:
+            exit_within(CLEANUP_SECONDS)  # The released jobs are still running in their threads.
+            raise SystemExit(0)
 
     def _work_in_forks(self, queues: Sequence[Queue], options: dict[str, Any]) -> None:
         """Fork the caller, whose settings and tasks a new interpreter might not have."""
@@ -211,7 +225,7 @@ class Command(QueueCommand):
             started.set()
             try:
                 self._prepare(queues, options)
-                self._work(worker, options)
+                self.info(format_summary(worker.run()), options)
             finally:
                 finished.set()
 
@@ -228,6 +242,10 @@ class Command(QueueCommand):
 def _check_processes(options: dict[str, Any]) -> None:
     if options["processes"] < 1:
         raise CommandError(f"--processes must be at least 1, not {options['processes']}.")
+    if not 0 <= (timeout := options["shutdown_timeout"] or 0) < math.inf:
+        raise CommandError(f"--shutdown-timeout must be 0 or more seconds, not {timeout:g}.")
+    if timeout and options["reload"]:
+        raise CommandError("--reload cannot be combined with --shutdown-timeout.")
     for flag, used in [
         ("--processes", options["processes"] > 1),
         ("--max-memory", options["max_memory"] is not None),
@@ -256,7 +274,7 @@ def _parent_options(options: dict[str, Any]) -> ParentOptions:
         heartbeat = HeartbeatFile(path, "")
         heartbeat.create()  # Report a bad path once, before any process starts.
         heartbeat.remove()
-    names = ("processes", "concurrency", "burst", "max_jobs", "worker_id")
+    names = ("processes", "concurrency", "burst", "max_jobs", "worker_id", "shutdown_timeout")
     return ParentOptions(
         **{name: options[name] for name in names}, heartbeat_file=path and os.path.abspath(path)
     )

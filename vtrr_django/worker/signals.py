@@ -1,0 +1,77 @@
+"""The signals that the parent receives.
+
+They can reach the parent and its children at once, so only the parent counts them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import math
+import signal
+import time
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import Any
+
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.worker.process import SIGNALS, handle_signals
+
+_project_handlers: dict[int, Any] = {}
+
+
+def _restore_project_handlers() -> None:
+    while _project_handlers:
+        signal.signal(*_project_handlers.popitem())
+
+
+at_fork(after_in_child=_restore_project_handlers)
+
+
+class Signals:
+    """Calls ``stop`` for SIGTERM and SIGINT, and ``forward`` for those a project may handle."""
+
+    def __init__(
+        self, stop: Callable[[], None], forward: Callable[[int], None], timeout: float | None
+    ) -> None:
+        self._stop, self._forward = stop, forward
+        self._timeout = math.inf if timeout is None else timeout
+        self._abort_at = math.inf
+        self.received: list[int] = []
+        self.forwarded: set[int] = set()
+
+    @property
+    def should_abort(self) -> bool:
+        """Whether a second signal has arrived, or ``--shutdown-timeout`` has passed."""
+        return len(self.received) > 1 or time.monotonic() >= self._abort_at
+
+    def caused(self, status: int) -> bool:
+        """Return whether a process has this exit status because the command is being stopped."""
+        is_killed = bool(self.received) and status == -signal.SIGKILL
+        return is_killed or -status in self.forwarded
+
+    @contextlib.contextmanager
+    def handled(self) -> Iterator[None]:
+        restore = handle_signals(self._on_stop)
+        for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2):
+            # Skip those that are ignored, as under nohup, or handled in C, as by faulthandler.
+            if callable(signal.getsignal(number)) or not ctypes.pythonapi.PyOS_getsig(number):
+                _project_handlers[number] = signal.signal(number, self._on_other)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)
+        try:
+            yield
+        finally:
+            _restore_project_handlers()
+            restore()
+
+    def _on_stop(self, number: int) -> None:
+        self.received.append(number)
+        if len(self.received) == 1:
+            self._abort_at = time.monotonic() + self._timeout
+            self._stop()
+
+    def _on_other(self, number: int, frame: FrameType | None) -> None:
+        self.forwarded.add(number)
+        self._forward(number)
+        if callable(handler := _project_handlers.get(number)):
+            handler(number, frame)
