@@ -11,6 +11,8 @@ from importlib import import_module
 from django.apps import AppConfig, apps
 from django.utils.translation import gettext_lazy
 
+from vtrr_django.domain.environment import original_environment
+
 
 def _exit_on_signals() -> None:
     """Let ``vtrr_worker`` stop while the project loads, which is before its command is imported.
@@ -23,6 +25,7 @@ def _exit_on_signals() -> None:
                 signal.signal(number, lambda number, frame: os._exit(0))
 
 
+original_environment()  # Record it before any app's models or ready() can change it.
 if sys.argv[1:2] == ["vtrr_worker"]:
     _exit_on_signals()
 

@@ -13,8 +13,10 @@ import os
 import signal
 import sys
 from dataclasses import asdict
+from pathlib import Path
 from typing import NoReturn
 
+from vtrr_django.domain.environment import original_environment
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.worker.parent import Parent, ParentOptions
@@ -26,15 +28,16 @@ _CHILD, _PARENT = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT"
 def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
     """Replace this interpreter with the parent. Signals wait until it has started."""
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
-    os.environ[_PARENT] = json.dumps(
-        [list(map(os.path.abspath, sys.path)), asdict(options), verbose]
-    )
+    # An editable installation may depend on an import hook instead of sys.path.
+    paths = [*map(os.path.abspath, sys.path), str(Path(__file__).parents[2])]
+    environment = {**original_environment(), _PARENT: json.dumps([paths, asdict(options), verbose])}
     code = (
         f"import json,os,sys; sys.path[:] = json.loads(os.environ['{_PARENT}'])[0]; "
         f"from {__name__} import main; main()"
     )
     flush_output()
-    repeat_command(["-P", "-c", code, *sys.orig_argv[1:]])
+    # -S skips sitecustomize, which would instrument the parent and could change the environment.
+    repeat_command(["-P", "-S", "-c", code, *sys.orig_argv[1:]], environment)
 
 
 def inherited_files() -> list[int]:

@@ -11,7 +11,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import FrameType
 from typing import NoReturn
@@ -38,8 +38,8 @@ def _reset_sigterm() -> None:
 at_fork(after_in_child=_reset_sigterm)
 
 
-def replace_process() -> NoReturn:
-    """Restart this process with the same command line, pid and environment.
+def replace_process(environment: Mapping[str, str] = os.environ) -> NoReturn:
+    """Restart this process with the same command line, pid and, by default, environment.
 
     Pass it as ``Worker(replace=...)``. It ends stuck threads and closes Python's files and sockets.
     """
@@ -49,16 +49,16 @@ def replace_process() -> NoReturn:
             "embedded interpreter. Pass a different function as the replace argument."
         )
     flush_output()
-    repeat_command(sys.orig_argv[1:])
+    repeat_command(sys.orig_argv[1:], environment)
 
 
-def repeat_command(arguments: Sequence[str]) -> NoReturn:
+def repeat_command(arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
     """Start a new interpreter in this process, in the directory where this one started."""
     script, path = sys.argv[0], getattr(sys.modules["__main__"], "__file__", "")
     # The script or a job may have changed directory. Python recorded its absolute path before.
     is_relative = not os.path.isabs(script) and path.endswith(os.sep + script)
     os.chdir(path.removesuffix(script) if is_relative else _directory)
-    os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - our own command
+    os.execve(sys.executable, [sys.executable, *arguments], environment)  # noqa: S606 - our own command
 
 
 def exit_hard(status: int) -> NoReturn:

@@ -22,6 +22,7 @@ from django.utils.module_loading import autodiscover_modules
 from vtrr_django.conf import get_config, get_settings
 from vtrr_django.conf.numbers import parse_number
 from vtrr_django.connections import DjangoHooks, close_before_fork
+from vtrr_django.domain.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import (
@@ -313,7 +314,7 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -
         burst=options["burst"],
         max_jobs=options["max_jobs"],
         hooks=DjangoHooks(),
-        replace=replace_process,
+        replace=partial(replace_process, original_environment()),
         heartbeat_file=numbered("heartbeat_file"),
     )
 
