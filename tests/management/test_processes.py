@@ -103,6 +103,8 @@ def test_a_burst_gives_up_if_no_process_can_start(monkeypatch, caplog):
         (["--shutdown-timeout=-1"], "--shutdown-timeout must"),
         (["--shutdown-timeout=nan"], "--shutdown-timeout"),
         (["--shutdown-timeout=5", "--reload"], "--reload"),
+        (["--single-process", "--processes=2"], "--single-process cannot"),
+        (["--start-method=spawn"], "command line"),
         (["--max-memory=0"], "512M"),
         (["--max-memory=lots"], "512M"),
         (["--max-memory=1,500"], "--max-memory"),

@@ -29,7 +29,7 @@ class Death(NamedTuple):
 
 @dataclass(kw_only=True)
 class Assignment:
-    """The first message to a process.
+    """The first message to a process. If an older parent sent it, new fields have their defaults.
 
     Attributes:
         number: The suffix of its worker id and heartbeat file, or 0.
@@ -37,6 +37,7 @@ class Assignment:
         first: Whether it should report on the project's configuration.
         job: The only job that it runs, pickled by the process that leased it.
         stopped: It only ends the leases of dead processes.
+        on_hold: It leases no jobs until it receives "begin".
     """
 
     prefix: str
@@ -45,6 +46,7 @@ class Assignment:
     first: bool = False
     job: bytes | None = None
     stopped: bool = False
+    on_hold: bool = False
 
 
 class Channel:

@@ -77,6 +77,7 @@ class ParentLink:
         self._trackers: Sequence[LeaseTracker] = ()
         self._max_memory: int | None = None
         self._too_large = False
+        self._hold_ended = threading.Event()
         self.ledger = Ledger(threads, ledger)
         self.suspects: frozenset[str | int] = frozenset()
         self._unread: list[tuple[Any, ...]] = []
@@ -124,6 +125,8 @@ class ParentLink:
         self._trackers = trackers
         self.ledger.beat()
         self._send("ready", min(tracker.config.lease_seconds for tracker in trackers))
+        if self.assignment.on_hold:
+            self._hold_ended.wait()
         return _RecordingRunner(self, watchdog)
 
     def on_overdue(self, lease: Lease) -> None:
@@ -182,7 +185,7 @@ class ParentLink:
         if self.assignment.is_only:
             kill_descendants(os.getpid())
             os.killpg(0, signal.SIGKILL)
-        self._worker.abort()
+        self._handle([("abort",)])
         logger.error("The parent process has died. Worker process %s is stopping.", os.getpid())
 
     def _handle(self, messages: list[tuple[Any, ...]]) -> None:
@@ -200,6 +203,8 @@ class ParentLink:
                     self._in_thread(self._recover, death)
                 case ("renew", renewal):
                     self._in_thread(self._recovery.renew, renewal)
+            if message[0] in ("begin", "stop", "abort"):
+                self._hold_ended.set()
 
     def _recover(self, death: Death) -> None:
         self._recovery.end_leases(death)

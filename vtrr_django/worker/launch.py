@@ -18,11 +18,12 @@ from typing import NoReturn
 
 from vtrr_django.domain.environment import original_environment
 from vtrr_django.exceptions import VTRRError
+from vtrr_django.execution.logs import logger
 from vtrr_django.execution.summary import format_summary
-from vtrr_django.worker.parent import Parent, ParentOptions
-from vtrr_django.worker.process import SIGNALS, flush_output, repeat_command
+from vtrr_django.worker.parent import LoadsOnlyOnceError, Parent, ParentOptions
+from vtrr_django.worker.process import SIGNALS, flush_output, handle_signals, repeat_command
 
-_CHILD, _PARENT = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT"
+_CHILD, _PARENT, _FORK = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT", "VTRR_WORKER_FORK"
 
 
 def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
@@ -45,15 +46,31 @@ def inherited_files() -> list[int]:
     return [int(file) for file in os.environ.pop(_CHILD, "").split()]
 
 
+def must_fork() -> bool:
+    """Return True, with a warning, if the parent has restarted the command so that it forks."""
+    if restarted := bool(os.environ.pop(_FORK, "")):
+        logger.warning(
+            "The project failed to load in a second process, perhaps because it binds a port or "
+            "takes a lock. Worker processes are forked instead. Use --start-method=fork to skip "
+            "the failed attempt."
+        )
+    return restarted
+
+
 def main() -> None:
     """Run the parent."""
     _, options, verbose = json.loads(os.environ.pop(_PARENT))
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
-    parent = Parent(ParentOptions(**options), _launch, dedicated=True)
-    for number in SIGNALS:  # They are ignored from when the parent has finished until it exits.
-        signal.signal(number, lambda number, frame: None)
+    parent = Parent(ParentOptions(**options), _launch, reaps_orphans=True)
+    late_signals: list[int] = []
+    handle_signals(late_signals.append)  # They must not kill a parent that has finished.
     try:
         summary = parent.run()
+    except LoadsOnlyOnceError:
+        if late_signals:
+            return
+        os.environ[_FORK] = "1"
+        _run_command()
     except VTRRError as error:
         sys.exit(f"CommandError: {error}")
     if verbose:
@@ -65,6 +82,10 @@ def _launch(channel: int, ledger: int) -> NoReturn:
     for file in (channel, ledger):
         os.set_inheritable(file, True)
     os.environ[_CHILD] = f"{channel} {ledger}"
+    _run_command()
+
+
+def _run_command() -> NoReturn:
     for number in SIGNALS:
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, SIGNALS)

@@ -45,16 +45,23 @@ class ParentOptions:
     worker_id: str | None = None
     heartbeat_file: str | None = None
     shutdown_timeout: float | None = None
+    may_fork: bool = False
+
+
+class LoadsOnlyOnceError(WorkerError):
+    """With ``may_fork``, a process failed to start beside the first one. No job has started."""
 
 
 class Parent:
     """Keeps a process in each place. Others run one job alone, or finish their last jobs.
 
-    If ``dedicated``, nothing else runs in this process, so it also reaps orphans.
+    With ``reaps_orphans``, it also collects the exit status of children that it didn't start.
     """
 
-    def __init__(self, options: ParentOptions, launch: Launch, *, dedicated: bool = False) -> None:
-        self._options, self._launch, self._dedicated = options, launch, dedicated
+    def __init__(
+        self, options: ParentOptions, launch: Launch, *, reaps_orphans: bool = False
+    ) -> None:
+        self._options, self._launch, self._reaps_orphans = options, launch, reaps_orphans
         numbers = range(1, options.processes + 1) if options.processes > 1 else [0]
         self._places = [Place(number) for number in numbers]
         self._places[0].start_at = 0.0  # The others wait, so that errors are reported once.
@@ -63,7 +70,8 @@ class Parent:
         self._deaths: list[Death] = []
         self._signals = Signals(self._stop, self._forward, options.shutdown_timeout)
         self._counts: Counter[str] = Counter()
-        self._loaded = self._stopping = False
+        self._loaded = self._stopping = self._must_fork = False
+        self._on_hold = options.may_fork and options.processes > 1
         self._status = 0
         self._revisit_at: float | None = None
         self._alone_from = 0.0
@@ -85,6 +93,8 @@ class Parent:
                 self._wait()
         if len(received) > 1 or self._status:
             raise SystemExit(self._status or 128 + received[-1])
+        if self._must_fork and not received:
+            raise LoadsOnlyOnceError
         if self._options.burst and any(place.crashes >= MAX_CRASHES for place in self._places):
             raise WorkerError(CRASHING)
         return WorkerSummary(aborted=False, **self._counts)
@@ -117,6 +127,7 @@ class Parent:
                 if place.process is None:
                     place.count_crash(burst=self._options.burst)
         will_start = any(place.start_at < math.inf for place in self._places)
+        self._end_hold()
         self._tell_processes()
         self._assign_leases(will_start=will_start)
         if self._processes or will_start:
@@ -140,7 +151,9 @@ class Parent:
 
     def _start(self, **details: Any) -> WatchedProcess | None:
         assignment = Assignment(
-            **{"prefix": new_prefix(), **details}, is_only=len(self._places) == 1
+            **{"prefix": new_prefix(), **details},
+            is_only=len(self._places) == 1,
+            on_hold=self._on_hold,
         )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)
@@ -150,6 +163,13 @@ class Parent:
         self._processes[process.pid] = process
         process.channel.send("assignment", assignment)
         return process
+
+    def _end_hold(self) -> None:
+        """Let jobs start when every process has loaded the project, or is taking too long."""
+        if self._on_hold and self._loaded and not self._stopping:
+            self._on_hold = any(place.is_loading for place in self._places)
+            for process in () if self._on_hold else self._processes.values():
+                process.channel.send("begin")
 
     def _tell_processes(self) -> None:
         suspects = self._suspects.names(time.monotonic())
@@ -245,7 +265,7 @@ class Parent:
         return place
 
     def _reap(self) -> None:
-        for wanted in [-1] if self._dedicated else list(self._processes):
+        for wanted in [-1] if self._reaps_orphans else list(self._processes):
             with contextlib.suppress(ChildProcessError):  # No child is left.
                 while (ended := os.waitpid(wanted, os.WNOHANG))[0]:
                     if process := self._processes.pop(ended[0], None):
@@ -287,6 +307,9 @@ class Parent:
         is_fatal = not self._loaded or (is_last and status >= 0 and not running)
         if is_fatal or -status in self._signals.forwarded:
             self._status = status if status >= 0 else 128 - status
+            self._stop()
+        elif self._on_hold and not process.ready and status >= 0:
+            self._must_fork = True
             self._stop()
         elif place and running:
             place.start_at = 0.0

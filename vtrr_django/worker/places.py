@@ -35,6 +35,10 @@ class Place:
     def is_young(self) -> bool:
         return time.monotonic() - self.started_at < MAX_HEARTBEAT_AGE
 
+    @property
+    def is_loading(self) -> bool:
+        return self.process is not None and not self.process.ready and self.is_young
+
     def count_crash(self, *, burst: bool) -> None:
         """Schedule the next start after a crash without a job. A burst eventually gives up."""
         self.crashes = self.crashes + 1 if self.is_young else 1

@@ -14,6 +14,7 @@ from typing import NoReturn
 
 from vtrr_django.domain.job import Renewal
 from vtrr_django.worker.channel import Assignment, Channel, Death
+from vtrr_django.worker.forked_threads import fork_with_log_listeners
 from vtrr_django.worker.ledger import Ledger, Running
 from vtrr_django.worker.process import SIGNALS, is_computing, kill_descendants
 
@@ -69,7 +70,7 @@ class WatchedProcess:
         # The process unblocks them when it has replaced the parent's handlers.
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
         try:
-            self.pid = os.fork()
+            self.pid = fork_with_log_listeners()
             if not self.pid:
                 try:
                     os.setsid()

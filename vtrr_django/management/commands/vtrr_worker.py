@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import logging
-import math
 import os
-import re
 import signal
 import sys
 import threading
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 from typing import Any, NoReturn
 
 from django.core import checks
@@ -20,28 +20,33 @@ from django.utils import autoreload
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config, get_settings
-from vtrr_django.conf.numbers import parse_number
 from vtrr_django.connections import DjangoHooks, close_before_fork
 from vtrr_django.domain.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import (
     QueueCommand,
-    add_queues_argument,
     require_tables,
     select_queues,
 )
 from vtrr_django.management.commands._logging import log_to_stderr
+from vtrr_django.management.commands._worker_options import (
+    add_worker_arguments,
+    check_options,
+    parse_max_memory,
+)
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.recovery import QueueRecovery
 from vtrr_django.queues.registry import known_queues
 from vtrr_django.worker import Worker, launch, replace_process
 from vtrr_django.worker.child import EXIT_SECONDS, ParentLink
+from vtrr_django.worker.forked_threads import lost_threads, stop_log_listeners
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.parent import Parent, ParentOptions
 from vtrr_django.worker.process import exit_hard, exit_within
 from vtrr_django.worker.shutdown import join_all
 from vtrr_django.worker.shutdown_timeout import stop_on_signals
+from vtrr_django.worker.start_method import is_debugged, script_cleans_up
 
 BACKOFF_INTERVAL = 2.0
 RELOAD_SECONDS = 5.0
@@ -50,7 +55,13 @@ RELOAD_SECONDS = 5.0
 CLEANUP_SECONDS = 2.0
 """How long the caller's cleanup may take after ``--shutdown-timeout``, without a parent."""
 
-_UNITS = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
+_WRAPPED = (
+    "The project has code around this command. To run that code only once, %s. If each process "
+    "can repeat it, use --start-method=spawn. Otherwise, --start-method=fork or --single-process "
+    "silences this warning."
+)
+_FORKS = "worker processes are forked, so it won't see what jobs change in memory"
+_STAYS = "and keep its threads (%s), jobs run in this process, so a crash ends the worker"
 
 logger = logging.getLogger("vtrr_django.commands")
 
@@ -72,103 +83,18 @@ class Command(QueueCommand):
         super().run_from_argv(argv)
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_queues_argument(parser, "all configured queues that Celery doesn't run")
-        parser.add_argument(
-            "--concurrency",
-            type=int,
-            default=1,
-            metavar="N",
-            help="The number of jobs that a process runs at once, in threads. Default: 1.",
-        )
-        parser.add_argument(
-            "--processes",
-            type=int,
-            default=1,
-            metavar="N",
-            help=(
-                "The number of worker processes, for CPU-bound jobs. A process that exits is "
-                "replaced. Default: 1."
-            ),
-        )
-        parser.add_argument(
-            "--burst",
-            action="store_true",
-            help="Exit when there are no more jobs to run now. Default: keep waiting for jobs.",
-        )
-        parser.add_argument(
-            "--max-jobs",
-            type=int,
-            metavar="N",
-            help=(
-                "Exit after running N jobs. With --processes, the limit applies to each process, "
-                "which is then replaced unless --burst is set. Default: no limit."
-            ),
-        )
-        parser.add_argument(
-            "--max-memory",
-            metavar="SIZE",
-            help=(
-                "Replace a process that uses more than this after a job, once its running jobs "
-                "have finished. For example, 512M or 2G. A plain number is in megabytes. Default: "
-                "no limit."
-            ),
-        )
-        parser.add_argument(
-            "--shutdown-timeout",
-            type=float,
-            metavar="SECONDS",
-            help=(
-                "After SIGTERM or Ctrl-C, wait this long for running jobs, then return them to "
-                "the queue and exit with status 0. Default: no limit."
-            ),
-        )
-        parser.add_argument(
-            "--reload",
-            action="store_true",
-            help=(
-                "Restart when the code changes, and return running jobs to the queue. For "
-                "development. Cannot be combined with --burst, --max-jobs, --max-memory or "
-                "--processes."
-            ),
-        )
-        parser.add_argument(
-            "--poll-interval",
-            type=float,
-            default=0.5,
-            metavar="SECONDS",
-            help=(
-                "Seconds between polls. While the queue stays empty, shorter intervals increase "
-                "to 2 seconds. On PostgreSQL, Redis and SQLite, a new job also wakes the worker. "
-                "Default: 0.5."
-            ),
-        )
-        parser.add_argument(
-            "--worker-id",
-            metavar="ID",
-            help="The worker's name in logs and the admin. Default: host:pid:random.",
-        )
-        parser.add_argument(
-            "--heartbeat-file",
-            metavar="PATH",
-            help=(
-                'Write "UNIX-TIME WORKER-ID" to this file every 5 seconds while the worker is '
-                "healthy, and delete it on exit. Use it for liveness probes, with a separate file "
-                "for each worker. Default: no file."
-            ),
-        )
+        add_worker_arguments(parser)
 
     def get_check_kwargs(self, options: Any) -> Any:
         """Defer the system checks until :meth:`_prepare` has loaded the tasks."""
         return {"tags": set()}
 
     def handle(self, *args: Any, **options: Any) -> None:
-        if options["reload"] and (options["burst"] or options["max_jobs"] is not None):
-            raise CommandError("--reload cannot be combined with --burst or --max-jobs.")
-        _check_processes(options)
+        check_options(options)
         queues = _queues(options["queue"])
         worker = _worker(queues, options)
         if options["max_memory"] is not None:
-            options["max_memory"] = _max_memory(str(options["max_memory"]))
+            options["max_memory"] = parse_max_memory(str(options["max_memory"]))
         with log_to_stderr(options["verbosity"]):
             if files := launch.inherited_files():
                 link = ParentLink(files[0], files[1], options["concurrency"])
@@ -176,13 +102,37 @@ class Command(QueueCommand):
                 _work_for(link, queues, options)
             elif options["reload"]:
                 self._work_and_reload(queues, worker, options)
-            elif self._can_repeat and hasattr(os, "fork"):
-                launch.become_parent(_parent_options(options), verbose=options["verbosity"] >= 1)
-            elif options["processes"] > 1 or options["max_memory"]:
-                self._work_in_forks(queues, options)
             else:
-                self._prepare(queues, options)
-                self._work_here(worker, options)
+                self._start(queues, worker, options)
+
+    def _start(self, queues: Sequence[Queue], worker: Worker, options: dict[str, Any]) -> None:
+        """Run jobs in new interpreters, in forks or in this process."""
+        method = "fork" if launch.must_fork() else options["start_method"]
+        if method == "spawn" and not self._can_repeat:
+            raise CommandError("--start-method=spawn only works on the command line.")
+        wants_parent = self._can_repeat and hasattr(os, "fork") and not options["single_process"]
+        is_automatic = wants_parent and method is None and not is_debugged()
+        if method == "spawn" or (is_automatic and not self._is_wrapped()):
+            parent_options = replace(_parent_options(options), may_fork=is_automatic)
+            launch.become_parent(parent_options, verbose=options["verbosity"] >= 1)
+        self._prepare(queues, options)
+        forks = method == "fork" or options["processes"] > 1 or options["max_memory"]
+        if forks or is_automatic:
+            DjangoHooks().before_run()
+            close_before_fork()  # This also ends the threads of connection pools.
+        if is_automatic:
+            forks = forks or not lost_threads()
+            logger.warning(_WRAPPED, _FORKS if forks else _STAYS % ", ".join(lost_threads()))
+        if forks:
+            self._work_in_forks(queues, options)
+        else:
+            self._work_here(worker, options)
+
+    def _is_wrapped(self) -> bool:
+        """Return whether the project has code around this command, which must run only once."""
+        subclasses = takewhile(lambda cls: cls is not Command, type(self).__mro__)
+        overridden = {name for cls in subclasses for name in vars(cls)}
+        return bool(overridden & {"handle", "execute", "run_from_argv"}) or script_cleans_up()
 
     def _prepare(
         self, queues: Sequence[Queue], options: dict[str, Any], *, quiet: bool = False
@@ -211,10 +161,12 @@ class Command(QueueCommand):
 
     def _work_in_forks(self, queues: Sequence[Queue], options: dict[str, Any]) -> None:
         """Fork the caller, whose settings and tasks a new interpreter might not have."""
-        DjangoHooks().before_run()
-        self._prepare(queues, options)
-        close_before_fork()
-        parent = Parent(_parent_options(options), partial(_work_in_fork, queues, options))
+        if threads := lost_threads():
+            logger.warning(
+                "Forked worker processes don't have these threads: %s.", ", ".join(threads)
+            )
+        start = partial(_work_in_fork, queues, options)
+        parent = Parent(_parent_options(options), start, reaps_orphans=os.getpid() == 1)
         self.info(format_summary(parent.run()), options)
 
     def _work_and_reload(
@@ -238,35 +190,6 @@ class Command(QueueCommand):
             worker.abort()
             if started.is_set():
                 finished.wait(RELOAD_SECONDS)
-
-
-def _check_processes(options: dict[str, Any]) -> None:
-    if options["processes"] < 1:
-        raise CommandError(f"--processes must be at least 1, not {options['processes']}.")
-    if not 0 <= (timeout := options["shutdown_timeout"] or 0) < math.inf:
-        raise CommandError(f"--shutdown-timeout must be 0 or more seconds, not {timeout:g}.")
-    if timeout and options["reload"]:
-        raise CommandError("--reload cannot be combined with --shutdown-timeout.")
-    for flag, used in [
-        ("--processes", options["processes"] > 1),
-        ("--max-memory", options["max_memory"] is not None),
-    ]:
-        if used and options["reload"]:
-            raise CommandError(f"--reload cannot be combined with {flag}.")
-        if used and not hasattr(os, "fork"):
-            raise CommandError(f"{flag} is not supported on Windows.")
-
-
-def _max_memory(text: str) -> int:
-    """Convert a size such as "512", "512Mi" or "1.5 GB" to bytes."""
-    found = re.fullmatch(r"([\d., ]+?) *(?:([kmg])i?b?)?", text.strip().lower())
-    try:
-        size = parse_number(found[1], float) * _UNITS[found[2] or "m"] if found else 0
-    except ValueError as error:
-        raise CommandError(f"--max-memory: {error}") from error
-    if size < _UNITS["m"]:
-        raise CommandError(f"--max-memory must be a size such as 512M or 2G, not {text!r}.")
-    return int(size)
 
 
 def _parent_options(options: dict[str, Any]) -> ParentOptions:
@@ -296,6 +219,8 @@ def _work_in_fork(
         exit_hard(1)
     others = [one for one in threading.enumerate() if one is not threading.current_thread()]
     join_all([thread for thread in others if not thread.daemon], EXIT_SECONDS)
+    exit_within(EXIT_SECONDS)
+    stop_log_listeners()
     exit_hard(0)
 
 
