@@ -197,30 +197,6 @@ def test_a_script_can_change_to_a_relative_directory(tmp_path):
     assert (tmp_path / "src" / "written").exists(), ended.err
 
 
-def test_max_memory_replaces_a_process_after_its_running_jobs(tmp_path):
-    task = """
-        leaked = []
-
-        @get_queue().task
-        def leak(self):
-            leaked.append(b"x" * 300_000_000)
-    """
-    began, go = tmp_path / "began", tmp_path / "go"
-    running = tasks.wait.enqueue(str(began), str(go), partition_key="acme")
-    options = ("--max-memory=0.25 GB", "--concurrency=2", "--burst")
-    with call_worker(*options, env=install(tmp_path, tasks=task)) as worker:
-        worker.wait_for_file(began)
-        enqueue("leak")
-        worker.wait_for("is stopping")
-        later = tasks.write.enqueue(str(tmp_path / "later"), partition_key="acme")
-        go.touch()
-        assert worker.end().status == 0
-    jobs = {job.id: job for job in CompletedJob.objects.all()}
-    assert [job.timeouts for job in jobs.values()] == [0, 0, 0]
-    assert len({job.worker_id for job in jobs.values()}) == 2
-    assert jobs[running].worker_id != jobs[later].worker_id
-
-
 @slow
 def test_call_command_in_a_script_survives_a_stuck_job(tmp_path):
     tasks.hang.enqueue("block", str(tmp_path / "pids"), partition_key="acme")

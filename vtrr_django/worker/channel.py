@@ -38,6 +38,7 @@ class Assignment:
         job: The only job that it runs, pickled by the process that leased it.
         stopped: It only ends the leases of dead processes.
         on_hold: It leases no jobs until it receives "begin".
+        may_drain: The parent understands the message "draining".
     """
 
     prefix: str
@@ -47,6 +48,7 @@ class Assignment:
     job: bytes | None = None
     stopped: bool = False
     on_hold: bool = False
+    may_drain: bool = False
 
 
 class Channel:

@@ -76,7 +76,8 @@ class ParentLink:
         self._replies: queue.SimpleQueue[float | None] = queue.SimpleQueue()
         self._trackers: Sequence[LeaseTracker] = ()
         self._max_memory: int | None = None
-        self._too_large = False
+        self._too_large = self._draining = False
+        self._handed_over = 0
         self._hold_ended = threading.Event()
         self.ledger = Ledger(threads, ledger)
         self.suspects: frozenset[str | int] = frozenset()
@@ -150,6 +151,7 @@ class ParentLink:
         with self._asking:
             self._send("isolate", pickled, (job.id, group_of(job)), prefix)
             delay = self._replies.get()
+            self._handed_over += delay is not None
         if delay is None:
             return False
         if delay:
@@ -182,11 +184,21 @@ class ParentLink:
             self._handle(self._receive())
             if (counts := self._counts()) != sent:  # A crash would lose them.
                 self._send("counts", sent := counts)
+            if self.assignment.may_drain and not self._draining and self._leaves_threads_idle():
+                self._draining = True
+                self._send("draining")
         if self.assignment.is_only:
             kill_descendants(os.getpid())
             os.killpg(0, signal.SIGKILL)
         self._handle([("abort",)])
         logger.error("The parent process has died. Worker process %s is stopping.", os.getpid())
+
+    def _leaves_threads_idle(self) -> bool:
+        """Return whether this process is due to be replaced, but waits for some of its threads."""
+        worker = self._worker
+        max_jobs = worker.max_jobs if self.assignment.number and not worker.burst else None
+        is_spent = max_jobs is not None and sum(self.ledger.started) + self._handed_over >= max_jobs
+        return (self._too_large or is_spent) and 0 < len(self.ledger.running()) < worker.concurrency
 
     def _handle(self, messages: list[tuple[Any, ...]]) -> None:
         for message in messages:
@@ -199,6 +211,8 @@ class ParentLink:
                     self._worker.stop()
                 case ("abort",):
                     self._worker.abort()
+                case ("replaced", replaced) if self._worker.heartbeat:
+                    self._worker.heartbeat.paused = replaced
                 case ("recover", death):
                     self._in_thread(self._recover, death)
                 case ("renew", renewal):

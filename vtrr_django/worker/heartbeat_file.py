@@ -38,6 +38,7 @@ class HeartbeatFile:
         extra = {"worker_id": worker_id}
         self._outage = Outage(f"writing the heartbeat file {self.path}", extra)
         self._problem = ""
+        self.paused = False  # True while this process's replacement writes the file.
 
     def create(self) -> None:
         """Write the file for the first time, or raise ConfigurationError."""
@@ -69,7 +70,7 @@ class HeartbeatFile:
         if problem != self._problem:
             self._problem = problem
             self._log(problem)
-        if not problem:
+        if not problem and not self.paused:
             try:
                 self._write()
             except OSError as error:

@@ -39,6 +39,7 @@ class Ledger:
 
     Attributes:
         times: Each thread's deadline, followed by the last time that the process ran Python code.
+        started: The number of jobs that each thread has started. The parent cannot read it.
         file: The mapped file. ``faulthandler`` appends the stack of a crashing thread to it.
     """
 
@@ -52,9 +53,11 @@ class Ledger:
         self._memory = mmap.mmap(self.file, size)
         self.times = memoryview(self._memory)[: self._running_at].cast("d")
         self._count = itertools.count()
+        self.started = [0] * threads
 
     def start(self, slot: int, thread: int, lease: Lease) -> None:
         job = lease.job
+        self.started[slot] += 1
         record = job.token.encode(), job.id.encode(), group_of(job), thread
         _RUNNING.pack_into(self._memory, self._running_at + slot * _RUNNING.size, *record)
 

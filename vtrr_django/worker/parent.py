@@ -30,6 +30,9 @@ from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
 
 CHECK_INTERVAL = 0.1
 
+OVERLAP_RETRY_SECONDS = 30.0
+"""How often the only place tries to start a process that failed to start beside others."""
+
 IN_PLACE_SECONDS = 600.0
 """After a process has failed to start, suspects run without one of their own for this long."""
 
@@ -119,20 +122,14 @@ class Parent:
             process.enforce_deadlines()
         self._reap()
         for place in self._places:
-            if self._stopping:
-                place.start_at = math.inf
-            if place.start_at <= time.monotonic():
-                place.start_at, place.started_at = math.inf, time.monotonic()
-                place.process = self._start(number=place.number, first=not self._loaded)
-                if place.process is None:
-                    place.count_crash(burst=self._options.burst)
+            self._fill(place)
         will_start = any(place.start_at < math.inf for place in self._places)
         self._end_hold()
         self._tell_processes()
         self._assign_leases(will_start=will_start)
         if self._processes or will_start:
             return True
-        # Jobs that ran alone may have become ready after the burst's other processes ended.
+        # A process that ran a job alone or was draining may have outlived the burst's others.
         options = self._options
         if self._revisit_at is None or self._stopping or options.max_jobs or not options.burst:
             return False
@@ -154,6 +151,7 @@ class Parent:
             **{"prefix": new_prefix(), **details},
             is_only=len(self._places) == 1,
             on_hold=self._on_hold,
+            may_drain=True,
         )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)
@@ -164,6 +162,26 @@ class Parent:
         process.channel.send("assignment", assignment)
         return process
 
+    def _fill(self, place: Place) -> None:
+        """Start the place's next process if it is due."""
+        if self._stopping:
+            place.start_at = math.inf
+            return
+        if place.process and place.process.draining and self._has_room_to_drain():
+            place.start_at, place.crashes = 0.0, 0
+        is_unblocked = place.overlaps and not self._processes and place.start_at < math.inf
+        if is_unblocked or place.start_at <= time.monotonic():
+            place.start_at, place.started_at = math.inf, time.monotonic()
+            place.overlaps = len(self._places) == 1 and bool(self._processes)
+            place.process = self._start(number=place.number, first=not self._loaded)
+            if place.process is None:
+                place.count_crash(burst=self._options.burst)
+
+    def _has_room_to_drain(self) -> bool:
+        """Limit the replaced processes that are finishing their jobs to ``--processes`` + 1."""
+        others = set(self._processes.values()) - {place.process for place in self._places}
+        return sum(process.draining for process in others) <= len(self._places)
+
     def _end_hold(self) -> None:
         """Let jobs start when every process has loaded the project, or is taking too long."""
         if self._on_hold and self._loaded and not self._stopping:
@@ -173,8 +191,13 @@ class Parent:
 
     def _tell_processes(self) -> None:
         suspects = self._suspects.names(time.monotonic())
+        working = {p.number: p.process for p in self._places if p.process and p.process.ready}
         for process in self._processes.values():
             process.channel.flush()
+            replaced = working.get(process.assignment.number, process) is not process
+            if process.draining and process.replaced != replaced:
+                process.replaced = replaced
+                process.channel.send("replaced", replaced)
             if process.suspects != suspects:
                 process.suspects = suspects
                 process.channel.send("suspects", suspects)
@@ -230,6 +253,17 @@ class Parent:
             ending = [one for one in self._processes.values() if one.stuck and not one.alone]
             for oldest in ending[: -len(self._places) - 1]:  # They must not use up the memory.
                 oldest.channel.send("abort")
+
+    def _on_draining(self, process: WatchedProcess) -> None:
+        if not self._has_room_to_drain():
+            logger.warning(
+                "Worker process %s cannot be replaced yet, because %d older processes are still "
+                "finishing their jobs. Consider a higher --max-memory or --max-jobs.",
+                process.pid,
+                len(self._places) + 1,
+            )
+        process.draining = True
+        self._revisit_at = self._revisit_at or 0.0
 
     def _on_done(self, process: WatchedProcess, abandoned: bool, replace: bool) -> None:
         process.done = True
@@ -302,8 +336,8 @@ class Parent:
             self._alone_from = time.monotonic() + IN_PLACE_SECONDS
         if self._stopping or (place is None and -status not in self._signals.forwarded):
             return
-        # Another process may hold something that it needs, such as a port.
-        is_last = len(self._places) == 1 and not self._processes
+        is_blocked = place is not None and place.overlaps and not process.ready and status >= 0
+        is_last = len(self._places) == 1 and not self._processes and not is_blocked
         is_fatal = not self._loaded or (is_last and status >= 0 and not running)
         if is_fatal or -status in self._signals.forwarded:
             self._status = status if status >= 0 else 128 - status
@@ -311,6 +345,12 @@ class Parent:
         elif self._on_hold and not process.ready and status >= 0:
             self._must_fork = True
             self._stop()
+        elif place and is_blocked:
+            logger.warning(
+                "If the project binds a port or takes a lock, no new jobs will start until the "
+                "older processes have ended. To avoid that, use --start-method=fork."
+            )
+            place.start_at = time.monotonic() + OVERLAP_RETRY_SECONDS
         elif place and running:
             place.start_at = 0.0
         elif place:

@@ -23,13 +23,19 @@ CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the 
 
 @dataclass
 class Place:
-    """One of the ``--processes``. It has no ``process`` while it waits for ``start_at``."""
+    """One of the ``--processes``. It has no ``process`` while it waits for ``start_at``.
+
+    Attributes:
+        overlaps: It is the only place, and its process started beside older ones. They may have
+            held something that it needs, such as a port.
+    """
 
     number: int
     process: WatchedProcess | None = None
     start_at: float = math.inf
     started_at: float = 0.0
     crashes: int = 0
+    overlaps: bool = False
 
     @property
     def is_young(self) -> bool:

@@ -89,6 +89,7 @@ class Worker:
         self.replace = replace
         self.replace_grace = _seconds("replace_grace", replace_grace)
         self.heartbeat_file = heartbeat_file
+        self.heartbeat: HeartbeatFile | None = None
         self.parent: ParentLink | None = None
         self.on_first_signal: Callable[[], None] = lambda: None
         self._supervisor: Supervisor | None = None
@@ -165,7 +166,7 @@ class Worker:
         worker_id = self.worker_id or new_worker_id()
         heartbeat = None
         if self.heartbeat_file is not None:
-            heartbeat = HeartbeatFile(self.heartbeat_file, worker_id)
+            self.heartbeat = heartbeat = HeartbeatFile(self.heartbeat_file, worker_id)
             heartbeat.create()
         prefix = "" if self.parent is None else self.parent.prefix
         trackers = [LeaseTracker(source, worker_id, self.hooks, prefix) for source in self.sources]

@@ -69,9 +69,9 @@ def add_worker_arguments(parser: CommandParser) -> None:
         "--max-memory",
         metavar="SIZE",
         help=(
-            "Replace a process that uses more than this after a job, once its running jobs "
-            "have finished. For example, 512M or 2G. A plain number is in megabytes. Default: "
-            "no limit."
+            "Replace a process that uses more than this after a job. Its running jobs finish "
+            "beside the new process. For example, 512M or 2G. A plain number is in megabytes. "
+            "Default: no limit."
         ),
     )
     parser.add_argument(
