@@ -208,12 +208,10 @@ class Parent:
 
     def _assign_leases(self, *, will_start: bool) -> None:
         """Have a working process renew the leases of frozen ones, and end those of dead ones."""
-        able = [p.process for p in self._places if p.process and not p.process.is_frozen]
         responding = [process for process in self._processes.values() if not process.is_frozen]
-        able = able or [process for process in responding if process.ready and not process.done]
-        helper = max(
-            (p for p in able if not p.assignment.stopped), key=lambda p: p.ready, default=None
-        )
+        able = [p.process for p in self._places if p.process and p.process in responding]
+        able = able or [p for p in responding if p.ready and not (p.done or p.assignment.stopped)]
+        helper = max(able, key=lambda process: process.ready, default=None)
         if helper is not None:
             for renewal in [one for p in self._processes.values() for one in p.renewals()]:
                 helper.channel.send("renew", renewal)

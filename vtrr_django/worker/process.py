@@ -38,7 +38,7 @@ def _reset_sigterm() -> None:
 at_fork(after_in_child=_reset_sigterm)
 
 
-def replace_process(environment: Mapping[str, str] = os.environ) -> NoReturn:
+def replace_process(environment: Mapping[str, str] | None = None) -> NoReturn:
     """Restart this process with the same command line, pid and, by default, environment.
 
     Pass it as ``Worker(replace=...)``. It ends stuck threads and closes Python's files and sockets.
@@ -49,7 +49,7 @@ def replace_process(environment: Mapping[str, str] = os.environ) -> NoReturn:
             "embedded interpreter. Pass a different function as the replace argument."
         )
     flush_output()
-    repeat_command(sys.orig_argv[1:], environment)
+    repeat_command(sys.orig_argv[1:], os.environ if environment is None else environment)
 
 
 def repeat_command(arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
