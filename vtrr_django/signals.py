@@ -27,7 +27,8 @@ Arguments: ``queue``, ``job_id``, ``task_name``, ``partition_key``, ``status`` (
 "failed"), ``reason``, ``error_class``, ``worker_id`` ("" outside a worker), ``weight`` and
 ``runtime`` (the seconds that this attempt ran, or None if that is unknown).
 
-A job that reaches ``MAX_TIMEOUTS`` sends ``job_reclaimed`` instead.
+A job that reaches ``MAX_TIMEOUTS`` sends it after ``job_reclaimed``, with the ``error_class``
+"vtrr_django.LeaseTimeout", the last ``worker_id`` and no ``runtime``.
 """
 
 job_retried = Signal(use_caching=True)

@@ -124,7 +124,9 @@ def serve(part, worker_id):
 
 
 @pytest.mark.parametrize("kills", [1, 2])
-def test_a_killed_worker_is_an_attempt(store, make_queue, make_process_group, kills):
+def test_a_killed_worker_is_an_attempt(store, make_queue, make_process_group, connect, kills):
+    finished = []
+    connect("task_finished", lambda task_result, **_: finished.append(task_result.status))
     queue = make_queue(MAX_TIMEOUTS=2)
     result = on(queue, tasks.describe).enqueue(kill_until=kills)
     group = make_process_group(queue)
@@ -136,6 +138,7 @@ def test_a_killed_worker_is_an_attempt(store, make_queue, make_process_group, ki
         store.advance(queue.name, 3600)
         assert queue.reclaim() == 1
     work(queue, result, worker_id="second")
+    assert finished == [result.status]
     assert result.worker_ids == ["first", "second"]
     if kills == 1:
         assert (result.return_value["worker_ids"], result.errors) == (["first", "second"], [])

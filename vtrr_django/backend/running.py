@@ -24,6 +24,12 @@ from vtrr_django.tasks.task import Owner, Runnable, reject_awaitable, synchronou
 _OPTIONS = TaskOptions(store_result=True)
 
 
+def sender_of(task: Any) -> type:
+    """Return the class of a task's backend, which may have been renamed while its job waited."""
+    backends = framework_of(task).task_backends
+    return type(backends[task.backend]) if task.backend in backends else FairBackend
+
+
 class TaskRun(Runnable):
     """One attempt of a Django task. Creating it imports the task."""
 
@@ -39,9 +45,7 @@ class TaskRun(Runnable):
             self._refusal = error
             return
         self._framework = framework_of(task)
-        task_backends = self._framework.task_backends
-        # The backend may have been renamed or replaced while the job was waiting.
-        self._sender = type(task_backends[alias]) if alias in task_backends else FairBackend
+        self._sender = sender_of(task)
         enqueued_at = datetime.fromisoformat(metadata["enqueued_at"])
         self._result = results.new_result(task, job.id, job.args, job.kwargs, enqueued_at)
         self._value = None

@@ -244,6 +244,7 @@ class Reclaimed:
     """A job whose lease expired.
 
     ``timeouts`` includes this expiry. ``dead`` means the job reached ``MAX_TIMEOUTS`` and failed.
+    It then has a ``reason``. Custom engines may omit the last three fields.
     """
 
     job_id: str
@@ -251,6 +252,9 @@ class Reclaimed:
     task_name: str
     timeouts: int
     dead: bool
+    reason: str = field(default="", compare=False)
+    worker_id: str = field(default="", compare=False)
+    weight: int | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

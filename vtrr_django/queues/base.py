@@ -141,6 +141,9 @@ class BaseQueue(TaskRegistry):
     def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
         self.recorder.reclaimed(jobs)
         events.reclaimed(self, jobs)
+        for job in jobs:
+            if job.dead and conf.get_settings().django_tasks:
+                import_string("vtrr_django.backend.timeouts.report")(self.engine, job.job_id)
 
     def _on_cleanup_failed(self, error: Exception) -> None:
         logger.warning(

@@ -9,7 +9,15 @@ from typing import Any
 from django.dispatch import Signal
 
 from vtrr_django import signals
-from vtrr_django.domain.job import JobInfo, LeasedJob, NewJob, Outcome, OutcomeKind, Reclaimed
+from vtrr_django.domain.job import (
+    LEASE_TIMEOUT,
+    JobInfo,
+    LeasedJob,
+    NewJob,
+    Outcome,
+    OutcomeKind,
+    Reclaimed,
+)
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.engines.sql.transactions import after_commit
@@ -99,9 +107,7 @@ def finished(
 
 
 def reclaimed(queue: TaskRegistry, jobs: Sequence[Reclaimed]) -> None:
-    """Send ``job_reclaimed`` for each expired lease."""
-    if not signals.job_reclaimed.has_listeners(queue):
-        return
+    """Send ``job_reclaimed`` for each expired lease, and ``job_finished`` if its job failed."""
     for job in jobs:
         _send(
             signals.job_reclaimed,
@@ -112,6 +118,20 @@ def reclaimed(queue: TaskRegistry, jobs: Sequence[Reclaimed]) -> None:
             timeouts=job.timeouts,
             dead=job.dead,
         )
+        if job.dead:
+            _send(
+                signals.job_finished,
+                queue,
+                job_id=job.job_id,
+                task_name=job.task_name,
+                partition_key=job.partition_key,
+                status="failed",
+                reason=job.reason,
+                error_class=LEASE_TIMEOUT,
+                worker_id=job.worker_id,
+                runtime=None,
+                weight=job.weight,
+            )
 
 
 def _send(signal: Signal, queue: TaskRegistry, **details: Any) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from django.dispatch import Signal
 
 from vtrr_django import signals
-from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job import LEASE_TIMEOUT, LeasedJob
 from vtrr_django.execution.logs import job_extra, job_label, label
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ def on_started(*, queue: Queue, job: LeasedJob, worker_id: str, **more: Any) -> 
 
 def on_finished(*, status: str, reason: str, error_class: str, worker_id: str, **more: Any) -> None:
     """Log that a job completed or failed outside a worker. Workers log their own jobs."""
-    if worker_id:
+    if worker_id or error_class == LEASE_TIMEOUT:  # on_reclaimed() logs a timeout.
         return
     job, extra = _label_and_extra(**more)
     extra["error_class"] = error_class

@@ -26,7 +26,7 @@ from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo, expiry_time
+from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expiry_time
 from vtrr_django.domain.payload import load_options
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import VTRRError
@@ -142,6 +142,12 @@ def outcome_fields(job: FinishedJob, now: datetime | None = None) -> list[tuple[
     ]
     if isinstance(job, FailedJob):
         fields.append((gettext("Error class"), markup.name(job.error_class)))
+        if job.error_class == LEASE_TIMEOUT:
+            cause = gettext(
+                "The job raised no exception. Its worker crashed, was killed or lost its "
+                "connection, or the job exceeded its hard time limit."
+            )
+            fields.append((gettext("Cause"), cause))
     return fields
 
 

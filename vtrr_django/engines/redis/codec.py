@@ -212,16 +212,24 @@ def encode_outcome(outcome: Outcome) -> tuple[str, ...]:
 
 def decode_reclaimed(reply: Sequence[Any]) -> list[Reclaimed]:
     """Decode the reply of ``reclaim()`` in ``expiry.lua``."""
-    return [
-        Reclaimed(
-            job_id=text(job_id),
-            partition_key=text(key),
-            task_name=split_task(text(task))[0],
-            timeouts=int(timeouts),
-            dead=text(dead) == "1",
+    jobs = []
+    for fields in batched(reply, 8):
+        job_id, key, task, timeouts, dead, reason, worker_id, weight = map(text, fields)
+        if dead == "1" and not reason:
+            reason = timeout_failure(int(timeouts), worker_id).reason
+        jobs.append(
+            Reclaimed(
+                job_id=job_id,
+                partition_key=key,
+                task_name=split_task(task)[0],
+                timeouts=int(timeouts),
+                dead=dead == "1",
+                reason=reason,
+                worker_id=worker_id,
+                weight=int(weight),
+            )
         )
-        for job_id, key, task, timeouts, dead in zip(*[iter(reply)] * 5, strict=True)
-    ]
+    return jobs
 
 
 def decode_leased(
@@ -335,7 +343,7 @@ def decode_entry(fields: Sequence[Any] | Mapping[Any, Any]) -> EndedJob:
     )
     kind = entry.get("kind")
     if kind == "timeout":
-        job.failure = timeout_failure(job)
+        job.failure = timeout_failure(job.timeouts, worker)
     elif kind is not None:
         job.failure = Failure(entry["reason"], entry["error_class"], entry["traceback"])
     return job

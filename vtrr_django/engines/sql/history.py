@@ -103,12 +103,12 @@ def _new_job(columns: Sequence[str], row: Sequence[Any], **more: Any) -> NewJob:
     return NewJob(**dict(zip(columns, row, strict=True)), **more)
 
 
-def timeout_failure(job: EndedJob) -> Failure:
-    """Describe reaching ``MAX_TIMEOUTS``. ``job.timeouts`` must include the last expiry."""
+def timeout_failure(timeouts: int, worker_id: str | None) -> Failure:
+    """Describe reaching ``MAX_TIMEOUTS``. ``timeouts`` must include the last expiry."""
     reason = (
-        f"The lease expired {pluralize(job.timeouts, 'time')}, reaching MAX_TIMEOUTS. Check "
+        f"The lease expired {pluralize(timeouts, 'time')}, reaching MAX_TIMEOUTS. Check "
         "whether the job crashes its worker or exceeds its hard time limit. Last worker: "
-        f"{job.claimed_by or 'unknown'}."
+        f"{worker_id or 'unknown'}."
     )
     return Failure(reason, LEASE_TIMEOUT, "")
 

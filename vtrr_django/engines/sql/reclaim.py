@@ -111,6 +111,9 @@ class Reclaimer:
                 task_name=job.task_name,
                 timeouts=job.timeouts,
                 dead=job.failure is not None,
+                reason=job.failure.reason if job.failure else "",
+                worker_id=job.claimed_by or "",
+                weight=job.weight,
             )
             for job, _ in leases
         ]
@@ -128,5 +131,5 @@ class Reclaimer:
 
 def _failure(job: EndedJob, expiry: Expiry | None) -> Failure:
     if expiry is None:
-        return timeout_failure(job)
+        return timeout_failure(job.timeouts, job.claimed_by)
     return Failure(expiry.reason, LEASE_TIMEOUT, expiry.traceback)

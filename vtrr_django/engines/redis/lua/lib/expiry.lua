@@ -29,8 +29,8 @@ local function older(a, b)
 end
 
 -- Count a timeout for each job from end_leases(). A job with a `failure` (see send_to_history) goes
--- to the end of its backlog, or fails at MAX_TIMEOUTS. Any other job keeps its position. Return five
--- values for each: id, partition key, task JSON, timeouts, and "1" if the job failed.
+-- to the end of its backlog, or fails at MAX_TIMEOUTS. Any other job keeps its position. Return for
+-- each: id, partition key, task JSON, timeouts, "1" if the job failed, reason, worker id, weight.
 local function time_out(jobs)
   local reply, gone = {}, {}
   for _, job in ipairs(jobs) do
@@ -44,9 +44,9 @@ local function time_out(jobs)
       log_attempt(job, '')
       put_back(job, not job.failure)
     end
-    for _, value in ipairs({ job.id, job.name, job.task, text(timeouts), dead and '1' or '0' }) do
-      reply[#reply + 1] = value
-    end
+    local fields = { job.id, job.name, job.task, text(timeouts), dead and '1' or '0',
+      dead and job.failure[2] or '', string.match(job.info, '^%d+ %S+ (.*)$'), text(job.weight) }
+    for _, field in ipairs(fields) do reply[#reply + 1] = field end
   end
   if #gone > 0 then call('HDEL', key.meta, unpack(gone)) end
   for _, job in ipairs(jobs) do refresh(partition_of(job.name)) end
