@@ -43,4 +43,5 @@ job_reclaimed = Signal(use_caching=True)
 
 Arguments: ``queue``, ``job_id``, ``partition_key``, ``task_name``, ``timeouts`` (the number of
 expired leases so far) and ``dead`` (True if the job failed because it reached ``MAX_TIMEOUTS``).
+A lease that expires after its worker was told to stop is not counted.
 """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
 from vtrr_django.domain.fairness import (
@@ -159,12 +159,16 @@ class FairQueue:
         if not runtime and not self.measured:
             part.virtual_time = after_release(part.virtual_time, job.weight, part.share)
 
-    def reclaim(self, job_ids: Iterable[str]) -> None:
-        """Bring jobs whose lease ran out back, each to the end of its partition's line."""
+    def reclaim(self, job_ids: Iterable[str], stopping: Container[str] = ()) -> None:
+        """Return jobs to the end of their backlogs. Those of stopping workers keep their place."""
         for job_id in job_ids:
             job = self._jobs[job_id]
             self._partitions[job.partition].leased.discard(job_id)
-            self._join(job)
+            if job_id in stopping:
+                heapq.heappush(self._partitions[job.partition].ready, (job.order, job_id))
+                self._settled(job.partition)
+            else:
+                self._join(job)
 
     def bury(self, job_id: str) -> None:
         """End a lease that ran out once too often: no cost is settled, the job is gone."""

@@ -48,6 +48,7 @@ class Live:
     due: float = 0.0
     turn: int = 0
     timeouts: int = 0
+    stopping_token: str = ""
     leased: LeasedJob | None = None
 
 
@@ -91,15 +92,18 @@ class Machine(RuleBasedStateMachine):
             self._move(job_id, State.READY)
         late = [x for x in self.oracle.leased() if self.jobs[x].due <= self.clock]
         late.sort(key=lambda x: (self.jobs[x].due, self.jobs[x].turn, self.jobs[x].order))
-        back, dead = [], []
+        back, dead, stopping = [], [], set()
         for job_id in late:
             live = self.jobs[job_id]
-            live.timeouts += 1
+            if live.leased and live.leased.token == live.stopping_token:
+                stopping.add(job_id)
+            else:
+                live.timeouts += 1
             died = live.timeouts >= MAX_TIMEOUTS
             (dead if died else back).append(job_id)
             self._move(job_id, State.FAILED if died else State.READY)
             live.leased = None
-        self.oracle.reclaim(back)
+        self.oracle.reclaim(back, stopping)
         for job_id in dead:
             self.oracle.bury(job_id)
             self.dead.append(self.jobs.pop(job_id).new)
@@ -253,6 +257,14 @@ class Machine(RuleBasedStateMachine):
             live.leased = replace(live.leased, token=renewal.new_token)
         live.due, live.turn = self.clock + LEASE_SECONDS, self.turn
         self.oracle.renew(live.new.id, runtime)
+
+    @precondition(lambda self: self.oracle.leased())
+    @rule(data=st.data())
+    def mark_stopping(self, data: Any) -> None:
+        live = data.draw(st.sampled_from(self._leased()))
+        assert live.leased is not None
+        live.stopping_token = live.leased.token
+        self.engine.mark_stopping({live.leased.token: live.new.id})
 
     @rule()
     def tick(self) -> None:

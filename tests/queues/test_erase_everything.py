@@ -32,6 +32,7 @@ WITHOUT_TENANT_DATA = {
     "TaskTotals",
     "WorkerSighting",
     "current_virtual_time",
+    "lease_marks",  # Random tokens.
     "state",
 }
 REPLACED_BY_REDIS = {"Job", "Partition", "RuntimeAverage"}

@@ -110,6 +110,17 @@ def array(item: Field, minimum: int, maximum: int, description: str) -> Field:
     return Field(schema, clean, description)
 
 
+def boolean(description: str) -> Field:
+    """Return a field for true or false."""
+
+    def clean(value: Any, path: str) -> bool:
+        if not isinstance(value, bool):
+            raise ValidationError(path, f"Must be true or false, not {describe(value)}.")
+        return value
+
+    return Field({"type": "boolean"}, clean, description)
+
+
 def integer(minimum: int, maximum: int, description: str, **keywords: Any) -> Field:
     """Return an integer field. As in JSON Schema, 2.0 is an integer."""
 

@@ -132,6 +132,8 @@ def _renew(call: ApiCall, leases: Sequence[Data]) -> list[bool]:
         if token is not None
     ]
     done = queue.renew_many(renewals, call.data.get("visibility_timeout")) if renewals else []
+    if "stopping" in call.data:
+        queue.mark_stopping({one.token: one.job_id for one in renewals}, call.data["stopping"])
     return _align(tokens, done)
 
 

@@ -242,6 +242,10 @@ RENEW = _component(
         leases=array(
             Object(["id", "token"], **_LEASE), 1, http_protocol.MAX_RENEWALS, "The leases to renew."
         ),
+        stopping=fields.boolean(
+            "Whether the worker is shutting down. If so, these leases count no timeout if they "
+            "expire. Default: no change.",
+        ),
         visibility_timeout=_VISIBILITY_TIMEOUT,
     ),
 )

@@ -19,6 +19,7 @@ from vtrr_django.domain.values import Duration, Key, check_integer, check_second
 from vtrr_django.domain.waits import wait_of
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import storable
+from vtrr_django.execution.logs import logger
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
 from vtrr_django.tasks.registry import TaskRegistry
@@ -130,6 +131,15 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
     ) -> list[bool]:
         """Renew leases, and return for each whether it was still held."""
         return self._transport.run(self._renew(renewals, lease_seconds, retry=False))
+
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
+        """Renew leases, given as job ids by token, and report whether their worker is stopping."""
+        renewals = [Renewal(job_id=job_id, token=token) for token, job_id in leases.items()]
+        try:
+            self._transport.run(self._renew(renewals, None, retry=False, stopping=stopping))
+        except ValidationError as error:
+            message = "The server did not record the shutdown. It may need an upgrade. Error: %s"
+            logger.warning(message, error, extra={"queue": self.name})
 
     def call_in_scope(
         self, lease: object, call: Callable[[], Outcome | None], *, atomic: bool
@@ -256,9 +266,13 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
         return body.get_list("done", bool, len(batch)), body.jobs()
 
     def _renew(
-        self, renewals: Sequence[Renewal], lease_seconds: Duration | None, retry: bool = True
+        self,
+        renewals: Sequence[Renewal],
+        lease_seconds: Duration | None,
+        retry: bool = True,
+        **extra: Any,
     ) -> Flow[list[bool]]:
-        extra: dict[str, Any] = {"visibility_timeout": self._lease_seconds(lease_seconds)}
+        extra["visibility_timeout"] = self._lease_seconds(lease_seconds)
         if self._worker_id:
             extra["worker_id"] = self._worker_id  # Keeps a worker listed as active in long jobs.
         items = [

@@ -243,8 +243,8 @@ class Expiry:
 class Reclaimed:
     """A job whose lease expired.
 
-    ``timeouts`` includes this expiry. ``dead`` means the job reached ``MAX_TIMEOUTS`` and failed.
-    It then has a ``reason``. Custom engines may omit the last three fields.
+    ``timeouts`` includes this expiry, unless the worker was shutting down. ``dead`` means the job
+    reached ``MAX_TIMEOUTS`` and failed with ``reason``.
     """
 
     job_id: str

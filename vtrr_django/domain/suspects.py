@@ -25,7 +25,7 @@ SPACING, MAX_DELAY = 0.5, 30.0
 def is_suspect(job: LeasedJob, config: QueueConfig) -> bool:
     """Return whether a job must run alone in a process, where a crash harms no other job.
 
-    One expired lease is normal after a deployment, unless the next one would fail the job.
+    One expired lease may be due to a lost host, unless the next one would fail the job.
     """
     return job.timeouts > 1 or (job.timeouts == 1 and config.max_timeouts == 2)
 

@@ -165,6 +165,13 @@ class Engine(ABC):
         An expired lease can be renewed until it is reclaimed.
         """
 
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:  # noqa: B027
+        """Record whether the worker of these leases, given as job ids by token, is shutting down.
+
+        If a marked lease expires, its job keeps its position and counts no timeout. A mark belongs
+        to one token. It doesn't extend the lease, and :meth:`expire` ignores it.
+        """
+
     @abstractmethod
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         """Reclaim up to ``limit`` expired leases, promote due jobs and recover from crashes."""

@@ -238,6 +238,10 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
         self.recorder.renewed(renewals, done, seconds)
         return done
 
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
+        """See :meth:`Engine.mark_stopping`. Workers call this."""
+        self.engine.mark_stopping(leases, stopping)
+
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
         """Save job outcomes. Return a boolean for each, which is False if its lease was lost."""
         engine = self.engine

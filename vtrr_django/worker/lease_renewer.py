@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from vtrr_django.execution.leases import LeaseTracker, count_released
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.renewal import RenewalSchedule
+from vtrr_django.execution.shutdown_marks import ShutdownMarks
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.worker.executor import Executor
 from vtrr_django.worker.fetcher import Fetcher
@@ -26,6 +27,11 @@ class LeaseRenewer(BackgroundThread):
         self._fetcher = fetcher
         self._executors = executors
         self._watching = False
+        self._marks: list[ShutdownMarks] = []
+
+    def record_shutdown(self) -> None:
+        """Mark the leases from the next tick on, because the worker may be killed soon."""
+        self._marks = [ShutdownMarks(tracker) for tracker in self._schedules]
 
     def watch_batch(self, tracker: LeaseTracker) -> None:
         """Make sure that the thread wakes for the deadline of a new batch from its store."""
@@ -33,6 +39,7 @@ class LeaseRenewer(BackgroundThread):
             self.wake()
 
     def tick(self) -> float:
+        next_marks = [marks.update() for marks in self._marks]
         for executor in self._executors_with_batches():
             if executor.deadline <= time.monotonic() or self._fetcher.stopping:
                 with self._fetcher.background_call():
@@ -43,7 +50,11 @@ class LeaseRenewer(BackgroundThread):
         deadlines = (executor.deadline for executor in self._executors_with_batches())
         next_deadline = min(deadlines, default=math.inf)
         self._watching = next_deadline < math.inf
-        return min(next_renewal, next_deadline)
+        return min(next_renewal, next_deadline, *next_marks)
+
+    def finalize(self) -> None:
+        for marks in self._marks:  # The last job may have just exceeded its hard time limit.
+            marks.update()
 
     def _executors_with_batches(self) -> Iterator[Executor]:
         for executor in self._executors:

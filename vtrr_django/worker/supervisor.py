@@ -253,6 +253,8 @@ class Supervisor:
         if message is Message.STOP and not self._stop_requested:
             self._stop_requested = True
             self.needs_restart, self._deadline = False, math.inf
+            for renewer in self._renewers:
+                renewer.record_shutdown()
             self._stop_leasing()
             logger.info(
                 "Worker %s is stopping. Running jobs (%d) will finish. Send a second signal to "

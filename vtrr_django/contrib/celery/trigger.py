@@ -17,6 +17,7 @@ from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.failures import JobFailed as JobFailed  # noqa: PLC0414 - released
 from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
 from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Slot, gate
+from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.runner import RUNNING, TASK, Attempt
 from vtrr_django.contrib.celery.shared import call_hooks, switch_task
@@ -25,6 +26,7 @@ from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.shutdown_marks import ShutdownMarks
 
 GATE_SECONDS: Final = 1.0
 """How long a message waits for a suspect before it goes back to the broker."""
@@ -180,6 +182,8 @@ class _Trigger:
         outcome = lease.outcome
         if outcome is None:
             if lease.dropped_as == "died":
+                if is_terminating() and pool.is_shutting_down():  # systemd also signals the pool.
+                    ShutdownMarks(self._tracker).update(lease)
                 self._sender.send_after_crash()
             return None
         try:

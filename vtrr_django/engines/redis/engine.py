@@ -176,6 +176,10 @@ class RedisEngine(Engine):
             done += [flag == "1" for flag in reply]
         return done
 
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
+        for chunk in batched(list(leases.items()), _CHUNK):
+            self.commands.run("mark_stopping", int(stopping), *chain.from_iterable(chunk))
+
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         self._enqueuer.bulk.recover()
         self._adopt()

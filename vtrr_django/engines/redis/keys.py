@@ -28,6 +28,7 @@ KEYS: Final = {
     "blocked": "zset",
     "details": "hash",
     "lease_info": "hash",
+    "lease_marks": "hash",
     "attempts": "hash",
     "average": "hash",
     "state": "hash",

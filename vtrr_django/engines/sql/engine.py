@@ -261,6 +261,9 @@ class SQLEngine(Engine):
             lambda cursor: self._finisher.renew(cursor, renewals, lease_seconds)
         )
 
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
+        self.store.transact(partial(self._finisher.mark_stopping, leases=leases, stopping=stopping))
+
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         self._reclaimer.promote(limit)
         reclaimed = self._reclaim(partial(self._reclaimer.reclaim, limit=limit))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import starmap
 
@@ -220,6 +220,11 @@ class Finisher:
         update_each(cursor, assignments, updates)
         self._charge(cursor, owed)
         return done
+
+    def mark_stopping(self, cursor: Cursor, leases: Mapping[str, str], stopping: bool) -> None:
+        jobs = self._lock(cursor, set(leases.values())).values()
+        seqs = [job.seq for job in jobs if leases.get(job.token) == job.id]
+        update_all(cursor, f"stopping_token = {'token' if stopping else 'NULL'}", [], seqs)
 
     def tokens(self, cursor: Cursor, ids: Sequence[str]) -> dict[str, str]:
         return dict(_TOKENS.rows(cursor, self.name, ids))

@@ -155,6 +155,9 @@ class Job(JobFields):
     token = KeyField(max_length=64, null=True, blank=True)
     charged = models.FloatField(default=0.0, help_text="Seconds charged to the tenant so far.")
     attempts = ExactTextField(null=True, blank=True, help_text="The log of earlier attempts.")
+    stopping_token = KeyField(
+        max_length=64, null=True, blank=True, help_text="A lease whose worker was shutting down."
+    )
 
     class Meta:
         constraints: ClassVar = [

@@ -6,7 +6,7 @@ their order.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import starmap
@@ -52,12 +52,14 @@ class Reclaimer:
         """Make up to ``limit`` jobs with expired leases ready, or fail them at ``MAX_TIMEOUTS``."""
         now = cursor.now()
         rows = cursor.rows(
-            f"SELECT {ENDED_COLUMNS} FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
+            f"SELECT stopping_token, {ENDED_COLUMNS} "
+            f"FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
             f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED} AND lease_expires_at <= %s "
             f"AND state = %s ORDER BY lease_expires_at, seq LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, now, LEASED, limit],
         )
-        return self._time_out(cursor, [(EndedJob(*row), None) for row in rows], now)
+        stopping = {row[0] for row in rows if row[0]}
+        return self._time_out(cursor, [(EndedJob(*row[1:]), None) for row in rows], now, stopping)
 
     def leases_with_prefix(self, cursor: Cursor, prefix: str) -> dict[str, str]:
         """See :meth:`Engine.leases_with_prefix`."""
@@ -83,22 +85,27 @@ class Reclaimer:
         return self._time_out(cursor, leases, cursor.now())
 
     def _time_out(
-        self, cursor: Cursor, leases: Sequence[tuple[EndedJob, Expiry | None]], now: int
+        self,
+        cursor: Cursor,
+        leases: Sequence[tuple[EndedJob, Expiry | None]],
+        now: int,
+        stopping: Container[str] = (),
     ) -> list[Reclaimed]:
         """End the leases of locked jobs. The expiry is None if a lease expired by itself."""
         limit = self.config.max_timeouts
-        rows: list[tuple[int, str, int]] = []
+        rows: list[tuple[int, int, str, int]] = []
         for job, expiry in leases:
-            job.timeouts += 1
-            blamed = expiry is None or bool(expiry.reason)
+            counts = job.token not in stopping
+            job.timeouts += counts
+            blamed = counts and (expiry is None or bool(expiry.reason))
             if blamed and limit is not None and job.timeouts >= limit:
                 job.ended_at, job.failure = now, _failure(job, expiry)
             else:
                 log = append_attempt(job.attempts, job.claimed_at, job.claimed_by, "")
-                rows.append((now + len(rows) if blamed else job.scheduled_at, log, job.seq))
+                position = now + len(rows) if blamed else job.scheduled_at
+                rows.append((job.timeouts, position, log, job.seq))
         assignments = (
-            f"state = {READY}, timeouts = timeouts + 1, scheduled_at = %s, attempts = %s, "
-            + CLEAR_LEASE
+            f"state = {READY}, timeouts = %s, scheduled_at = %s, attempts = %s, " + CLEAR_LEASE
         )
         update_each(cursor, assignments, rows)
         if failed := [job for job, _ in leases if job.failure]:

@@ -17,7 +17,7 @@ from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
-from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
+from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind, Renewal
 from vtrr_django.domain.waits import Wait
 from vtrr_django.execution.leases import Lease, LeaseTracker, drain
 from vtrr_django.execution.listening import ListenerThread
@@ -43,11 +43,11 @@ SHORT_SECONDS: Final = 0.25
 class _Feed:
     """A queue that the worker consumes, and the threads that every worker needs for it."""
 
-    def __init__(self, queue: Queue, feeder: Feeder) -> None:
+    def __init__(self, queue: Queue, feeder: Feeder, fair: FairOptions) -> None:
         self.queue = queue
         self.tracker = tracker = LeaseTracker(queue, feeder.worker_id, feeder.hooks)
         self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
-        self._feeder = feeder
+        self._feeder, self._fair = feeder, fair
         tracker.on_wait = self._on_wait
         maintenance = MaintenanceThread(tracker)
         self.steps = maintenance.add_queue(tracker, queue.reclaim)
@@ -57,9 +57,19 @@ class _Feed:
         if alias is None or connections[alias].vendor != "sqlite":
             self.threads.append(ListenerThread([queue], self._on_jobs))
             self.threads[0].start()
-        for thread in (maintenance, LeaseRenewer(tracker)):
+        for thread in (maintenance, LeaseRenewer(tracker, self._refund_starts)):
             self.threads.append(thread)
             start_guarded(thread)
+
+    def _refund_starts(self, leases: Collection[Lease]) -> None:
+        """Keep a shutdown from using up the starts of tasks that may run again."""
+        renewals = [
+            Renewal(job_id=job.id, token=job.token, runtime=0, delivery_count=job.delivery_count)
+            for job in (lease.job for lease in leases)
+            if job.timeouts and self._fair.may_repeat(job.task_name)
+        ]
+        if renewals:
+            self.queue.renew_many(renewals)
 
     def _on_jobs(self, names: Collection[str]) -> None:
         self.poll_at = 0.0
@@ -142,7 +152,7 @@ class Feeder(BackgroundThread):
         for queue in self._fair.sources:
             if source is not None and source.consuming_from(self._fair.celery_queue(queue)):
                 if queue.name not in self._feeds:
-                    self._feeds[queue.name] = _Feed(queue, self)
+                    self._feeds[queue.name] = _Feed(queue, self, self._fair)
                 feeds.append(self._feeds[queue.name])
         return feeds
 

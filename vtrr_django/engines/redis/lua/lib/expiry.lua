@@ -2,7 +2,9 @@
 --
 -- NEEDS    finish
 -- USES     records delays
--- KEYS     inflight timeouts meta
+-- KEYS     inflight timeouts meta lease lease_marks
+--
+-- lease_marks  hash: "s" + token -> 1 if the lease's worker is shutting down
 
 -- Make due jobs ready, at most twice `limit`. Return a number below `limit` if no more are due.
 local function promote(limit)
@@ -31,10 +33,11 @@ end
 -- Count a timeout for each job from end_leases(). A job with a `failure` (see send_to_history) goes
 -- to the end of its backlog, or fails at MAX_TIMEOUTS. Any other job keeps its position. Return for
 -- each: id, partition key, task JSON, timeouts, "1" if the job failed, reason, worker id, weight.
+-- A job whose worker was `stopping` counts no timeout.
 local function time_out(jobs)
   local reply, gone = {}, {}
   for _, job in ipairs(jobs) do
-    local timeouts = call('HINCRBY', key.timeouts, job.id, 1)
+    local timeouts = call('HINCRBY', key.timeouts, job.id, job.stopping and 0 or 1)
     local dead = job.failure and rule_max_timeouts ~= nil and timeouts >= rule_max_timeouts
     job.has_details = true
     if dead then
@@ -61,10 +64,12 @@ local function reclaim(limit)
   if #late == 0 then return {} end
   local ids = {}
   for index = 1, #late, 2 do ids[#ids + 1] = late[index] end
+  local tokens = call('HMGET', key.lease, unpack(ids))
   local jobs = end_leases(ids)
   for index, job in ipairs(jobs) do
     job.expires, job.created = tonumber(late[2 * index]), created_at(job)
-    job.failure = { 'timeout', '', '', '' }
+    job.stopping = call('HGET', key.lease_marks, 's' .. (tokens[index] or ''))
+    if not job.stopping then job.failure = { 'timeout', '', '', '' } end
   end
   table.sort(jobs, older)
   return time_out(jobs)

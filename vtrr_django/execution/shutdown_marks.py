@@ -1,0 +1,51 @@
+"""Record that a worker is shutting down, so that killing it counts no timeout for its jobs."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Collection
+
+from vtrr_django.domain.values import pluralize
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.logs import Outage, logger
+
+CHECK_SECONDS = 0.25
+
+BeforeMark = Callable[[Collection[Lease]], object]
+
+
+class ShutdownMarks:
+    """Marks a tracker's leases, except those of jobs that have exceeded their hard time limit."""
+
+    def __init__(self, tracker: LeaseTracker, before: BeforeMark | None = None) -> None:
+        self._tracker = tracker
+        self._before = before
+        self._marked: set[Lease] = set()
+        activity = f"recording the shutdown for queue {tracker.name}"
+        self._outage = Outage(activity, tracker.log_extra, logging.WARNING)
+
+    def update(self, *dropped: Lease) -> float:
+        """Save any changes. Return when to call this again, because a lease may still arrive."""
+        wanted = {
+            one for one in (*self._marked, *self._tracker.held(), *dropped) if not one.overdue
+        }
+        try:
+            if new := wanted - self._marked:
+                self._save(new, stopping=True)
+                count = pluralize(len(new), "lease")
+                logger.debug("Recorded the shutdown on %s.", count, extra=self._tracker.log_extra)
+            if overdue := self._marked - wanted:
+                self._save(overdue, stopping=False)
+        except Exception as error:  # noqa: BLE001 - the next call tries again
+            return time.monotonic() + self._outage.failed(error)
+        self._outage.recovered()
+        self._marked = wanted
+        return time.monotonic() + CHECK_SECONDS
+
+    def _save(self, leases: Collection[Lease], *, stopping: bool) -> None:
+        if mark := getattr(self._tracker.source, "mark_stopping", None):  # It is optional.
+            self._tracker.hooks.before_store()
+            if stopping and self._before:
+                self._before(leases)
+            mark({lease.job.token: lease.job.id for lease in leases}, stopping)

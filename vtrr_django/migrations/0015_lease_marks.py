@@ -1,0 +1,20 @@
+from django.db import migrations
+
+from vtrr_django.engines.sql import fields
+
+
+class Migration(migrations.Migration):
+    dependencies = [("vtrr_django", "0014_task_statistics")]
+
+    operations = [
+        migrations.AddField(
+            model_name="job",
+            name="stopping_token",
+            field=fields.KeyField(
+                blank=True,
+                help_text="A lease whose worker was shutting down.",
+                max_length=64,
+                null=True,
+            ),
+        ),
+    ]
