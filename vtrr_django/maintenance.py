@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
 
+from vtrr_django.domain.contact import with_grace
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -123,7 +124,7 @@ def create_steps(
     now = time.monotonic()
     extra = log_extra or {"queue": queue.name}
     schedule: dict[str, tuple[Callable[[], object], float, float]] = {
-        "reclaim": (reclaim, 0.0, queue.config.reclaim_interval),
+        "reclaim": (partial(with_grace, queue, reclaim), 0.0, queue.config.reclaim_interval),
         "archive": (queue.archive, 0.0, ARCHIVE_INTERVAL),
         "measure": (measure, FIRST_MEASURE, MEASURE_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),

@@ -1,6 +1,10 @@
 """Leases that expire through no fault of their jobs."""
 
+import time
+from contextvars import copy_context
+
 from tests.contract.jobs import put, take
+from vtrr_django.domain.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.job import Expiry, Renewal
 
 
@@ -34,3 +38,33 @@ def test_a_known_crash_and_a_removed_mark_still_count(store):
     ended = engine.expire([Expiry(job_id=crashed.id, token=crashed.token, reason="SIGSEGV")])
     store.advance(engine.name, 3600)
     assert [one.dead for one in ended + engine.reclaim()] == [True, True]
+
+
+def test_a_lease_gets_one_grace_period_for_each_renewal(store):
+    engine = store.engine()
+    put(engine, *"aaaa")
+    [dead] = take(engine, 1, "dead")
+    healthy, renewed, silent = take(engine, 3)
+    store.lapse(engine.name, "dead")
+    store.advance(engine.name, 100)
+    engine.renew([Renewal(job_id=healthy.id, token=healthy.token)], lease_seconds=1000)
+    engine.grant_grace(25, 300)
+    assert [one.job_id for one in engine.reclaim()] == [dead.id]
+    assert engine.renew([Renewal(job_id=renewed.id, token=renewed.token)], lease_seconds=1)[0]
+    engine.grant_grace(200, 300)
+    for ended in (silent, renewed):
+        store.advance(engine.name, 120)
+        assert [one.job_id for one in engine.reclaim()] == [ended.id]
+
+
+def test_a_late_call_promotes_and_leases_but_does_not_reclaim(store):
+    engine = store.engine()
+    put(engine, "a")
+    take(engine)
+    due = put(engine, "a", delay=60)
+    store.advance(engine.name, 3600)
+    late = copy_context()
+    late.run(RECLAIM_DEADLINE.set, time.monotonic() - 1)
+    assert [one.id for one in late.run(take, engine, 2)] == due
+    assert late.run(engine.reclaim) == []
+    assert len(engine.reclaim()) == 1

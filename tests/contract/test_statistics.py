@@ -109,6 +109,7 @@ def use(store, engine):
             renewal = Renewal(job_id=first.id, token=first.token, runtime=runtime)
             engine.renew([renewal], lease_seconds=LEASE_SECONDS)
         engine.mark_stopping({one.token: one.id for one in (first, *others)})
+        engine.grant_grace(1.0, 300.0)
         acks = [outcome(OutcomeKind.ACK, one, result="1") for one in (first, *others)]
         leased = engine.finish_and_lease(acks, 4, worker_id="w", lease_seconds=LEASE_SECONDS)[1]
         kinds = (OutcomeKind.RETRY, OutcomeKind.RELEASE, OutcomeKind.FAIL)

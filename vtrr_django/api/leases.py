@@ -17,6 +17,7 @@ from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import decode_token, encode_token
+from vtrr_django.domain.contact import with_grace
 from vtrr_django.domain.http_protocol import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.payload import dump_result
@@ -63,13 +64,15 @@ def finish(call: ApiCall) -> Any:
         except StoreUnavailable:
             return []  # The outcomes are recorded, so the client must still get their results.
 
+    finish_and_lease = partial(
+        queue.finish_and_lease,
+        outcomes,
+        _limit(queue, claim),
+        worker_id=claim["worker_id"],
+        lease_seconds=claim.get("visibility_timeout"),
+    )
     try:
-        done, jobs = queue.finish_and_lease(
-            outcomes,
-            _limit(queue, claim),
-            worker_id=claim["worker_id"],
-            lease_seconds=claim.get("visibility_timeout"),
-        )
+        done, jobs = with_grace(queue, finish_and_lease)
     except DataRejected:
         done, jobs = _finish(queue, outcomes), lease()
     else:
@@ -115,7 +118,8 @@ def _limit(queue: Queue, claim: Data) -> int:
 def _lease(queue: Queue, claim: Data) -> list[LeasedJob]:
     worker_id, seconds = claim["worker_id"], claim.get("visibility_timeout")
     queue.recorder.seen(worker_id)
-    jobs = queue.lease(_limit(queue, claim), worker_id, lease_seconds=seconds)
+    lease = partial(queue.lease, _limit(queue, claim), worker_id, lease_seconds=seconds)
+    jobs = with_grace(queue, lease)
     if not jobs and claim.get("wait"):
         maintain(queue)
     return jobs

@@ -172,6 +172,13 @@ class Engine(ABC):
         to one token. It doesn't extend the lease, and :meth:`expire` ignores it.
         """
 
+    def grant_grace(self, seconds: float, gap: float) -> None:  # noqa: B027 - it is optional
+        """Make leases last at least ``seconds`` from now, so that their workers can reconnect.
+
+        Skip those that expired more than ``gap`` seconds ago, or have not been renewed since their
+        last grace period. Also reclaim nothing after ``domain.contact.RECLAIM_DEADLINE``.
+        """
+
     @abstractmethod
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         """Reclaim up to ``limit`` expired leases, promote due jobs and recover from crashes."""

@@ -8,9 +8,11 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from typing import TypeVar
 
+from vtrr_django.domain.contact import with_grace
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.propagation import Propagator
 from vtrr_django.domain.tokens import PREFIX
@@ -97,6 +99,7 @@ class LeaseTracker:
     Attributes:
         store_connections: Lends a job's thread the connections for :meth:`save_now`.
         on_wait: Called by a lease if a rate limit or throttle is holding jobs back.
+        grants_grace: Whether other workers get time to reconnect after a possible outage.
     """
 
     def __init__(
@@ -111,6 +114,7 @@ class LeaseTracker:
         self._prefix = prefix
         self.store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
         self.on_wait: Callable[[Wait], object] = lambda wait: None
+        self.grants_grace = False
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self.monitor = Monitor(source, hooks, worker_id, self.log_extra)
@@ -181,9 +185,10 @@ class LeaseTracker:
         if not finished and not count:
             return []
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
+        send = partial(self.source.finish_and_lease, outcomes, count, worker_id=self.worker_id)
         outer = PREFIX.set(self._prefix)
         try:
-            results, jobs = self.source.finish_and_lease(outcomes, count, worker_id=self.worker_id)
+            results, jobs = with_grace(self.source, send) if count and self.grants_grace else send()
         finally:
             PREFIX.reset(outer)
         now = time.monotonic()

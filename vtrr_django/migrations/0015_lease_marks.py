@@ -17,4 +17,11 @@ class Migration(migrations.Migration):
                 null=True,
             ),
         ),
+        migrations.AddField(
+            model_name="job",
+            name="grace_until",
+            field=fields.InstantField(
+                blank=True, help_text="The last grace period's end.", null=True
+            ),
+        ),
     ]

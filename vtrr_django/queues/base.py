@@ -16,6 +16,7 @@ from django.utils.module_loading import import_string
 
 from vtrr_django import conf
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.contact import Contact
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import (
     LeasedJob,
@@ -67,6 +68,7 @@ class BaseQueue(TaskRegistry):
         self._dispatcher: Dispatcher | None = None
         self._lock = threading.Lock()
         self.recorder = Recorder()
+        self.contact = Contact(self._grant_grace)
         self._holds_for: Callable[[], str] | None = None
         self._held_config: tuple[QueueConfig, QueueConfig] | None = None
         _queues.add(self)
@@ -137,6 +139,9 @@ class BaseQueue(TaskRegistry):
         engine.on_unknown_plans = partial(look_up_plans, engine)
         self._engine = engine
         return engine
+
+    def _grant_grace(self, seconds: float, gap: float) -> None:
+        self.engine.grant_grace(seconds, gap)
 
     def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
         self.recorder.reclaimed(jobs)

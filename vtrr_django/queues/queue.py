@@ -199,6 +199,7 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
             jobs = self.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
         else:
             _, jobs = limiter.finish_and_lease([], n, worker_id=worker_id, lease_seconds=seconds)
+        self.contact.begin()
         self.recorder.leased(jobs, worker_id, seconds)
         return jobs
 

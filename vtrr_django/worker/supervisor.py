@@ -142,7 +142,9 @@ class Supervisor:
         final = ("archive", "measure", "prune") if burst else ("archive", "measure")
         thread = MaintenanceThread(trackers[0], final, "finish" if burst else "fire")
         for tracker in trackers:
-            tracker.monitor.enabled = True
+            tracker.monitor.enabled = tracker.grants_grace = True
+            if burst and (contact := getattr(tracker.source, "contact", None)):
+                contact.assume()
             thread.add_queue(
                 tracker, partial(self._reclaim, tracker), partial(self._finish_batches, tracker)
             )

@@ -102,7 +102,7 @@ class Consumer:
             return
         with _lock:
             if self.renewer.ident is None:
-                self.tracker.monitor.enabled = True
+                self.tracker.monitor.enabled = self.tracker.grants_grace = True
                 self.renewer.start()
                 self.maintenance.start()
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -11,6 +13,7 @@ from typing import Any
 
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     Due,
@@ -80,6 +83,7 @@ class RedisEngine(Engine):
         self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)
         self._browser = Browser(self.commands)
         self._finder = Finder(self.commands, self._outbox, self.store, config.result_ttl)
+        self._clock_offset = math.inf  # Redis's time minus time.monotonic(), once it is known.
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         return self._enqueuer.enqueue(jobs, shares)
@@ -128,9 +132,11 @@ class RedisEngine(Engine):
             return [], []
         args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
         token = new_token() + "-" if n else ""
+        reclaim = _RECLAIMS_PER_SCRIPT, self._reclaim_deadline()
         done, now, leased, reclaimed, *limited = self.commands.run(
-            "lease", len(outcomes), n, lease_seconds, token, worker_id, _RECLAIMS_PER_SCRIPT, *args
+            "lease", len(outcomes), n, lease_seconds, token, worker_id, *reclaim, *args
         )
+        self._clock_offset = int(now) / SECOND - time.monotonic()
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
         jobs: list[LeasedJob] = []
@@ -180,6 +186,21 @@ class RedisEngine(Engine):
         for chunk in batched(list(leases.items()), _CHUNK):
             self.commands.run("mark_stopping", int(stopping), *chain.from_iterable(chunk))
 
+    def grant_grace(self, seconds: float, gap: float) -> None:
+        since = time.monotonic() - gap
+        whole, microseconds = self.commands.call("TIME")
+        now = whole + microseconds / SECOND
+        self._clock_offset = now - time.monotonic()
+        expiries, offset, read = (since + self._clock_offset, now + seconds), 0, _CHUNK
+        while read == _CHUNK:
+            read, skipped = map(int, self.commands.run("grant_grace", *expiries, offset, _CHUNK))
+            offset += skipped
+
+    def _reclaim_deadline(self) -> float | str:
+        """Return ``RECLAIM_DEADLINE`` by Redis's clock, or "" if there is none."""
+        deadline = RECLAIM_DEADLINE.get() + self._clock_offset
+        return deadline if deadline < math.inf else ""
+
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         self._enqueuer.bulk.recover()
         self._adopt()
@@ -187,7 +208,8 @@ class RedisEngine(Engine):
         with count_progress(lambda: len(reclaimed)):
             for start in range(0, limit, _RECLAIMS_PER_SCRIPT):
                 count = min(_RECLAIMS_PER_SCRIPT, limit - start)
-                promoted, reply = self.commands.run("reclaim", count)
+                promoted, reply, now = self.commands.run("reclaim", count, self._reclaim_deadline())
+                self._clock_offset = int(now) / SECOND - time.monotonic()
                 reclaimed += (found := codec.decode_reclaimed(reply))
                 if found:
                     self.on_reclaimed(found)

@@ -264,6 +264,10 @@ class SQLEngine(Engine):
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
         self.store.transact(partial(self._finisher.mark_stopping, leases=leases, stopping=stopping))
 
+    def grant_grace(self, seconds: float, gap: float) -> None:
+        since = time.monotonic() - gap
+        self.store.transact(partial(self._reclaimer.grant_grace, seconds=seconds, since=since))
+
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         self._reclaimer.promote(limit)
         reclaimed = self._reclaim(partial(self._reclaimer.reclaim, limit=limit))

@@ -158,6 +158,7 @@ class Job(JobFields):
     stopping_token = KeyField(
         max_length=64, null=True, blank=True, help_text="A lease whose worker was shutting down."
     )
+    grace_until = InstantField(null=True, blank=True, help_text="The last grace period's end.")
 
     class Meta:
         constraints: ClassVar = [

@@ -6,6 +6,7 @@ their order.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -13,6 +14,7 @@ from itertools import starmap
 
 from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry, Reclaimed
 from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import HeadScan
@@ -23,7 +25,7 @@ from vtrr_django.engines.sql.history import (
     History,
     timeout_failure,
 )
-from vtrr_django.engines.sql.lookups import Lookup, delete_jobs, update_each
+from vtrr_django.engines.sql.lookups import Lookup, delete_jobs, update_all, update_each
 from vtrr_django.engines.sql.models import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, READY
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.promote import Promoter
@@ -51,6 +53,8 @@ class Reclaimer:
     def reclaim(self, cursor: Cursor, limit: int) -> list[Reclaimed]:
         """Make up to ``limit`` jobs with expired leases ready, or fail them at ``MAX_TIMEOUTS``."""
         now = cursor.now()
+        if time.monotonic() > RECLAIM_DEADLINE.get():
+            return []
         rows = cursor.rows(
             f"SELECT stopping_token, {ENDED_COLUMNS} "
             f"FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
@@ -60,6 +64,20 @@ class Reclaimer:
         )
         stopping = {row[0] for row in rows if row[0]}
         return self._time_out(cursor, [(EndedJob(*row[1:]), None) for row in rows], now, stopping)
+
+    def grant_grace(self, cursor: Cursor, seconds: float, since: float) -> None:
+        """See :meth:`Engine.grant_grace`. The gap began at the ``time.monotonic()`` ``since``."""
+        now = cursor.now()
+        start, until = now - round((time.monotonic() - since) * 1e6), now + round(seconds * 1e6)
+        rows = cursor.rows(
+            f"SELECT seq FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
+            "WHERE queue = %s AND lease_expires_at > %s AND lease_expires_at < %s "
+            "AND COALESCE(grace_until, 0) <> lease_expires_at "
+            f"ORDER BY lease_expires_at{cursor.dialect.lock_skip}",
+            [self.name, start, until],
+        )
+        seqs = [seq for (seq,) in rows]
+        update_all(cursor, "lease_expires_at = %s, grace_until = %s", [until, until], seqs)
 
     def leases_with_prefix(self, cursor: Cursor, prefix: str) -> dict[str, str]:
         """See :meth:`Engine.leases_with_prefix`."""

@@ -49,6 +49,7 @@ class _Feed:
         self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
         self._feeder, self._fair = feeder, fair
         tracker.on_wait = self._on_wait
+        tracker.grants_grace = True
         maintenance = MaintenanceThread(tracker)
         self.steps = maintenance.add_queue(tracker, queue.reclaim)
         self.threads: list[BackgroundThread | ListenerThread] = []

@@ -7,12 +7,13 @@
 -- USES     expiry rates
 -- KEYS     scheduled inflight state blocked
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
---          6 worker id, 7 batch size to promote and to reclaim, 8... outcomes (see finish.lua)
+--          6 worker id, 7 batch size to promote and to reclaim, 8 deadline to reclaim,
+--          9... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
 --          scheduler.lua), 4 the reclaimed jobs (see expiry.lua). If a rate or throttle holds jobs
 --          back: 5 when to lease again, 6 "1" for the queue's throttle, 7 keys with unknown plans
 
-local done = finish_all(8, tonumber(ARGV[2]))
+local done = finish_all(9, tonumber(ARGV[2]))
 local reclaimed, leased, again_at, throttled, unknown = {}, {}, nil, false, {}
 if ARGV[3] ~= '0' then
   local timestamp = text(now / 1e6)
@@ -20,7 +21,7 @@ if ARGV[3] ~= '0' then
     expiry().promote(tonumber(ARGV[7]))
   end
   if #call('ZRANGEBYSCORE', key.inflight, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
-    reclaimed = expiry().reclaim(tonumber(ARGV[7]))
+    reclaimed = expiry().reclaim(tonumber(ARGV[7]), ARGV[8])
   end
   local state = call('HMGET', key.state, 'paused', 'throttled_until')
   local paused, throttled_until = state[1], state[2]

@@ -3,9 +3,9 @@
 -- NEEDS    finish
 -- USES     expiry
 -- KEYS     lease lease_marks
--- ARGV     2 batch size
+-- ARGV     2 batch size, 3 deadline to reclaim
 -- RETURNS  1 a number below the batch size if no more jobs are due,
---          2 the reclaimed jobs (see expiry.lua)
+--          2 the reclaimed jobs (see expiry.lua), 3 the time in microseconds
 
 -- Finishing a job leaves its marks behind, so that the jobs without any pay nothing.
 local function delete_old_marks()
@@ -19,7 +19,7 @@ local function delete_old_marks()
 end
 
 local due = expiry().promote(tonumber(ARGV[2]))
-local reclaimed = expiry().reclaim(tonumber(ARGV[2]))
+local reclaimed = expiry().reclaim(tonumber(ARGV[2]), ARGV[3])
 delete_old_marks()
 save()
-return { due, reclaimed }
+return { due, reclaimed, text(now) }

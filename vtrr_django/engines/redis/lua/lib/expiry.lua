@@ -4,7 +4,8 @@
 -- USES     records delays
 -- KEYS     inflight timeouts meta lease lease_marks
 --
--- lease_marks  hash: "s" + token -> 1 if the lease's worker is shutting down
+-- lease_marks  hash: "s" + token -> 1 if the lease's worker is shutting down,
+--              and "g" + token -> the end of its last grace period
 
 -- Make due jobs ready, at most twice `limit`. Return a number below `limit` if no more are due.
 local function promote(limit)
@@ -58,7 +59,9 @@ local function time_out(jobs)
 end
 
 -- Reclaim up to `limit` leases in order of expiry. Return the same values as time_out().
-local function reclaim(limit)
+-- After `deadline`, in seconds or "", Redis may have been frozen with renewals waiting behind this.
+local function reclaim(limit, deadline)
+  if deadline ~= '' and now / 1e6 > tonumber(deadline) then return {} end
   local late = call('ZRANGEBYSCORE', key.inflight, '-inf', text(now / 1e6), 'WITHSCORES', 'LIMIT',
     0, limit)
   if #late == 0 then return {} end

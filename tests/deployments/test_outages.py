@@ -1,0 +1,67 @@
+"""An outage that is longer than the lease doesn't restart running jobs."""
+
+import signal
+from contextlib import contextmanager
+from datetime import UTC, datetime
+
+import pytest
+from django.db import transaction
+
+from tests.deployments.site import runners
+from tests.relay import Link
+
+pytestmark = pytest.mark.extended
+
+LEASE_SECONDS = 6
+
+
+def outlast(site, job):
+    site.until(lambda: (datetime.now(UTC) - job.lease_expires_at).total_seconds() > 0.5)
+
+
+def assert_runs_once(site, job_id):
+    job = site.finish(job_id)
+    assert (job.status, job.timeouts) == ("completed", 0)
+
+
+@pytest.mark.stores("postgres", slow=["mariadb", "redis"])
+@runners("worker", slow=["triggers", "fair", "remote"])
+def test_a_new_worker_lets_the_holder_reconnect(make_site, runner):
+    site = make_site(runner, LEASE_SECONDS=LEASE_SECONDS)
+    job_id, relay = site.enqueue(), site.relay()
+    site.start_worker(relay)
+    site.wait_for_starts(1)
+    with relay.down(Link.cut):
+        outlast(site, site.queue.engine.job(job_id))
+        site.enqueue()
+        site.start_worker()
+        site.wait_for_starts(2)
+    assert_runs_once(site, job_id)
+
+
+@contextmanager
+def frozen(server):
+    server.freeze()
+    try:
+        yield
+    finally:
+        server.thaw()
+
+
+@pytest.mark.stores("sqlite", "redis")
+@pytest.mark.disrupts_store
+def test_a_call_that_hung_reclaims_nothing(make_site, store, disposable_redis):
+    site = make_site("worker", LEASE_SECONDS=LEASE_SECONDS)
+    job_id, holder = site.enqueue(), site.start_worker()
+    site.wait_for_starts(1)
+    site.start_worker().wait_for("started")
+    site.enqueue("unknown")
+    site.until(lambda: site.queue.engine.depth().scheduled)  # The second worker is polling.
+    with transaction.atomic():  # The holder must not be stopped while it has SQLite's lock.
+        holder.signal(signal.SIGSTOP)
+    job = site.queue.engine.job(job_id)
+    with frozen(disposable_redis) if store.name == "redis" else transaction.atomic():
+        outlast(site, job)
+    site.until(lambda: site.queue.engine.job(job_id) != job)
+    holder.signal(signal.SIGCONT)
+    assert_runs_once(site, job_id)

@@ -1,0 +1,77 @@
+"""Let workers renew their leases after an outage, before another process reclaims them."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar
+
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.exceptions import StoreUnavailable
+
+T = TypeVar("T")
+
+GRACE_SECONDS: Final = 25.0
+"""How long a worker may need to notice a silent connection and to renew over a new one."""
+
+MIN_GAP_SECONDS: Final = 2.5
+"""This exceeds the polling interval of an idle worker."""
+
+STARTUP_GAP_SECONDS: Final = 300.0
+"""A new process assumes that an outage may have begun one lease and this long ago."""
+
+RECLAIM_DEADLINE: ContextVar[float] = ContextVar("vtrr_reclaim_deadline", default=math.inf)
+"""After this ``time.monotonic()``, the current call has hung, and an engine must not reclaim."""
+
+
+class Contact:
+    """When a process last reached a queue's store.
+
+    After an error or a gap, the workers may not have reached it either. The grace period that their
+    leases then get is stored, so it also restrains other processes, and outlasts this one.
+
+    Threads need no lock. Each that notices the gap grants the same grace period.
+    """
+
+    def __init__(self, grant_grace: Callable[[float, float], object]) -> None:
+        self._grant_grace = grant_grace
+        self._reached_at: float | None = None
+        self._failed = False
+
+    def assume(self) -> None:
+        """Assume that there has been no outage, because the caller cannot wait for workers."""
+        self._reached_at, self._failed = time.monotonic(), False
+
+    def begin(self) -> None:
+        """Record the first contact, if a lease has made it without :meth:`call`."""
+        if self._reached_at is None:
+            self.assume()
+
+    def call(self, config: QueueConfig, operation: Callable[[], T]) -> T:
+        """Call an operation that may reclaim, after granting a grace period if one is needed."""
+        now = time.monotonic()
+        if self._reached_at is None:
+            self._reached_at = now - STARTUP_GAP_SECONDS - config.lease_seconds
+        # A healthy lease always has half of its time left.
+        gap, max_gap = now - self._reached_at, max(MIN_GAP_SECONDS, config.lease_seconds / 4)
+        outer = RECLAIM_DEADLINE.set(now + max_gap)
+        try:
+            if self._failed or (gap > max_gap and config.heartbeat):
+                self._grant_grace(min(GRACE_SECONDS, config.lease_seconds / 2), gap)
+                self._failed = False
+            result = operation()
+        except StoreUnavailable:
+            self._failed = True
+            raise
+        finally:
+            RECLAIM_DEADLINE.reset(outer)
+        self._reached_at = max(self._reached_at, now)
+        return result
+
+
+def with_grace(queue: Any, operation: Callable[[], T]) -> T:
+    """Lease or reclaim through a queue's :class:`Contact`. For a remote queue, its server does."""
+    contact = getattr(queue, "contact", None)
+    return contact.call(queue.config, operation) if isinstance(contact, Contact) else operation()
