@@ -33,7 +33,7 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
     """The part of ``RemoteQueue`` that implements ``JobSource``.
 
     If the response to an outcome is lost, the outcome is sent again and the server returns False.
-    The worker then counts the job as ``lost``, but the history has the correct outcome.
+    The worker only counts the job as ``lost`` if its lease could have expired by then.
 
     Attributes:
         wait: Seconds that :meth:`finish_and_lease` long-polls if it has no outcomes to report.

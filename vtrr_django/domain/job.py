@@ -186,6 +186,7 @@ class Outcome:
         delivery_count: Replaces the job's count before the outcome is applied. This undoes a
             ``Renewal`` that used the count to record the start of an attempt.
         retried: For ACK, whether a new job retries the task. Statistics then count a retry.
+        job: The leased job, by which the queue recognizes an outcome that was already saved.
     """
 
     kind: OutcomeKind
@@ -200,6 +201,7 @@ class Outcome:
     log_attempt: bool = False
     delivery_count: int | None = None
     retried: bool = False
+    job: LeasedJob | None = field(default=None, compare=False, repr=False)
 
     @property
     def is_unstarted(self) -> bool:

@@ -35,6 +35,12 @@ MAX_SAVE_ATTEMPTS = 5
 LARGE_RESULT = 256 * 1024
 """A longer result may be the cause of what looks like an outage, such as a closed connection."""
 
+_DISCARDED = "Job %s finished after losing its lease. Its result was discarded."
+_IN_DOUBT = (
+    "Job %s no longer has its lease. Either its result was saved by a call that got no reply, or "
+    "the job was reclaimed."
+)
+
 _COUNTED_AS = {
     OutcomeKind.ACK: "succeeded",
     OutcomeKind.FAIL: "failed",
@@ -55,6 +61,7 @@ class Lease:
         lost: The store refused to renew or finish the lease.
         committing: An atomic job is about to end its own lease.
         saved: The store already has the outcome.
+        unanswered: A call with the outcome got no reply, so the store may have it.
         dropped_as: The reason given to :meth:`LeaseTracker.drop`.
     """
 
@@ -68,6 +75,7 @@ class Lease:
     lost: bool = False
     committing: bool = False
     saved: bool = False
+    unanswered: bool = False
     dropped_as: str = ""
     save_attempts: int = 0
     received_at: float = field(init=False)
@@ -79,6 +87,11 @@ class Lease:
     def log_extra(self) -> dict[str, str]:
         """The ``extra`` of log records about the job."""
         return job_extra(self.job, self.tracker.worker_id)
+
+    def ended_by_own_call(self) -> bool:
+        """Return whether only an unanswered call explains a refusal: the lease has not expired."""
+        age = time.monotonic() - self.renewed_at
+        return self.unanswered and not self.lost and age < self.tracker.config.lease_seconds
 
     def release_outcome(self) -> Outcome:
         """Return the outcome that puts the job back at its previous position."""
@@ -189,6 +202,10 @@ class LeaseTracker:
         outer = PREFIX.set(self._prefix)
         try:
             results, jobs = with_grace(self.source, send) if count and self.grants_grace else send()
+        except StoreUnavailable:
+            for lease in finished:
+                lease.unanswered = True
+            raise
         finally:
             PREFIX.reset(outer)
         now = time.monotonic()
@@ -225,7 +242,7 @@ class LeaseTracker:
             self._held.difference_update(finished)
             self._held.update(new)
             for lease, outcome, accepted in zip(finished, outcomes, results, strict=False):
-                if accepted:
+                if accepted or lease.ended_by_own_call():
                     self._counts[_COUNTED_AS[outcome.kind]] += 1
                 elif outcome.kind is not OutcomeKind.RELEASE:
                     self._counts["lost"] += 1
@@ -235,11 +252,9 @@ class LeaseTracker:
             engine.changed_batches.update(filter(None, (one.job.batch_id for one in finished)))
         for lease in rejected:
             if not lease.lost:
-                logger.warning(
-                    "Job %s finished after losing its lease. Its result was discarded.",
-                    label(lease.job),
-                    extra=lease.log_extra,
-                )
+                in_doubt = lease.unanswered or (lease.committing and not lease.saved)
+                message = _IN_DOUBT if in_doubt else _DISCARDED
+                logger.warning(message, label(lease.job), extra=lease.log_extra)
             lease.lost = True
 
     def _save_suspects(self) -> None:

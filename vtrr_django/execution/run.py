@@ -151,7 +151,12 @@ class Runner:
                 result = dump_result(value, max_bytes=lease.tracker.config.max_result_bytes)
             lease.runtime = runtime = time.monotonic() - (lease.started_at or 0.0)
             return Outcome(
-                kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=runtime, result=result
+                kind=OutcomeKind.ACK,
+                job_id=job.id,
+                token=job.token,
+                runtime=runtime,
+                result=result,
+                job=job,
             )
 
         return lease.tracker.source.call_in_scope(lease, complete, atomic=runnable.atomic)
@@ -390,6 +395,7 @@ def make_outcome(
         job_id=lease.job.id,
         token=lease.job.token,
         delay=delay,
+        job=lease.job,
         runtime=lease.runtime or 0.0,
         **details,
     )

@@ -30,7 +30,7 @@ from vtrr_django.exceptions import (
 )
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.worker_id import process_worker_id
-from vtrr_django.queues import events, scope
+from vtrr_django.queues import events, lost_replies, scope
 from vtrr_django.queues.atomic import Call
 from vtrr_django.queues.controls import ControllableQueue
 from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store_each, store_once
@@ -290,6 +290,8 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
         done, jobs = source.finish_and_lease(
             outcomes, n, worker_id=worker_id, lease_seconds=seconds
         )
+        if not all(done):
+            done = lost_replies.confirm(self, outcomes, done, worker_id)
         if engine.config.rate is not None:
             self._refund(outcomes, done)
         ended = self.recorder.finished(outcomes, done)

@@ -7,14 +7,18 @@ from contextlib import AbstractContextManager, ExitStack
 from typing import Any, TypeVar
 
 from django.core.exceptions import ObjectDoesNotExist
+from django.db import InterfaceError, OperationalError
 
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.current_tenant import tenant
-from vtrr_django.domain.job import Outcome
+from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import ConfigurationError, Discard
 from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.run import make_outcome
 from vtrr_django.queues.atomic import AtomicJob, Call
 from vtrr_django.queues.base import BaseQueue
+from vtrr_django.queues.lost_replies import confirm
 
 T = TypeVar("T")
 
@@ -26,8 +30,26 @@ def call_in_scope(queue: BaseQueue, lease: Lease, call: Call, *, atomic: bool) -
     # The scope is outermost so that it also covers the job's on_commit() callbacks.
     scoped = get_settings().tenant_scope is not None and bool(lease.job.partition_key)
     job = AtomicJob(queue, lease, call, scoped=scoped)
-    outcome = call_as_tenant(lease.job.partition_key, job.run)
+    try:
+        outcome = call_as_tenant(lease.job.partition_key, job.run)
+    except (InterfaceError, OperationalError):
+        if lease.committing and not lease.saved and (outcome := _committed_anyway(queue, lease)):
+            return outcome
+        raise
     job.confirm()
+    return outcome
+
+
+def _committed_anyway(queue: BaseQueue, lease: Lease) -> Outcome | None:
+    """Return an atomic job's outcome if only the reply to its COMMIT was lost."""
+    outcome = make_outcome(OutcomeKind.ACK, lease)
+    if not confirm(queue, [outcome], [False], lease.tracker.worker_id)[0]:
+        return None
+    logger.warning(
+        "Job %s was committed, but lost its connection. Its on_commit() callbacks did not run.",
+        label(lease.job),
+        extra=lease.log_extra,
+    )
     return outcome
 
 

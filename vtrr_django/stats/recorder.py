@@ -139,7 +139,11 @@ class Recorder:
         with self._lock:
             for renewal, accepted in zip(renewals, done, strict=True):
                 held = self._held.pop(renewal.token, None)
-                if held is None or not accepted:
+                if held is None:
+                    continue
+                if not accepted:  # Its outcome may have been saved by a call whose reply was lost.
+                    expired = time.monotonic() - 1
+                    self._held[renewal.token] = *held[:3], expired, *held[4:]
                     continue
                 key, worker_id, since, _, charged, task_name, weight = held
                 runtime = renewal.runtime or 0.0
