@@ -29,6 +29,7 @@ def test_a_limited_number_of_processes_finish_their_jobs_beside_a_replacement(tm
         assert all(map(is_running, pids))
         worker.wait_for(f"{pids[2]} cannot be replaced yet")
         assert worker.err.count(" started ") == 3
+        assert not Job.objects.exclude(stopping_token=None)  # Running out of memory would count.
         (tmp_path / "end-a").touch()
         occupy(worker, tmp_path, "d")
         assert list(map(is_running, pids)) == [False, True, True]

@@ -59,7 +59,10 @@ class Contact:
         outer = RECLAIM_DEADLINE.set(now + max_gap)
         try:
             if self._failed or (gap > max_gap and config.heartbeat):
-                self._grant_grace(min(GRACE_SECONDS, config.lease_seconds / 2), gap)
+                # After a real outage, reconnecting takes no less time because leases are short.
+                is_long = self._failed and gap > config.lease_seconds
+                seconds = gap if is_long else config.lease_seconds / 2
+                self._grant_grace(min(GRACE_SECONDS, seconds), gap)
                 self._failed = False
             result = operation()
         except StoreUnavailable:

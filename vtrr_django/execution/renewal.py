@@ -39,7 +39,10 @@ class RenewalSchedule:
         leases = [
             lease
             for lease in self._tracker.held()
-            if not lease.overdue and now - lease.renewed_at >= self._interval / 2
+            if not lease.overdue
+            and now - lease.renewed_at >= self._interval / 2
+            # An atomic job locks its row to commit. Waiting for it would delay the other renewals.
+            and not (lease.committing and lease.outcome is None)
         ]
         try:
             for batch in batched(leases, RENEWALS_PER_CALL):

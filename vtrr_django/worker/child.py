@@ -138,7 +138,7 @@ class ParentLink:
             self._too_large = True
             message = "Worker process %s uses %d MB, which exceeds --max-memory."
             logger.warning(message, os.getpid(), used >> 20)
-            self._worker.stop()
+            self._worker.drain()
 
     def is_suspect(self, job: LeasedJob, config: QueueConfig) -> bool:
         known = self.suspects and (job.id in self.suspects or group_of(job) in self.suspects)

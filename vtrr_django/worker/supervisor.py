@@ -37,6 +37,7 @@ class Message(enum.Enum):
     """A message to the supervisor."""
 
     STOP = "stop"
+    DRAIN = "drain"
     ABORT = "abort"
     STUCK = "stuck"
     EXITED = "exited"
@@ -272,7 +273,7 @@ class Supervisor:
                 self.needs_restart = True
                 self._deadline = time.monotonic() + self._replace_grace
             self._stop_leasing()
-        elif message is Message.EXITED and self._failure is not None:
+        elif message is Message.DRAIN or (message is Message.EXITED and self._failure is not None):
             self._stop_leasing()
         if time.monotonic() >= self._deadline:
             self._abort()

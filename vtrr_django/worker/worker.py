@@ -119,6 +119,10 @@ class Worker:
         self._stopped = True
         self._send(Message.STOP)
 
+    def drain(self) -> None:
+        """End this run after its running jobs. Unlike after :meth:`stop`, a kill is a crash."""
+        self._send(Message.DRAIN)
+
     def abort(self) -> None:
         """Release all leases and make ``run()`` return. Running jobs continue in their threads."""
         self._stopped = True

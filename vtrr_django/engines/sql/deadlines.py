@@ -246,7 +246,9 @@ class _Monitor:
 def _start_thread(function: Callable[..., object], *arguments: object) -> bool:
     """Start a thread. Return False if Python is exiting or has too many."""
     with suppress(RuntimeError):
-        threading.Thread(target=function, args=arguments, name="db-deadlines", daemon=True).start()
+        threading.Thread(
+            target=function, args=arguments, name="vtrr-deadlines", daemon=True
+        ).start()
         return True
     return False
 
