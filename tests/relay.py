@@ -38,6 +38,7 @@ class Link:
 @dataclass
 class Trap:
     texts: tuple[bytes, ...]
+    reply: bytes
     action: Callable[[Link], object]
     sprung: threading.Event = field(default_factory=threading.Event)
     matched: dict[Link, int] = field(default_factory=dict)
@@ -113,13 +114,16 @@ class Relay:
         finally:
             self._on_connect = None
 
-    def trap(self, *texts, action=Link.silence):
+    def trap(self, *texts, reply="", action=Link.silence):
         """Wait for a connection to send requests with these texts, in order, and then act once.
 
         The action runs when the server has answered the last request, before the client gets that
-        reply. Return an event that is set afterward.
+        reply. With ``reply``, it waits for one that has this text. Return an event that is set
+        afterward.
         """
-        self._traps.append(trap := Trap(tuple(text.encode() for text in texts), action))
+        self._traps.append(
+            trap := Trap(tuple(text.encode() for text in texts), reply.encode(), action)
+        )
         return trap.sprung
 
     def _accept(self):
@@ -161,7 +165,7 @@ class Relay:
                 self._match(link, data)
                 self._closed.wait(self.delay)
             elif asked:
-                self._on_reply(link)
+                self._on_reply(link, data)
             asked = is_request
             if not link.silent:
                 (link.server if is_request else link.client).sendall(data)
@@ -172,10 +176,14 @@ class Relay:
             if count < len(trap.texts) and trap.texts[count] in request:
                 trap.matched[link] = count + 1
 
-    def _on_reply(self, link):
+    def _on_reply(self, link, reply):
         with self._lock:
             self.round_trips += 1
-            sprung = [trap for trap in self._traps if trap.matched.get(link) == len(trap.texts)]
+            sprung = [
+                trap
+                for trap in self._traps
+                if trap.matched.get(link) == len(trap.texts) and trap.reply in reply
+            ]
             for trap in sprung:
                 self._traps.remove(trap)
         for trap in sprung:

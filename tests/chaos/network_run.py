@@ -51,9 +51,10 @@ class NetworkRun(Run):
     def _start_workers(self):
         url, database = self.store.queue.get("URL"), self.store.database
         port = urlsplit(url).port if url else database["PORT"]
-        # These requests lease a job, and save an outcome.
-        self._leasing = ["worker-"] if url else ["claimed_by = '"]
-        self._finishing = ["\r\nack\r\n"] if url else ["INTO vtrr_django_completedjob", "COMMIT"]
+        # The texts in the requests and the reply that lease a job, or save an outcome.
+        self._leasing = (["worker-"], "tenant-") if url else (["claimed_by = '"], "")
+        finishing = ["\r\nack\r\n"] if url else ["INTO vtrr_django_completedjob", "COMMIT"]
+        self._finishing = finishing, ""
         for _ in range(WORKERS):
             relay = self._stack.enter_context(Relay("127.0.0.1", port))
             if url:
@@ -105,7 +106,9 @@ class NetworkRun(Run):
         self.ledger.record("recovery", since)
 
     def _trap(self, worker_id, texts, action):
-        self._wait(self._relays[worker_id].trap(*texts, action=action).is_set, f"{texts}")
+        requests, reply = texts
+        sprung = self._relays[worker_id].trap(*requests, reply=reply, action=action)
+        self._wait(sprung.is_set, f"a call with {texts}")
 
     def _freeze(self, worker_id):
         process = self._workers[worker_id]
