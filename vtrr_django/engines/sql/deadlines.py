@@ -165,7 +165,7 @@ class Watch(DatabaseErrorWrapper):
             probe = watch(other)
             probe.own, probe.may_ask = True, False
             answer = sessions.read_activity(other, session, time.monotonic() - wait.since)
-            time.sleep(TICK / 2)  # The reply may be on its way.
+            _sleep(TICK / 2)  # The reply may be on its way.
             may_wait = wait.ticks < LOCKED_SECONDS or not (self.own and self.django.autocommit)
             if answer is Activity.LOCKED and (may_wait or calls != self._calls):
                 answer = Activity.RUNNING
@@ -175,7 +175,7 @@ class Watch(DatabaseErrorWrapper):
             wait.answer = answer
         except Exception:
             logger.debug("Could not check on a slow statement.", exc_info=True)
-            time.sleep(TICK)
+            _sleep(TICK)
         wait.asking = False
 
 
@@ -230,7 +230,7 @@ class _Monitor:
 
     def _run(self) -> None:
         while True:
-            time.sleep(TICK)
+            _sleep(TICK)
             with self._lock:
                 self.running = False  # A call that begins from now on waits for the lock.
                 if not (watches := self._with_deadlines()):
@@ -241,6 +241,10 @@ class _Monitor:
                     one.tick()
                 except Exception:  # Its own thread may have just closed the connection.
                     logger.debug("Could not check a connection.", exc_info=True)
+
+
+def _sleep(seconds: float) -> None:
+    threading.Event().wait(seconds)  # A project's tests may have replaced time.sleep().
 
 
 def _start_thread(function: Callable[..., object], *arguments: object) -> bool:

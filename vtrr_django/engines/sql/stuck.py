@@ -80,7 +80,9 @@ class StuckPartitions:
     def _postponed(self, missing: set[str]) -> set[str]:
         """Return the missing partitions that this transaction should not try to insert."""
         doubtful = missing.intersection(self._inserts.copy())
-        for key in missing if missing == doubtful else ():
+        if doubtful != missing:
+            return doubtful
+        for key in doubtful:
             if self._inserts.get(key, 0.0) <= time.monotonic():
                 self._inserts.pop(key, None)
                 return missing - {key}
