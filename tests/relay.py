@@ -56,6 +56,7 @@ class Relay:
     def __init__(self, host, port):
         self._target = (host, port)
         self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)  # Proxies buffer.
         self.port = self._listener.getsockname()[1]
         self.round_trips, self.delay, self.environment = 0, 0.0, {}
         self._links, self._traps, self._threads = set(), [], []

@@ -1,5 +1,7 @@
 """A transaction that the server doesn't end, such as the project's, only delays its own tenant."""
 
+from uuid import uuid4
+
 import pytest
 
 from tests.races.waiting import until
@@ -25,14 +27,17 @@ def starving(site):
 @pytest.mark.parametrize("state", ["ready", "due", "new"])
 def test_other_tenants_continue(site, state):
     site.configure(RECLAIM_INTERVAL=1)
-    site.queue.set_partition("other" if state == "new" else "acme", share=2)
+    # InnoDB would also lock the neighbors of a row that an earlier test has just deleted.
+    locked = f"acme-{uuid4().hex}"
+    site.queue.set_partition("other" if state == "new" else locked, share=2)
     options = {"ready": {"count": 2}, "due": {"delay": 0.01}, "new": {}}[state]
-    backlog = site.enqueue("acme", **options)
-    holder = lock(site, "acme")
+    backlog = site.enqueue(locked, **options)
+    holder = lock(site, locked)
 
-    site.worker()
+    worker = site.worker()
     for tenant in ("globex", "initech", "globex"):
         site.completed(site.enqueue(tenant))
+    worker.wait_for(f"Tenant {locked!r} of queue default is locked")
     assert site.queue.depth().ready == len(backlog)
     holder.commit()
     site.completed(backlog)
@@ -47,7 +52,6 @@ def test_a_running_job_ends_although_its_time_cannot_be_charged(site, tmp_path, 
     lock(site, "acme")
     (tmp_path / "go").touch()
     site.completed(ids + site.enqueue("globex"))
-    assert "Tenant 'acme' of queue default is locked" in worker.err
     worker.terminate()
     assert worker.end().status == 0
 

@@ -94,10 +94,10 @@ class TestInAnyProcess:
             assert site.queue.engine.store.transact(lambda cursor: cursor.rows(sleep))
 
     def test_a_bulk_enqueue_completes_over_a_slow_network(self, site):
-        site.relay.delay = 0.06  # About a megabyte per second.
+        site.relay.delay = 0.3  # About 200 kB per second.
         with site.relayed():
-            site.enqueue("acme", "x" * 10_000, count=300)
-        assert site.queue.depth().ready == 300
+            site.enqueue("acme", "x" * 10_000, count=80)
+        assert site.queue.depth().ready == 80
 
     def test_a_single_statement_stops_waiting_for_a_lock(self, site):
         lock = f"LOCK TABLE {JOB}" + (" WRITE" if site.store.name == "mariadb" else "")

@@ -90,7 +90,7 @@ class StuckPartitions:
 
     def log(self) -> None:
         """Log the partitions that have become stuck. A log handler may use the database."""
-        keys = self.keys.copy()
+        keys = self.keys | {key for key, retry_at in self._inserts.copy().items() if retry_at}
         new, self._logged = keys - self._logged, keys
         for key in sorted(new):
             logger.warning(
