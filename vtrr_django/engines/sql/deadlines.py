@@ -131,7 +131,7 @@ class Watch(DatabaseErrorWrapper):
         with sessions.socket_of(driver) as borrowed:
             traffic = sessions.traffic(borrowed)
             if self._wait.progress != (calls, traffic):
-                self._wait = _Wait((calls, traffic), unconfirmed=-self.allowance)
+                self._wait = _Wait((calls, traffic), unconfirmed=-round(self.allowance / TICK))
             elif (reason := self._check(driver, traffic is not None)) and calls == self._calls:
                 self._closed, self._reason = driver, reason
                 borrowed.shutdown(socket.SHUT_RDWR)
