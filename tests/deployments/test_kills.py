@@ -1,5 +1,8 @@
 """A deployment sends SIGTERM, and then SIGKILL while long jobs are still running."""
 
+import os
+import signal
+
 import pytest
 
 from tests.deployments.site import runners
@@ -44,3 +47,17 @@ def test_a_plain_celery_task_does_not_start_again(make_site):
     site.start_worker()
     assert site.finish(job_id).status == "failed"
     assert len(site.events("started")) == 1
+
+
+@runners("fair", "triggers")
+def test_sigterm_may_also_reach_celerys_pool(make_site, runner):
+    site = make_site(runner, MAX_TIMEOUTS=1)
+    job_id = site.enqueue()
+    with site.start_worker() as worker:
+        site.wait_for_starts(1)
+        os.killpg(worker.pid, signal.SIGTERM)  # As systemd does by default.
+        worker.end()
+    site.store.advance(site.queue.name, 3600)
+    site.queue.reclaim()
+    job = site.queue.find(job_id)
+    assert (job.status, job.timeouts, job.delivery_count) == ("waiting", 0, 0)

@@ -73,7 +73,7 @@ def test_the_result_of_a_suspended_worker_is_dropped(store, make_queue, make_pro
     sleeper = group.start("work", max_jobs=1)
     group.heard("run")
     _stop_at_rest(group, sleeper, store, queue)
-    store.advance(queue.name, LEASE + 1)
+    store.advance(queue.name, LEASE + 3600)  # A recent expiry would get a grace period.
     heir = group.start("work", max_jobs=1)
     group.heard("run", 2)
     group.flag("finish")

@@ -20,6 +20,7 @@ from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.running import NOT_STARTED, Run, run_task
+from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.current_tenant import tenant
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.execution import error_text
@@ -171,6 +172,10 @@ class Delivery:
 
     def _on_error(self, celery_callback: Callable[..., Any], info: Any) -> None:
         crashed = isinstance(internals.exception_of(info), (WorkerLostError, SystemExit))
+        if crashed and is_shutting_down() and self._fair.may_repeat(self.lease.job.task_name):
+            internals.forget_request(self._request)  # The supervisor has also signaled the pool.
+            self._finish(OutcomeKind.SNOOZE, log_attempt=True)
+            return
         try:
             if crashed and self._fair.rerun_after_crash and self.lease.outcome is None:
                 self._requeue = True  # Celery would store a failure and call the errbacks.
