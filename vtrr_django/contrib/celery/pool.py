@@ -6,6 +6,7 @@ import faulthandler
 import mmap
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module
@@ -57,6 +58,16 @@ signals.worker_shutting_down.connect(_on_shutting_down, weak=False)
 def is_shutting_down() -> bool:
     """Return whether the worker is stopping."""
     return _shutting_down[0] != 0
+
+
+def was_signaled_with_worker(task: Any, runtime: float) -> bool:
+    """Return whether this process's SIGTERM is part of a shutdown, and not a hard time limit."""
+    limit = task.time_limit or _worker_limits[0]
+    # The main process may handle its own signal later. After a time limit, SIGKILL follows at once.
+    deadline = time.monotonic() + (0.0 if limit and runtime > limit - 1 else 1.0)
+    while not is_shutting_down() and time.monotonic() < deadline:
+        time.sleep(0.01)
+    return is_shutting_down()
 
 
 def is_prefork() -> bool:

@@ -182,7 +182,8 @@ class _Trigger:
         outcome = lease.outcome
         if outcome is None:
             if lease.dropped_as == "died":
-                if is_terminating() and pool.is_shutting_down():  # systemd also signals the pool.
+                runtime = time.monotonic() - lease.received_at
+                if is_terminating() and pool.was_signaled_with_worker(self._task, runtime):
                     ShutdownMarks(self._tracker).update(lease)
                 self._sender.send_after_crash()
             return None
