@@ -98,6 +98,8 @@ class Audit:
 
     def _ending(self, line: int, kind: str, job_id: str, token: str) -> None:
         self._trying[token] = line
+        if not self.leases[token].cut_off[kind]:  # Otherwise, an unanswered call may have ended it.
+            self._trying[f"first {token}"] = line
         self.leases[token].cut_off[kind] += 1
 
     def _ended(self, line: int, kind: str, job_id: str, token: str, answer: bool) -> None:
@@ -108,7 +110,7 @@ class Audit:
         if lease.ended is not None:
             lease.after.append(kind)
             return
-        lease.ended, lease.ended_at, lease.ending_at = kind, line, self._trying[token]
+        lease.ended, lease.ended_at, lease.ending_at = kind, line, self._trying[f"first {token}"]
 
     def _renewing(self, line: int, tokens: list[str]) -> None:
         self._trying.update({f"renew {token}": line for token in tokens})
