@@ -14,6 +14,7 @@ def run(self, *steps):
     """Run SQL statements, and wait for files."""
     for step in steps:
         if step.startswith("/"):
+            Path(f"{step}.waiting").touch()
             until(Path(step).exists, step)
         else:
             with connections[queue.config.database].cursor() as cursor:

@@ -10,7 +10,7 @@ from tests.network.conftest import SECONDS
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable
 from vtrr_django.engines.sql import deadlines, sessions
-from vtrr_django.engines.sql.models import JOB
+from vtrr_django.engines.sql.models import BUCKET, JOB
 from vtrr_django.execution.listening import ListenerThread
 
 pytestmark = [pytest.mark.stores("postgres", "mariadb"), pytest.mark.extended]
@@ -65,6 +65,17 @@ def test_an_atomic_job_is_retried_if_its_completion_gets_no_reply(site):
     worker = site.worker()
     site.completed(site.enqueue("acme", "SELECT 42", task="atomic"))
     assert "no reply" in worker.err
+
+
+def test_an_atomic_job_doesnt_wait_for_the_locks_of_its_lost_attempt(site, tmp_path):
+    insert = f"INSERT INTO {BUCKET} (name, state) VALUES ('unique', '')"
+    site.worker()
+    ids = site.enqueue("acme", insert, str(tmp_path / "go"), task="atomic")
+    until((tmp_path / "go.waiting").exists, "the job's INSERT", SECONDS)
+    site.relay.silence()
+    (tmp_path / "go").touch()
+    [job] = site.completed(ids)
+    assert job.delivery_count == 1
 
 
 @pytest.mark.stores("postgres", slow=["mariadb"])

@@ -134,6 +134,8 @@ class Watch(DatabaseErrorWrapper):
                 self._wait = _Wait((calls, traffic), unconfirmed=-round(self.allowance / TICK))
             elif (reason := self._check(driver, traffic is not None)) and calls == self._calls:
                 self._closed, self._reason = driver, reason
+                if not self.django.autocommit and self.may_ask:  # It may have no idle timeout.
+                    _start_thread(self._end_session, sessions.session_id(driver))
                 borrowed.shutdown(socket.SHUT_RDWR)
                 # A log handler may use the database, and need this thread to interrupt it.
                 message = "Closed a connection to database %r. %s"
@@ -158,12 +160,22 @@ class Watch(DatabaseErrorWrapper):
             wait.asking = _start_thread(self._ask, wait, driver, sessions.session_id(driver))
         return ""
 
+    def _another_connection(self) -> Any:
+        other = watch(sessions.copy_without_pool(self.django))
+        other.own, other.may_ask = True, False
+        return other.django
+
+    def _end_session(self, session: int) -> None:
+        """Keep a job's next attempt from waiting for the locks of its previous one."""
+        try:
+            sessions.end_abandoned(self._another_connection(), session, TICK)
+        except Exception:
+            logger.debug("Could not end abandoned database session %s.", session, exc_info=True)
+
     def _ask(self, wait: _Wait, driver: Any, session: int) -> None:
         calls = self._calls
         try:
-            other = sessions.copy_without_pool(self.django)
-            probe = watch(other)
-            probe.own, probe.may_ask = True, False
+            other = self._another_connection()
             answer = sessions.read_activity(other, session, time.monotonic() - wait.since)
             _sleep(TICK / 2)  # The reply may be on its way.
             may_wait = wait.ticks < LOCKED_SECONDS or not (self.own and self.django.autocommit)

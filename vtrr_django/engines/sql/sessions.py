@@ -26,6 +26,17 @@ _MYSQL = (
     "AND CASE WHEN CONNECTION_ID() = %s THEN id = %s ELSE time BETWEEN %s AND %s END"
 )
 
+# After a failover or behind a pooler, the id may be that of another session.
+_END_POSTGRESQL = (
+    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pg_backend_pid() = %s "
+    "AND pid = %s AND datname = current_database() AND state LIKE 'idle in transaction%%' "
+    "AND EXTRACT(EPOCH FROM now() - xact_start) >= %s"
+)
+_IDLE_MYSQL = (
+    "SELECT 1 FROM information_schema.processlist WHERE CONNECTION_ID() = %s AND id = %s "
+    "AND db = DATABASE() AND command = 'Sleep' AND time >= %s"
+)
+
 _TCP_COUNTERS = slice(120, 136)
 """The bytes acknowledged and received, in Linux's ``struct tcp_info``."""
 
@@ -103,6 +114,16 @@ def cancel(django: Any, driver: Any) -> None:
             cursor.execute("SELECT CONNECTION_ID()")
             if cursor.fetchone()[0] == session_id(django.connection):  # There is no pooler.
                 cursor.execute(f"KILL QUERY {session_id(driver)}")
+
+
+def end_abandoned(django: Any, session: int, seconds: float) -> None:
+    """Open ``django``, and end a session that has been idle for ``seconds``, to free its locks."""
+    with _new_cursor(django) as cursor:
+        params = [session_id(django.connection), session, int(seconds)]
+        if django.vendor == "postgresql":
+            cursor.execute(_END_POSTGRESQL, params)
+        elif cursor.execute(_IDLE_MYSQL, params):
+            cursor.execute(f"KILL {session:d}")
 
 
 @contextmanager
