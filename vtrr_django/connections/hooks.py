@@ -150,8 +150,7 @@ def _watch_for_failover(connection: BaseDatabaseWrapper) -> None:
     wrappers = connection.execute_wrappers
     if _thread.prepared and connection.vendor != "sqlite" and _expire_if_read_only not in wrappers:
         wrappers.insert(0, _expire_if_read_only)  # execute_wrapper() removes the last one on exit.
-        if connection.vendor in deadlines.VENDORS:
-            deadlines.watch(connection)
+        deadlines.watch_jobs(connection)
 
 
 def _on_connection_created(connection: BaseDatabaseWrapper, **_: Any) -> None:

@@ -11,9 +11,11 @@ been lost since theirs was opened, and the server confirms that they are not run
 from __future__ import annotations
 
 import logging
+import mmap
 import socket
 import threading
 import time
+import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -42,6 +44,12 @@ VENDORS: Final = ("postgresql", "mysql")
 _SLOWEST_RATE: Final = 100_000  # Characters per second.
 _LOCKED: Final = f"A statement waited for a lock for over {LOCKED_SECONDS} s."
 
+_silences = memoryview(mmap.mmap(-1, mmap.PAGESIZE)).cast("d")
+"""When a connection to each database was last found silent, by a hash of its alias.
+
+Forks share this, because a process in Celery's pool may have no connection except its task's.
+"""
+
 
 class NoReply(OperationalError):
     """A call was interrupted at its deadline. Its connection must not be used again."""
@@ -64,6 +72,7 @@ class Watch(DatabaseErrorWrapper):
 
     Attributes:
         own: Whether the current calls are ours, and not the project's.
+        runs_jobs: Whether the project's calls may get a deadline from another process's finding.
         allowance: Extra seconds for the current or next call.
         candidate: A pool's connection that is being checked, before Django gets it.
     """
@@ -72,7 +81,9 @@ class Watch(DatabaseErrorWrapper):
         super().__init__(wrapper)
         self.django = wrapper
         self.own, self.may_ask, self.allowance = False, True, 0
+        self.runs_jobs = False
         self.candidate: Any = None
+        self._slot = zlib.crc32(wrapper.alias.encode()) % len(_silences)
         self._depth = self._calls = 0
         self._connected_at = time.monotonic()
         self._wait = _Wait()
@@ -86,7 +97,8 @@ class Watch(DatabaseErrorWrapper):
 
     @property
     def has_deadline(self) -> bool:
-        return self.own or failover.last_expiry(self.django.alias) > self._connected_at
+        lost_at = max(failover.last_expiry(self.django.alias), _silences[self._slot])
+        return self.own or lost_at > self._connected_at
 
     def __enter__(self) -> None:
         if (driver := self.django.connection) is not self._seen:
@@ -95,7 +107,7 @@ class Watch(DatabaseErrorWrapper):
         self._depth += 1
         self._calls += 1
         _monitor.waiting.add(self)
-        if not _monitor.running and self.has_deadline:
+        if not _monitor.running and (self.runs_jobs or self.has_deadline):
             _monitor.start()
 
     def __exit__(self, kind: Any, error: Any, traceback: Any) -> None:
@@ -126,7 +138,7 @@ class Watch(DatabaseErrorWrapper):
     def tick(self) -> None:
         """Count a tick of the current call, and close the connection if it is past its deadline."""
         calls, driver = self._calls, self.driver
-        if driver is None or not self._depth:
+        if driver is None or not self._depth or not self.has_deadline:
             return
         with sessions.socket_of(driver) as borrowed:
             traffic = sessions.traffic(borrowed)
@@ -134,6 +146,7 @@ class Watch(DatabaseErrorWrapper):
                 self._wait = _Wait((calls, traffic), unconfirmed=-round(self.allowance / TICK))
             elif (reason := self._check(driver, traffic is not None)) and calls == self._calls:
                 self._closed, self._reason = driver, reason
+                _silences[self._slot] = time.monotonic()
                 if not self.django.autocommit and self.may_ask:  # It may have no idle timeout.
                     _start_thread(self._end_session, sessions.session_id(driver))
                 borrowed.shutdown(socket.SHUT_RDWR)
@@ -202,6 +215,12 @@ def watch(connection: Any) -> Watch:
     return found
 
 
+def watch_jobs(connection: Any) -> None:
+    """Watch the queries of the jobs that use a connection."""
+    if connection.vendor in VENDORS:
+        watch(connection).runs_jobs = True
+
+
 @contextmanager
 def own_calls(connection: Any) -> Iterator[None]:
     """Give the block's calls on a connection a deadline."""
@@ -223,7 +242,7 @@ def allow_for(connection: Any, characters: int) -> None:
 
 
 class _Monitor:
-    """Runs a thread while any call with a deadline is in progress."""
+    """Runs a thread while any call that has or may get a deadline is in progress."""
 
     def __init__(self) -> None:
         self.reset()
@@ -237,15 +256,15 @@ class _Monitor:
         with self._lock:
             self.running = self.running or _start_thread(self._run)
 
-    def _with_deadlines(self) -> list[Watch]:
-        return [one for one in self.waiting.copy() if one.has_deadline]
+    def _watched(self) -> list[Watch]:
+        return [one for one in self.waiting.copy() if one.runs_jobs or one.has_deadline]
 
     def _run(self) -> None:
         while True:
             _sleep(TICK)
             with self._lock:
                 self.running = False  # A call that begins from now on waits for the lock.
-                if not (watches := self._with_deadlines()):
+                if not (watches := self._watched()):
                     return
                 self.running = True
             for one in watches:

@@ -1,5 +1,7 @@
 """A worker whose database connections go silent."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.contrib.celery.fair.project import tasks
@@ -14,9 +16,10 @@ def test_it_reconnects(store, open_site, monkeypatch):
         for name, value in relay.environment.items():
             monkeypatch.setenv(name, value)
         worker = site.start_worker("prefork")
-        tasks.work.delay("before")
-        site.history(1)
+        tasks.work.delay("before", ["query later", store.alias, flag := site.flag()])
+        site.recorded("connected", store.alias, 1)
         relay.silence()
+        Path(flag).touch()
         tasks.work.delay("after")
-        assert site.outcomes(2) == [COMPLETED] * 2
+        assert site.outcomes(2) == ["NoReply", COMPLETED]
         assert "no reply" in worker.err

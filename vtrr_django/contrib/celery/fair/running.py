@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from billiard.einfo import ExceptionInfo
+from django.db import connections
 
 from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery import internals
@@ -19,6 +20,7 @@ from vtrr_django.contrib.celery.pool import is_prefork
 from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.current_tenant import tenant
 from vtrr_django.domain.job import LeasedJob, Renewal
+from vtrr_django.engines.sql.deadlines import watch_jobs
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.queues.scope import call_as_tenant
@@ -65,7 +67,9 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
     try:
         with tenant(run.key):
             if run.job is not None:
-                get_queue(run.job.queue).job_started(run.job, run.worker_id)
+                queue = get_queue(run.job.queue)
+                watch_jobs(connections[queue.config.database])
+                queue.job_started(run.job, run.worker_id)
             return tracer(name, *args)
     except Exception:
         if is_prefork():

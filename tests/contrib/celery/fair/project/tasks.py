@@ -12,7 +12,7 @@ from pathlib import Path
 from celery import Task, shared_task, signature
 from celery.exceptions import Ignore, Reject
 from django.core.exceptions import ObjectDoesNotExist
-from django.db import transaction
+from django.db import connections, transaction
 
 from tests.contrib.celery.fair.project.plan import current
 from tests.races.journal import Journal
@@ -61,6 +61,13 @@ def _wait(task, flag):
     until(Path(flag).exists, flag)
 
 
+def _query_later(task, alias, flag):
+    with connections[alias].cursor() as cursor:
+        record("connected", alias)
+        _wait(task, flag)
+        cursor.execute("SELECT 1")
+
+
 def _fail(task):
     raise ValueError("The task failed.")
 
@@ -100,6 +107,7 @@ def _wait_and_retry(task, flag):
 
 STEPS = {
     "wait": _wait,
+    "query later": _query_later,
     "fail": _fail,
     "retry": _retry,
     "retry in transaction": _retry_in_transaction,
