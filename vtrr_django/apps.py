@@ -41,6 +41,8 @@ class VTRRConfig(AppConfig):
         """Register the system checks, the signal receivers and the Celery tasks."""
         from vtrr_django import checks
         from vtrr_django.conf.task_backends import fair_backends
+        from vtrr_django.connections import schemas
+        from vtrr_django.domain.current_tenant import follow
         from vtrr_django.queues import job_log
         from vtrr_django.queues.base import attach_all
 
@@ -48,6 +50,8 @@ class VTRRConfig(AppConfig):
         if fair_backends():
             with suppress(ImportError):  # Declaring a task reports a missing or old backport.
                 import_module("vtrr_django.backend")  # Django checks TASKS only if it is loaded.
+        if schemas.is_used():
+            follow(schemas.SchemaSwitches())
         job_log.connect()
         attach_all()
         if sys.modules.get("celery"):  # Celery is slow to import, and any app would have loaded it.

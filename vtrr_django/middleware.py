@@ -12,7 +12,8 @@ from django.http import HttpRequest
 from django.utils.decorators import sync_and_async_middleware
 
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.connections import schemas
+from vtrr_django.domain.current_tenant import restart_block, tenant
 
 _Handler = Callable[[HttpRequest], Any]
 
@@ -38,4 +39,7 @@ def tenant_middleware(get_response: _Handler) -> _Handler:
         with tenant(partial(get_key, request)):
             return await get_response(request)
 
-    return async_middleware if iscoroutinefunction(get_response) else middleware
+    handler = async_middleware if iscoroutinefunction(get_response) else middleware
+    if schemas.is_used():  # Under ASGI, only this hook sees the view's database connection.
+        handler.process_view = lambda *args: restart_block()  # type: ignore[union-attr]
+    return handler

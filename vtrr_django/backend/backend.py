@@ -23,7 +23,7 @@ from vtrr_django.backend.metadata import dump_metadata, import_task, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
 from vtrr_django.backend.task import FairTask, call_signature, fair_class, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
-from vtrr_django.domain.current_tenant import current_tenant
+from vtrr_django.domain.current_tenant import new_job_tenant
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.payload import add_metadata, check_arguments
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
@@ -100,7 +100,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         queue, key = get_queue(task.queue_name), getattr(task, "partition_key", None)
         if getattr(task, "atomic", False):
             require_database(queue)
-        key = (current_tenant() if key is None else key) or ""
+        key = (new_job_tenant() if key is None else key) or ""
         fresh_id, max_bytes = new_result_id(queue.name), queue.config.max_payload_bytes
         check_arguments(args, kwargs, normalized_contents, max_bytes=max_bytes)
         now = timezone.now()

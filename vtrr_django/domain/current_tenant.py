@@ -5,14 +5,33 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, NamedTuple, Protocol
 
 from vtrr_django.domain.values import Key, check_partition_key
 
-_Source = str | Callable[[], Key | None] | None
 
-_current: ContextVar[tuple[_Source, bool]] = ContextVar("vtrr_tenant", default=(None, False))
-"""The key or a function that returns it, and whether it applies to ``publish()`` too."""
+class Switches(Protocol):
+    """Another library's way to switch tenants. The innermost switch or block applies."""
+
+    def mark(self) -> Any:
+        """Return the library's state at the start of a block."""
+
+    def has_switched(self, mark: Any) -> bool:
+        """Return whether it has switched since the mark, which is None outside a block."""
+
+    def tenant(self, key: str | None) -> str | None:
+        """Return the tenant after a switch in a block that has this key."""
+
+
+class _Block(NamedTuple):
+    key: str | Callable[[], Key | None] | None = None
+    covers_messages: bool = False
+    mark: Any = None
+
+
+_OUTSIDE = _Block()
+_current: ContextVar[_Block] = ContextVar("vtrr_tenant", default=_OUTSIDE)
+_switches: Switches | None = None
 
 
 class _CurrentTenant:
@@ -33,7 +52,7 @@ def tenant(key: Key | Callable[[], Key | None] | None) -> Iterator[None]:
     Raises:
         ValidationError: The key is invalid.
     """
-    token = _current.set((key if callable(key) else _checked(key), True))
+    token = _current.set(_Block(key if callable(key) else _checked(key), True, _mark()))
     try:
         yield
     finally:
@@ -42,20 +61,42 @@ def tenant(key: Key | Callable[[], Key | None] | None) -> Iterator[None]:
 
 def current_tenant() -> str | None:
     """Return the key from the enclosing :func:`tenant` block or the running job, if any."""
-    key = _current.get()[0]
+    key = _current.get().key
     return _checked(key()) if callable(key) else key
+
+
+def new_job_tenant() -> str | None:
+    """Return the tenant for a job that is enqueued here without a ``partition_key``."""
+    key = current_tenant()
+    return _switches.tenant(key) if _switches is not None and has_switched() else key
+
+
+def has_switched() -> bool:
+    """Return whether another library has switched tenants inside the current block."""
+    return _switches is not None and _switches.has_switched(_current.get().mark)
+
+
+def follow(switches: Switches) -> None:
+    """Let another library's switches decide the tenant of new jobs."""
+    global _switches  # noqa: PLW0603 - set once, when the apps are ready
+    _switches = switches
+
+
+def restart_block() -> None:
+    """Follow only the switches that this thread makes from now on."""
+    _current.set(_current.get()._replace(mark=_mark()))
 
 
 def set_job_tenant(key: str) -> None:
     """Make a job's tenant current. Call this in the job's own copy of the context."""
-    _current.set((key or None, False))
+    _current.set(_Block(key or None, False, _mark()))
 
 
 def task_tenant(partition_key: Key, hint: str = "") -> Key:
     """Resolve the ``partition_key`` of a task, which must have a tenant."""
     if partition_key is not CURRENT:
         return partition_key
-    if (key := current_tenant()) is None:
+    if (key := new_job_tenant()) is None:
         raise TypeError(
             "This job has no tenant. Pass partition_key, or enqueue it inside "
             f'"with tenant(...)".{hint}'
@@ -70,7 +111,11 @@ def message_tenant(partition_key: Key) -> Key:
     """
     if partition_key is not CURRENT:
         return partition_key
-    return (_current.get()[1] and current_tenant()) or ""
+    return (_current.get().covers_messages and new_job_tenant()) or ""
+
+
+def _mark() -> Any:
+    return None if _switches is None else _switches.mark()
 
 
 def _checked(key: Key | None) -> str | None:

@@ -10,6 +10,7 @@ from django.core.exceptions import ObjectDoesNotExist
 from django.db import InterfaceError, OperationalError
 
 from vtrr_django.conf import get_settings
+from vtrr_django.connections import schemas
 from vtrr_django.domain.current_tenant import tenant
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import ConfigurationError, Discard
@@ -62,7 +63,9 @@ def call_as_tenant(key: str, call: Callable[[], T]) -> T:
         try:
             stack.enter_context(_checked(scope(key)))
         except ObjectDoesNotExist as error:
-            raise Discard(f"Tenant {key!r} does not exist. TENANT_SCOPE raised: {error}") from error
+            if not (schemas.is_used() and key == schemas.public()):  # That schema needs no row.
+                reason = f"Tenant {key!r} does not exist. TENANT_SCOPE raised: {error}"
+                raise Discard(reason) from error
         with tenant(key):
             return call()
     raise Discard("TENANT_SCOPE suppressed the job's exception. It must let exceptions propagate.")

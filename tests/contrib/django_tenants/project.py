@@ -1,86 +1,119 @@
-"""A django-tenants project. It takes an empty database's name, runs jobs and prints the results."""
+"""Scenarios of the django-tenants project. The argument is the name of one."""
 
 import json
 import sys
+from functools import partial
 
 import django
-from django.conf import settings
 from django.core.management import call_command
-from django.db import connection
-from django.test import Client as Browser
+from django.db import connection, transaction
+from django_tenants.utils import get_tenant_domain_model, get_tenant_model, schema_context
 
-from tests import services
+from tests.contrib.django_tenants.celery import app, fan_out, triggered, work
+from tests.contrib.django_tenants.customers.urls import in_view
 from vtrr_django import get_queue, tenant
 
-APP = "tests.contrib.django_tenants.customers"
+run_worker = partial(call_command, "vtrr_worker", "--burst", verbosity=0)
 
 
-def configure(database):
-    shared = ["django_tenants", APP, "django.contrib.contenttypes", "vtrr_django"]
-    own = ["django.contrib.sessions"]
-    engine = {"ENGINE": "django_tenants.postgresql_backend", "NAME": database}
-    settings.configure(
-        ALLOWED_HOSTS=["*"],
-        DATABASES={"default": services.SERVICES["postgres"].settings() | engine},
-        DATABASE_ROUTERS=["django_tenants.routers.TenantSyncRouter"],
-        DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
-        INSTALLED_APPS=shared + own,
-        MIDDLEWARE=[
-            "django_tenants.middleware.main.TenantMainMiddleware",
-            "vtrr_django.middleware.tenant_middleware",
-        ],
-        ROOT_URLCONF=f"{APP}.tasks",
-        SECRET_KEY="not a secret",
-        SHARED_APPS=shared,
-        TASKS={"default": {"BACKEND": "vtrr_django.backend.FairBackend", "QUEUES": []}},
-        TENANT_APPS=own,
-        TENANT_DOMAIN_MODEL="customers.Domain",
-        TENANT_MODEL="customers.Client",
-        VTRR={
-            "QUEUES": {
-                "default": {"RETRY": None},
-                "short": {"SOFT_TIME_LIMIT": 0.3, "RETRY": None},
-            },
-            "TENANT_SCOPE": "documented.tenant_scope",
-            "REQUEST_TENANT": "documented.request_tenant",
-        },
-    )
-    django.setup()
-
-
-def main(database):
-    configure(database)
-    from tests.contrib.django_tenants.customers import tasks
-    from tests.contrib.django_tenants.customers.models import Client, Domain
-
+def create_tenants():
     call_command("check", fail_level="WARNING", stdout=sys.stderr)
     with connection.schema_editor() as editor:
-        editor.create_model(Client)
-        editor.create_model(Domain)
+        editor.create_model(get_tenant_model())
+        editor.create_model(get_tenant_domain_model())
     call_command("migrate_schemas", shared=True, verbosity=0)
     for name in ("acme", "globex", "gone"):
-        client = Client(schema_name=name)
+        client = get_tenant_model()(schema_name=name)
         client.save(verbosity=0)
-        Domain.objects.create(domain=f"{name}.test", tenant=client)
+        client.domains.create(domain=f"{name}.test")
 
-    Browser().get("/", headers={"host": "acme.test"})
-    connection.set_schema_to_public()
+
+def scopes():
+    from tests.contrib.django_tenants.customers import tasks
+
+    in_view(lambda: tasks.write.enqueue("view", True))
     with tenant("globex"):
         tasks.write.using(atomic=True).enqueue("atomic")
         results = {"hang": tasks.hang.using(queue_name="short").enqueue()}
     results["gone"] = tasks.write.using(partition_key="gone").enqueue("lost")
-    Client.objects.get(schema_name="gone").delete()
-    call_command("vtrr_worker", "--burst", verbosity=0)
+    get_tenant_model().objects.get(schema_name="gone").delete()
+    run_worker()
     for name in ("acme", "globex"):
         results[name] = tasks.read.using(partition_key=name).enqueue()
     results["public"] = tasks.schema.enqueue()
-    call_command("vtrr_worker", "--burst", verbosity=0)
+    run_worker()
     jobs = {
         name: get_queue(result.task.queue_name).find(result.id) for name, result in results.items()
     }
     json.dump({name: job.reason or job.result for name, job in jobs.items()}, sys.stdout)
-    connection.close()
+
+
+def switch_schemas(send):
+    """Call ``send(label)`` after the usual ways to switch."""
+    in_globex, in_public = schema_context("globex")(send), schema_context("public")(send)
+    in_view(lambda: (in_globex("switched"), send("switched back"), in_public("public")))
+    in_view(lambda: in_globex("asgi"), asgi=True)
+    in_globex("command")
+
+
+def own_tasks(name):
+    from tests.contrib.django_tenants.customers import tasks
+
+    send = getattr(tasks, name).enqueue
+    switch_schemas(send)
+    in_view(lambda: tenant("globex")(send)("block in a view"))
+    with tenant("acme"), schema_context("acme"), schema_context("globex"):
+        send("nested")
+    tasks.fan_out.using(partition_key="acme").enqueue(name, "from a job")
+    tasks.fan_out.enqueue(name, "from a job without a tenant")
+    run_worker()
+
+
+def numbered_tasks():
+    from tests.contrib.django_tenants.customers.tasks import django_task
+
+    with tenant(2), schema_context("globex"):
+        django_task.enqueue("block")
+    with schema_context("globex"):
+        django_task.enqueue("no block")
+    run_worker()
+
+
+def celery_switches():
+
+    switch_schemas(work.delay)
+
+
+def celery_tasks():
+    from tenant_schemas_celery.scheduler import TenantAwareScheduler
+
+    from tests.contrib.django_tenants.customers.tasks import django_task
+
+    def view():
+        with transaction.atomic(), schema_context("globex"):
+            work.delay_on_commit("on commit")
+        with schema_context("globex"):
+            (work.si("retry", True) | work.si("chain")).delay()
+        for schema in ("globex", "public"):
+            work.apply_async([f"{schema} header"], headers={"_schema_name": schema})
+        fan_out.delay("from a task")
+        with tenant(None):
+            django_task.using(queue_name="triggered").enqueue("trigger")
+        app.send_task(triggered.name, ["converted"], queue="triggers")
+
+    celery_switches()
+    in_view(view)
+    fan_out.delay("from a public task")
+    entry = {"task": work.name, "args": ["beat"], "schedule": 60, "tenant_schemas": ["globex"]}
+    scheduler = TenantAwareScheduler(app, lazy=True)
+    scheduler.merge_inplace({"entry": entry})
+    scheduler.apply_entry(*scheduler.schedule.values())
+    # The first is what fdccdca stored after a switch. The second is a beat entry from its manual.
+    work.apply_async(["stored"], headers={"vtrr_tenant": "acme", "_schema_name": "globex"})
+    work.apply_async(["our header"], headers={"vtrr_tenant": "acme"})
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    django.setup()
+    globals()[sys.argv[1]](*sys.argv[2:])
+    connection.close()

@@ -1,33 +1,124 @@
-"""The manual's ``TENANT_SCOPE`` and middleware, with the real django-tenants package."""
+"""The manual's recipe, with the real django-tenants and tenant-schemas-celery packages."""
 
 import json
 import os
+from contextlib import contextmanager
 
 import psycopg
 import pytest
+import redis
 
 from tests import launcher, services
+from tests.contrib.django_tenants.reports import read_reports
 from tests.docs.pages import example
+from tests.races.waiting import until
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.service("postgres")]
+
+ACME, GLOBEX, PUBLIC = ("acme", "acme"), ("globex", "globex"), ("public", "")
+SWITCHES = {
+    **dict.fromkeys(["switched", "asgi", "command"], GLOBEX),
+    "switched back": ACME,
+    "public": ("public", "public"),
+}
+NUMBERED = f"{__package__}.customers.numbered"
+
+
+@contextmanager
+def database(name, template):
+    at = services.SERVICES["postgres"].settings()
+    login = {key.lower(): at[key] for key in ("HOST", "PORT", "USER", "PASSWORD")}
+    with psycopg.connect(**login, dbname=at["NAME"], autocommit=True) as connection:
+        connection.execute(f"CREATE DATABASE {name} TEMPLATE {template}")
+        try:
+            yield {"TENANTS_DATABASE": name}
+        finally:
+            connection.execute(f"DROP DATABASE {name} WITH (FORCE)")
+
+
+def run(env, *scenario):
+    ended = launcher.run("-m", f"{__package__}.project", *scenario, env=env)
+    assert ended.status == 0, ended.err
+    return ended.out
+
+
+@pytest.fixture(scope="module")
+def template(tmp_path_factory):
+    services.need("postgres")
+    folder = tmp_path_factory.mktemp("tenants")
+    (folder / "documented.py").write_text(example("tenant-context", "def tenant_scope"))
+    with database(f"test_vtrr_tenants_{os.getpid()}", "template1") as env:
+        env |= {"DJANGO_SETTINGS_MODULE": f"{__package__}.settings", "PYTHONPATH": folder}
+        env["TENANTS_RECIPE"] = "documented"
+        run(env, "create_tenants")
+        yield env
 
 
 @pytest.fixture
-def database():
-    at, name = services.SERVICES["postgres"].settings(), f"test_vtrr_tenants_{os.getpid()}"
-    login = {key.lower(): at[key] for key in ("HOST", "PORT", "USER", "PASSWORD")}
-    with psycopg.connect(**login, dbname=at["NAME"], autocommit=True) as connection:
-        connection.execute(f"CREATE DATABASE {name}")
-        yield name
-        connection.execute(f"DROP DATABASE {name} WITH (FORCE)")
+def env(template):
+    name = template["TENANTS_DATABASE"]
+    with database(f"{name}_copy", name) as copy:
+        yield template | copy
 
 
-@pytest.mark.service("postgres")
-def test_jobs_run_in_their_tenants_schema(database, tmp_path):
-    (tmp_path / "documented.py").write_text(example("tenant-context", "def tenant_scope"))
-    ended = launcher.run("-m", f"{__package__}.project", database, env={"PYTHONPATH": tmp_path})
-    assert ended.status == 0, ended.err
-    results = json.loads(ended.out)
+def test_jobs_run_in_their_tenants_schema(env):
+    results = json.loads(run(env, "scopes"))
     assert results.pop("gone").startswith("Tenant 'gone' does not exist.")
     assert results.pop("hang").startswith("SoftTimeLimitExceeded")
     assert results == {"acme": ["follow-up", "view"], "globex": ["atomic"], "public": "public"}
+
+
+@pytest.mark.parametrize("task", ["django_task", "queue_task"])
+def test_the_innermost_schema_or_tenant_block_decides(env, task):
+    others = ["block in a view", "nested", "from a job", "from a job without a tenant"]
+    assert read_reports(run(env, "own_tasks", task)) == SWITCHES | dict.fromkeys(others, GLOBEX)
+
+
+def test_keys_that_are_not_schema_names_stay(env):
+    reports = read_reports(run(env | {"TENANTS_RECIPE": NUMBERED}, "numbered_tasks"))
+    assert reports == {"block": ("globex", "2"), "no block": PUBLIC}
+
+
+@pytest.mark.service("redis")
+class TestTenantSchemasCelery:
+    EXPECTED = {
+        **SWITCHES,
+        **dict.fromkeys(["on commit", "retry", "chain", "globex header", "beat"], GLOBEX),
+        **dict.fromkeys(["from a task", "from a public task"], GLOBEX),
+        **dict.fromkeys(["public", "public header", "trigger"], PUBLIC),
+        **dict.fromkeys(["converted", "our header"], ACME),
+        "stored": ("globex", "acme"),
+    }
+
+    def reports(self, env, scenario, count):
+        command = "-m", "celery", "-A", f"{__package__}.celery", "worker", "-Q", "celery,triggers"
+        try:
+            run(env, scenario)
+            with launcher.start(*command, "-c", "1", "--without-mingle", env=env) as worker:
+                until(lambda: len(read_reports(worker.err)) == count, lambda: worker.err)
+                assert "Traceback" not in worker.err
+                return read_reports(worker.err)
+        finally:
+            with redis.Redis.from_url(services.SERVICES["redis"].url("redis")) as client:
+                for key in client.scan_iter(f"{env['TENANTS_DATABASE']}:*", count=1000):
+                    client.delete(key)
+
+    def test_with_the_recipe(self, env):
+        assert self.reports(env, "celery_tasks", len(self.EXPECTED)) == self.EXPECTED
+
+    def test_the_bare_line_runs_tasks_where_plain_celery_does(self, env):
+        reports = self.reports(env | {"TENANTS_RECIPE": ""}, "celery_tasks", len(self.EXPECTED))
+        assert reports == self.EXPECTED | {
+            "on commit": ACME,
+            "our header": ("public", "acme"),
+            "converted": ("acme", None),
+        }
+
+    def test_a_scope_with_other_keys_does_not_replace_the_schema(self, env):
+        reports = self.reports(env | {"TENANTS_RECIPE": NUMBERED}, "celery_switches", 5)
+        assert reports == {
+            **dict.fromkeys(["switched", "asgi"], ("globex", "1")),
+            "switched back": ("acme", "1"),
+            "public": PUBLIC,
+            "command": ("globex", ""),
+        }

@@ -10,7 +10,7 @@ from typing import Any
 from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections import DjangoHooks, schemas
 from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
 from vtrr_django.contrib.celery.runner import RUNNING
 from vtrr_django.domain.job import LeasedJob
@@ -77,6 +77,8 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
         name, args, kwargs = payload["task_name"], payload["args"], payload["kwargs"]
     if request.chain or request.chord or request.callbacks or request.errbacks:
         reason = "Other Celery tasks depend on its result."
+    elif (schema := schemas.of_request(request)) and not schemas.is_scope_key(schema):
+        reason = f"TENANT_SCOPE would not select its schema, {schema!r}."
     else:
         try:
             _store_or_resend(task, name, args, kwargs)
@@ -105,6 +107,7 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
 def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     queue, request = task.vtrr_queue, task.request
     item = {"task": name, "args": args, "kwargs": kwargs, "msg_id": f"celery/{request.id}"}
+    item["partition_key"] = schema = schemas.of_request(request)
     if request.expires:
         item["expires"] = maybe_make_aware(maybe_iso8601(request.expires))
     [job] = new_jobs([item], max_bytes=queue.config.max_payload_bytes)
@@ -121,10 +124,11 @@ def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[
         return
     task.vtrr_outage.recovered()
     logger.warning(
-        "Converted Celery message %s for task %s to job %s, which has no tenant. Change the sender "
+        "Converted Celery message %s for task %s to job %s, which has %s. Change the sender "
         "to use enqueue(..., partition_key=...).",
         request.id,
         name,
         job_id,
+        f"the tenant {schema!r}" if schema else "no tenant",
         extra={"queue": queue.name, "job_id": job_id},
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -84,6 +84,12 @@ class TriggerTask(RetryMixin):
         if (job := _running_job(self)) is not None:
             report_state(job, None if task_id == self.request.id else task_id, meta)
         return super().update_state(task_id, state, meta, **kwargs)  # type: ignore[misc]
+
+    def get_tenant_databases(self) -> Sequence[str]:
+        """Keep tenant-schemas-celery from running any tenant's job in the schema of a trigger."""
+        if not is_call(self, vars(self.request)):
+            return ()
+        return getattr(super(), "get_tenant_databases", tuple)()
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> object:
         request = self.request

@@ -4,10 +4,11 @@ import time
 
 from django.contrib.sessions.models import Session
 from django.db import connection
-from django.http import HttpResponse
-from django.urls import path
 from django.utils import timezone
+from django_tenants.utils import schema_context
 
+from tests.contrib.django_tenants.reports import report
+from vtrr_django import get_queue
 from vtrr_django.backend.compat import DEFAULT
 
 
@@ -34,4 +35,17 @@ def hang():
         time.sleep(0.001)
 
 
-urlpatterns = [path("", lambda request: HttpResponse(write.enqueue("view", True).id))]
+@DEFAULT.base.task
+def django_task(label):
+    report(label)
+
+
+@get_queue().task
+def queue_task(self, label):
+    report(label)
+
+
+@DEFAULT.base.task
+def fan_out(name, label):
+    with schema_context("globex"):
+        globals()[name].enqueue(label)

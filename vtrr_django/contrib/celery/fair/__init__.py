@@ -15,8 +15,9 @@ from celery import Celery
 
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions, TenantFunction
-from vtrr_django.contrib.celery.fair.sending import keep_tenant_until_commit, send_task
+from vtrr_django.contrib.celery.fair.sending import send_task
 from vtrr_django.contrib.celery.fair.step import FairStep
+from vtrr_django.contrib.celery.fair.tenants import keep_tenant_until_commit
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import Queue

@@ -14,6 +14,7 @@ from billiard.einfo import ExceptionInfo
 from django.db import connections
 
 from vtrr_django.conf import get_settings
+from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.contrib.celery.pool import is_prefork
@@ -118,7 +119,16 @@ def _scoped(original: Callable[..., Any], is_own: bool) -> Callable[..., Any]:
             return original(task, *args, **kwargs)
         _UNSCOPED.set(None)
         function = partial(original, task) if is_own else task.run
-        return call_as_tenant(unscoped[1], partial(function, *args, **kwargs))
+        return _call_in_scope(unscoped[1], task.request, partial(function, *args, **kwargs))
 
     call.vtrr_scoped = True  # type: ignore[attr-defined]
     return call
+
+
+def _call_in_scope(key: str, request: Any, call: Callable[[], Any]) -> Any:
+    """Enter ``TENANT_SCOPE``, but keep the schema that tenant-schemas-celery has selected."""
+    if schema := schemas.of_request(request):
+        key = schemas.tenant_in(schema, key)
+        if schema == schemas.selected():
+            call = schemas.in_selected_schema(call)
+    return call_as_tenant(key, call)

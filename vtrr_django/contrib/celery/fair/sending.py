@@ -5,28 +5,27 @@ from __future__ import annotations
 import asyncio
 import inspect
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial, wraps
+from functools import partial
 from typing import Any, Final
 
 import django
 from celery import Celery
-from celery.contrib.django.task import DjangoTask
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from django.apps import apps
-from django.db import DEFAULT_DB_ALIAS, connections
+from django.db import connections
 from kombu.exceptions import OperationalError
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import KIND, TRIGGER, logger
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
+from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.current_job import current_job
-from vtrr_django.domain.current_tenant import current_tenant, tenant
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.store import in_transaction
@@ -59,27 +58,6 @@ def send_task(fair: FairOptions, name: str, *positional: Any, **options: Any) ->
         return type(app).send_task(app, name, producer=holder, **options)
 
 
-def keep_tenant_until_commit() -> None:
-    """Make ``delay_on_commit()`` use the tenant of its call, not that of the commit."""
-    for name in ("delay_on_commit", "apply_async_on_commit"):
-        if not hasattr(method := getattr(DjangoTask, name), "vtrr_keeps_tenant"):
-            setattr(DjangoTask, name, _keeping_tenant(method))
-
-
-def _keeping_tenant(method: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(method)
-    def send_on_commit(task: Any, /, *args: Any, **kwargs: Any) -> Any:
-        callbacks = connections[DEFAULT_DB_ALIAS].run_on_commit
-        count, as_tenant = len(callbacks), tenant(current_tenant())
-        result = method(task, *args, **kwargs)
-        for index, (savepoints, callback, robust) in enumerate(callbacks[count:], count):
-            callbacks[index] = (savepoints, as_tenant(callback), robust)
-        return result
-
-    send_on_commit.vtrr_keeps_tenant = True  # type: ignore[attr-defined]
-    return send_on_commit
-
-
 @dataclass
 class _Holder:
     """Stands in for a kombu producer while Celery sends one task, with its signals and event."""
@@ -97,7 +75,7 @@ class _Holder:
         headers = options.get("headers") or {}
         if "correlation_id" not in options or headers.get(KIND) == TRIGGER:  # Not a task.
             return self.producer.publish(body, **options)
-        key = self._tenant(headers.pop(TENANT, None))
+        key = take_tenant(self.fair, headers, self.name, self.args or (), self.kwargs or {})
         exchange = getattr(options["exchange"], "name", options["exchange"])
         if queue := self.fair.queue_of(self.name, exchange, options["routing_key"]):
             if not apps.loading:
@@ -118,12 +96,6 @@ class _Holder:
         if key:
             options["headers"] = {**headers, TENANT: key}
         return self.producer.publish(body, **options)
-
-    def _tenant(self, header: object) -> str:
-        key = current_tenant() if header is None else header
-        if key is None and self.fair.tenant is not None:
-            key = self.fair.tenant(self.name, self.args or (), self.kwargs or {})
-        return "" if key is None else checks.check_partition_key(key, "tenant", required=False)
 
     def _job(self, queue: Queue, key: str, body: Any, options: dict[str, Any]) -> NewJob:
         fields = body if isinstance(body, dict) else options["headers"]  # Protocol 1 or 2.

@@ -1,0 +1,39 @@
+"""A django-tenants project. Its tests choose the database and the recipe in the environment."""
+
+import os
+
+from tests import services
+
+APP = "tests.contrib.django_tenants.customers"
+NAME, RECIPE = os.environ["TENANTS_DATABASE"], os.environ["TENANTS_RECIPE"]
+
+ALLOWED_HOSTS = ["*"]
+_database = {"ENGINE": "django_tenants.postgresql_backend", "NAME": NAME}
+DATABASES = {"default": services.SERVICES["postgres"].settings() | _database}
+DATABASE_ROUTERS = ["django_tenants.routers.TenantSyncRouter"]
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+SHARED_APPS = ["django_tenants", APP, "django.contrib.contenttypes", "vtrr_django"]
+TENANT_APPS = ["django.contrib.sessions"]
+INSTALLED_APPS = SHARED_APPS + TENANT_APPS
+MIDDLEWARE = ["django_tenants.middleware.main.TenantMainMiddleware"]
+ROOT_URLCONF = f"{APP}.urls"
+SECRET_KEY = "not a secret"
+TASKS = {
+    "default": {
+        "BACKEND": "vtrr_django.backend.FairBackend",
+        "QUEUES": ["default", "short", "triggered"],
+    }
+}
+TENANT_DOMAIN_MODEL = "customers.Domain"
+TENANT_MODEL = "customers.Client"
+VTRR = {
+    "QUEUES": {
+        "default": {"RETRY": None},
+        "short": {"SOFT_TIME_LIMIT": 0.3, "RETRY": None},
+        "triggered": {"CELERY_QUEUE": "triggers"},
+        "held": {},
+    }
+}
+if RECIPE:
+    MIDDLEWARE += ["vtrr_django.middleware.tenant_middleware"]
+    VTRR |= {"TENANT_SCOPE": f"{RECIPE}.tenant_scope", "REQUEST_TENANT": f"{RECIPE}.request_tenant"}

@@ -1,0 +1,107 @@
+"""Keep a job in the django-tenants schema in which it was enqueued."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any, Final, TypeVar
+
+from django.apps import apps
+from django.conf import settings
+from django.core.exceptions import ObjectDoesNotExist, SynchronousOnlyOperation, ValidationError
+from django.db import DEFAULT_DB_ALIAS, connections
+from django.db.transaction import TransactionManagementError
+
+from vtrr_django.conf import get_settings
+
+T = TypeVar("T")
+
+HEADER: Final = "_schema_name"
+"""The header in which tenant-schemas-celery sends a task's schema."""
+
+_CANNOT_QUERY: Final = (SynchronousOnlyOperation, TransactionManagementError)
+
+
+def is_used() -> bool:
+    """Return whether the project uses django-tenants."""
+    return apps.apps_ready and apps.is_installed("django_tenants")
+
+
+def public() -> str:
+    """Return the name of the schema that all tenants share."""
+    return getattr(settings, "PUBLIC_SCHEMA_NAME", "public")
+
+
+def selected() -> str:
+    """Return the schema of this thread's connection."""
+    return getattr(_connection(), "schema_name", None) or public()
+
+
+def of_request(request: Any) -> str:
+    """Return the tenant schema that a Celery request names, or an empty string."""
+    schema = (request.headers or {}).get(HEADER) or request.get(HEADER)
+    return schema if schema and schema != public() else ""
+
+
+class SchemaSwitches:
+    """Makes a switch of schemas inside a ``tenant()`` block change the tenant of new jobs.
+
+    ``TENANT_SCOPE`` would otherwise run them in the schema of the block's tenant.
+    """
+
+    def mark(self) -> tuple[Any, str]:
+        return _connection(), selected()
+
+    def has_switched(self, mark: Any) -> bool:
+        connection, before = mark or (_connection(), public())
+        # Another thread's connection says nothing about what has happened in the block.
+        return connection is _connection() and selected() != before
+
+    def tenant(self, key: str | None) -> str | None:
+        if key is None:
+            return selected() if is_scope_key(selected()) else None
+        return key if get_settings().tenant_scope is None else tenant_in(selected(), key)
+
+
+def tenant_in(schema: str, key: str) -> str:
+    """Return the tenant for work in a schema. A project can keep keys that aren't schema names."""
+    if key == schema or not is_used():
+        return schema
+    try:
+        return schema if _utils().schema_exists(key) else key
+    except _CANNOT_QUERY:
+        return key
+
+
+def is_scope_key(schema: str) -> bool:
+    """Return whether there is a ``TENANT_SCOPE`` that takes this tenant schema's name as a key."""
+    if (scope := get_settings().tenant_scope) is None or schema == public():
+        return False
+    try:
+        scope(schema)
+    except (ObjectDoesNotExist, ValidationError, ValueError, LookupError, *_CANNOT_QUERY):
+        return False
+    return True
+
+
+def in_selected_schema(call: Callable[[], T]) -> Callable[[], T]:
+    """Return a function that makes the call in the schema that is selected now."""
+    if not is_used():
+        return call
+    tenant = _connection().tenant
+
+    def call_in_schema() -> T:
+        if selected() == tenant.schema_name:
+            return call()
+        with _utils().tenant_context(tenant):
+            return call()
+
+    return call_in_schema
+
+
+def _connection() -> Any:
+    return connections[getattr(settings, "TENANT_DB_ALIAS", DEFAULT_DB_ALIAS)]
+
+
+def _utils() -> Any:
+    return import_module("django_tenants.utils")
