@@ -65,9 +65,9 @@ def open_site(django_db_setup, django_db_blocker, tmp_path_factory):
 
     with django_db_blocker.unblock():
         yield start
-        # Other modules must not inherit the thread that stores messages, or its connections.
-        if caller := threads._process.caller:
-            threads._process.caller = None
+        # Other modules must not inherit the threads that store messages, or their connections.
+        while threads._process.idle:
+            caller = threads._process.idle.pop()
             caller.stop()
             caller.join()
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import django
 from celery import Celery
@@ -31,11 +31,15 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.store import in_transaction
 from vtrr_django.engines.sql.transactions import has_partition_locks
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
+from vtrr_django.queues import events
 from vtrr_django.queues.backlog import compare_backlogs, read_limits
-from vtrr_django.queues.enqueue import lock_for_writing, store_now
+from vtrr_django.queues.enqueue import insert, lock_for_writing
 from vtrr_django.queues.plans import Declared, read_declared
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.throttles import apply_deferred_throttles, has_deferred_throttles
+from vtrr_django.signals import job_enqueued
+
+T = TypeVar("T")
 
 RETRY_SECONDS: Final = 0.2
 """The pause before trying the store again. Only a task tries more than twice."""
@@ -53,8 +57,8 @@ def send_task(fair: FairOptions, name: str, *positional: Any, **options: Any) ->
     given = options.pop("producer", None) or options.pop("publisher", None)
     if connection := options.pop("connection", None):
         given = app.amqp.Producer(connection, auto_declare=False)
-    with app.producer_or_acquire(given) as producer:
-        holder = _Holder(producer, fair, name, options.get("args"), options.get("kwargs"))
+    call = name, options.get("args") or (), options.get("kwargs") or {}
+    with closing(_Holder(given, fair, *call)) as holder:
         return type(app).send_task(app, name, producer=holder, **options)
 
 
@@ -62,11 +66,25 @@ def send_task(fair: FairOptions, name: str, *positional: Any, **options: Any) ->
 class _Holder:
     """Stands in for a kombu producer while Celery sends one task, with its signals and event."""
 
-    producer: Any
+    given_producer: Any
     fair: FairOptions
     name: str
-    args: Sequence[Any] | None
-    kwargs: Mapping[str, Any] | None
+    args: Sequence[Any]
+    kwargs: Mapping[str, Any]
+    _producer: Any = None
+    _borrowed: ExitStack = field(default_factory=ExitStack)
+
+    @property
+    def producer(self) -> Any:
+        if self._producer is None:
+            borrow = self.fair.app.producer_or_acquire(self.given_producer)
+            self._producer = self._borrowed.enter_context(borrow)
+        return self._producer
+
+    def close(self) -> None:
+        """Return the producer to Celery's small pool, for which other calls may be waiting."""
+        self._producer = None
+        self._borrowed.close()
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.producer, name)
@@ -75,13 +93,14 @@ class _Holder:
         headers = options.get("headers") or {}
         if "correlation_id" not in options or headers.get(KIND) == TRIGGER:  # Not a task.
             return self.producer.publish(body, **options)
-        key = take_tenant(self.fair, headers, self.name, self.args or (), self.kwargs or {})
+        key = take_tenant(self.fair, headers, self.name, self.args, self.kwargs)
         exchange = getattr(options["exchange"], "name", options["exchange"])
         if queue := self.fair.queue_of(self.name, exchange, options["routing_key"]):
             if not apps.loading:
                 django.setup()  # Scripts can send Celery tasks without this.
             try:
                 job = self._job(queue, key, body, options)
+                self.close()
                 return _hold(queue, job, in_task=bool(self.fair.app.current_worker_task))
             except ValidationError as error:
                 logger.warning(
@@ -99,7 +118,7 @@ class _Holder:
 
     def _job(self, queue: Queue, key: str, body: Any, options: dict[str, Any]) -> NewJob:
         fields = body if isinstance(body, dict) else options["headers"]  # Protocol 1 or 2.
-        args, kwargs = self.args or (), self.kwargs or {}
+        args, kwargs = self.args, self.kwargs
         has_repr = options.get("argsrepr") or options.get("kwargsrepr")
         if has_repr or options["serializer"] not in _READABLE_SERIALIZERS:
             args, kwargs = ["<hidden>"], {}
@@ -135,9 +154,9 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
             )
         lock_for_writing(engine)
         _store(queue, job, *read())
+        events.enqueued(queue, [job], [job.id], engine.transaction_alias)
         return
-    # A function in the settings may need rows that only the caller's connection can see.
-    declared, limits = call_apart(read) if _in_event_loop() else read()
+    declared, limits = _call_as_sender(read)
     if (parent := current_job()) is not None and has_deferred_throttles(parent):
         call_apart(partial(apply_deferred_throttles, parent))  # This task may be its retry.
     # A task waits longer, because an error would lose its retry or the rest of its chain.
@@ -152,7 +171,9 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
             job = job._replace(given_id=True)  # Only the reply may have been lost.
             time.sleep(RETRY_SECONDS)
         else:
-            return
+            break
+    if job_enqueued.has_listeners(queue):
+        _call_as_sender(partial(events.enqueued, queue, [job], [job.id], None))
 
 
 def _read_settings(
@@ -176,7 +197,7 @@ def _store(queue: Queue, job: NewJob, declared: Declared, limits: Mapping[str, i
     engine = queue.engine
     if errors := compare_backlogs(engine, [job], limits):
         raise errors[0]
-    store_now(queue, engine, [job], declared)
+    insert(engine, [job], declared)
 
 
 def _must_join_transaction(alias: str | None) -> bool:
@@ -185,6 +206,11 @@ def _must_join_transaction(alias: str | None) -> bool:
         return False
     in_test = any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
     return in_test or connection.vendor == "sqlite" or has_partition_locks(connection)
+
+
+def _call_as_sender(call: Callable[[], T]) -> T:
+    """Run the project's code, which may need the rows and locks of the sender's transaction."""
+    return call_apart(call) if _in_event_loop() else call()
 
 
 def _in_event_loop() -> bool:

@@ -7,7 +7,8 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
+from contextlib import suppress
 from typing import Any, Final, TypeVar
 from weakref import WeakSet
 
@@ -26,6 +27,10 @@ IDLE_SECONDS: Final = 2.0
 
 CALL_SECONDS: Final = 30.0
 """How long :func:`call_apart` waits, in case its caller holds a lock that the call needs."""
+
+QUICK_CALLS: Final = 8
+SLOW_SECONDS: Final = 0.25
+"""A burst of calls shares ``QUICK_CALLS`` connections. A slower call doesn't count."""
 
 FORK_SECONDS: Final = 10.0
 """How long a fork waits for threads that are using the store."""
@@ -76,7 +81,8 @@ class _Process:
     def __init__(self) -> None:
         self.guards: WeakSet[ForkGuard] = WeakSet()
         self.paused: list[ForkGuard] = []
-        self.caller: _Caller | None = None
+        self.idle: list[_Caller] = []
+        self.quick_calls = threading.Semaphore(QUICK_CALLS)
         self.lock = threading.RLock()
 
 
@@ -95,17 +101,19 @@ def call_apart(call: Callable[[], T]) -> T:
     """Call a function in a thread that has its own database connections, and wait for it.
 
     The caller may be in a transaction or an event loop, and Celery closes the caller's connections
-    before each task.
+    before each task. Calls that overlap have separate threads, so a blocked one delays no other.
     """
-    with _process.lock:
-        if (caller := _process.caller) is None:
-            start_guarded(caller := _Caller())
-            _process.caller = caller
-    if threading.current_thread() is caller:  # A signal receiver has sent a task.
+    if isinstance(threading.current_thread(), _Caller):  # A signal receiver has sent a task.
         return call()
     future: Future[T] = Future()
-    caller.calls.append((call, future))
-    caller.wake()
+    with _process.quick_calls:
+        caller = _take_caller()
+        caller.calls.append((call, future))
+        try:
+            caller.wake()
+            wait([future], SLOW_SECONDS)
+        finally:
+            future.add_done_callback(lambda future: _process.idle.append(caller))
     try:
         future.exception(CALL_SECONDS)
     except TimeoutError:
@@ -113,6 +121,14 @@ def call_apart(call: Callable[[], T]) -> T:
     finally:
         future.cancel()  # This has no effect once the call has begun.
     return future.result()
+
+
+def _take_caller() -> _Caller:
+    """Prefer the thread that was used last, so that the others close their connections."""
+    with suppress(IndexError):
+        return _process.idle.pop()
+    start_guarded(caller := _Caller())
+    return caller
 
 
 def _before_fork() -> None:
