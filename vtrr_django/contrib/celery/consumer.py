@@ -13,7 +13,6 @@ from typing import Any, cast
 
 from celery import signals
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.utils.module_loading import import_string
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.hooks import prepare_thread
@@ -21,7 +20,12 @@ from vtrr_django.connections.shared import SharedConnections
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import current_app, widen_result_pipe
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
-from vtrr_django.contrib.celery.pool import SoftTimeLimitExceeded, is_prefork, is_shutting_down
+from vtrr_django.contrib.celery.pool import (
+    SoftTimeLimitExceeded,
+    has_processes,
+    is_prefork,
+    is_shutting_down,
+)
 from vtrr_django.contrib.celery.runner import CeleryRunner
 from vtrr_django.contrib.celery.shared import SharedRunner
 from vtrr_django.contrib.celery.wakeups import Wakeups
@@ -170,7 +174,7 @@ def _on_process_init(**kwargs: object) -> None:
 
 def _on_ready(sender: Any, **kwargs: object) -> None:
     # The main process of a prefork pool runs no tasks, and must not fork with connections.
-    if not isinstance(sender.pool, import_string("celery.concurrency.prefork.TaskPool")):
+    if not has_processes(sender.pool):
         _start_consumed(sender.app)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from vtrr_django.contrib.celery.pool import is_shutting_down
+from vtrr_django.contrib.celery.pool import is_green, is_shutting_down
 from vtrr_django.domain.suspects import ALONE, is_suspect
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
@@ -26,7 +26,7 @@ POLL_SECONDS: Final = 0.2
 
 @dataclass(eq=False)
 class Slot:
-    """A trigger that may hold a lease, and when its current job started."""
+    """A trigger or delivery that may hold a lease, and when its current job started."""
 
     lease: Lease | None = None
     started_at: float = field(default_factory=time.monotonic)
@@ -43,7 +43,7 @@ class Slot:
 
 
 class Gate:
-    """Keeps triggers from leasing jobs while a suspect is waiting or running."""
+    """Keeps a process from starting jobs while a suspect is waiting or running."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -57,7 +57,7 @@ class Gate:
         return suspect is not None and suspect.is_worth_waiting_for
 
     def enter(self, slot: Slot) -> bool:
-        """Allow a trigger to lease jobs. Return False if the gate is closed."""
+        """Allow a slot to take jobs. Return False if the gate is closed."""
         with self._changed:
             if self.is_closed:
                 return False
@@ -65,7 +65,7 @@ class Gate:
             return True
 
     def leave(self, slot: Slot) -> None:
-        """Record that a trigger holds no lease."""
+        """Record that a slot holds no lease."""
         with self._changed:
             self._slots.discard(slot)
             if self._suspect is not None:
@@ -81,8 +81,11 @@ class Gate:
     def admit(self, slot: Slot, lease: Lease, max_wait: Callable[[], float]) -> bool:
         """Wait until a job may start. If it may not, set its outcome and return False."""
         slot.lease, slot.started_at = lease, time.monotonic()
-        if not is_suspect(lease.job, lease.tracker.config):
-            return True
+        suspect = is_suspect(lease.job, lease.tracker.config)
+        return not suspect or self.isolate(slot, lease, max_wait)
+
+    def isolate(self, slot: Slot, lease: Lease, max_wait: Callable[[], float]) -> bool:
+        """Do what :meth:`admit` does for a suspect."""
         with self._changed:
             if self._suspect is not None and not self._suspect.is_overdue:
                 # If the gate is open, the next trigger would lease a released job again at once.
@@ -112,6 +115,11 @@ class Gate:
                     return True
                 self._changed.wait(min(left, POLL_SECONDS))
         return False
+
+
+def longest_wait(time_limit: float | None) -> float:
+    """Return how long a suspect may wait. A greenlet's time limit is already running."""
+    return min(LONG_JOB_SECONDS, time_limit / 10) if time_limit and is_green() else LONG_JOB_SECONDS
 
 
 gate: Final = Gate()

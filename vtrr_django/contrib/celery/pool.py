@@ -75,6 +75,11 @@ def is_prefork() -> bool:
     return getattr(current_process(), "index", None) is not None
 
 
+def has_processes(pool: object) -> bool:
+    """Return whether a worker's pool runs tasks outside the main process."""
+    return isinstance(pool, import_module("celery.concurrency.prefork").TaskPool)
+
+
 def is_green() -> bool:
     """Return whether the pool uses greenlets, which cannot be interrupted."""
     return bool(detect_environment() != "default")

@@ -16,7 +16,7 @@ from vtrr_django.contrib.celery.consumer import Consumer, get_consumer
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.failures import JobFailed as JobFailed  # noqa: PLC0414 - released
 from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
-from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Slot, gate
+from vtrr_django.contrib.celery.gate import Slot, gate, longest_wait
 from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.runner import RUNNING, TASK, Attempt
@@ -135,9 +135,7 @@ class _Trigger:
             self._send_next()
 
     def _max_wait(self) -> float:
-        """Return how long a suspect may wait. A greenlet's time limit is already running."""
-        limit = pool.get_time_limits(self._task)[0] if pool.is_green() else None
-        return LONG_JOB_SECONDS if limit is None else min(LONG_JOB_SECONDS, limit / 10)
+        return longest_wait(pool.get_time_limits(self._task)[0])
 
     def _lease(self) -> Lease | None:
         try:

@@ -100,6 +100,24 @@ def test_rerun_after_crash(open_site):
         assert (site.history(1)[0].timeouts, site.labels()) == (1, ["a"] * 3)
 
 
+@pytest.mark.parametrize("max_timeouts", [1, 2])
+def test_a_task_that_crashes_a_threads_pool_fails_no_other_job(open_site, key, max_timeouts):
+    def has_ended():
+        return not worker.running or len(site.history()) == 4
+
+    with open_site("postgres", "redis", MAX_TIMEOUTS=max_timeouts) as site:
+        work.delay("guilty", *[["crash", 0.2]] * 9)
+        for number in range(3):
+            with tenant(f"{key}-{number}"):
+                work.delay("innocent", *[["sleep", 0.4]] * 9)
+        while len(site.history()) < 4:
+            site.expire_leases()
+            worker = site.start_worker("threads", "-c", "4", fair={"rerun_after_crash": True})
+            until(has_ended, "a crash, or the last outcome")
+        assert site.outcomes(4) == ["WorkerLostError", COMPLETED, COMPLETED, COMPLETED]
+        assert site.labels().count("guilty") == max_timeouts + 1
+
+
 @setups(THREADS)
 def test_a_warm_shutdown_finishes_running_tasks_and_releases_the_others(
     open_site, store_name, broker, pool, key

@@ -11,16 +11,16 @@ from typing import Any, Protocol
 from weakref import WeakValueDictionary
 
 from billiard.exceptions import TimeLimitExceeded, WorkerLostError
-from celery import signals
 from celery.exceptions import Ignore, NotRegistered, Reject, Retry, TaskRevokedError
 from kombu.message import Message
 from kombu.serialization import prepare_accept_content
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.message import HeldMessage
-from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, TENANT, FairOptions
-from vtrr_django.contrib.celery.fair.running import NOT_STARTED, Run, run_task
-from vtrr_django.contrib.celery.pool import is_shutting_down
+from vtrr_django.contrib.celery.fair.options import FairOptions
+from vtrr_django.contrib.celery.fair.running import NOT_STARTED, Run, run_task, submit
+from vtrr_django.contrib.celery.gate import Slot, gate, longest_wait
+from vtrr_django.contrib.celery.pool import has_processes, is_shutting_down
 from vtrr_django.domain.current_tenant import tenant
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.execution import error_text
@@ -49,7 +49,11 @@ class Observer(Protocol):
 
 
 class Delivery:
-    """One lease of a held message."""
+    """One lease of a held message.
+
+    Attributes:
+        slot: The job's place in the gate. It keeps that until its outcome has been saved.
+    """
 
     def __init__(
         self,
@@ -59,6 +63,7 @@ class Delivery:
         observer: Observer,
     ) -> None:
         self.lease = lease
+        self.slot = Slot(lease)
         self._message = message
         self._fair = fair
         self._observer = observer
@@ -146,8 +151,22 @@ class Delivery:
         ):
             options[name] = partial(callback, options[name])
         self._is_submitted = True
-        self._pool_result = _submit(run, pool, tracer, **options)
+        time_limit = options.get("timeout") or pool.options.get("timeout")
+        target = run_task if has_processes(pool) else partial(self._run_in_gate, time_limit)
+        self._pool_result = submit(target, run, pool, tracer, **options)
         return self._pool_result
+
+    def _run_in_gate(self, time_limit: float | None, *args: Any) -> Any:
+        """Run the task in a pool where a crash ends every other task too."""
+        lease, slot = self.lease, self.slot
+        lease.started_at, slot.started_at = None, time.monotonic()
+        is_suspect = self._fair.is_suspect(lease.job, self._message.starts(lease.job))
+        if not gate.enter(slot) or (
+            is_suspect and not gate.isolate(slot, lease, partial(longest_wait, time_limit))
+        ):
+            return NOT_STARTED
+        lease.started_at = time.monotonic()
+        return run_task(*args)
 
     def _on_accepted(self, celery_callback: Callable[..., Any], *args: Any) -> None:
         self.lease.started_at = time.monotonic()
@@ -209,7 +228,8 @@ class Delivery:
 
     def _fail(self, exc: BaseException, traceback: str = "") -> None:
         """Fail the job, unless the broker would now deliver its message again."""
-        if self.lease.outcome is not None:
+        if self.lease.outcome is not None:  # The gate may have set it.
+            self._end()
             return
         job, held, request = self.lease.job, self._message, self._request
         details = {"reason": error_text.reason(exc), "error_class": error_text.error_class(exc)}
@@ -232,7 +252,7 @@ class Delivery:
             lease.runtime = lease.started_at and time.monotonic() - lease.started_at
             details.setdefault("delivery_count", lease.job.delivery_count)
             lease.outcome = replace(make_outcome(kind, lease), **details)
-            self._end()
+        self._end()
 
     def withdraw(self) -> bool:
         """Release the job and return True, unless the pool has taken it."""
@@ -259,41 +279,6 @@ class Delivery:
             self._observer.on_end(self)
 
 
-def _submit(run: Run, pool: Any, tracer: Any, *, args: Any, **options: Any) -> Any:
-    # If a process dies, Celery sends the task's errbacks from the main process.
-    for name in ("callback", "error_callback", "timeout_callback"):
-        options[name] = tenant(run.key)(options[name])
-    return pool.apply_async(run_task, args=(run, tracer, *args), **options)
-
-
-def _delivery_of(properties: Any) -> Delivery | None:
+def delivery_of(properties: Any) -> Delivery | None:
+    """Return the delivery of the message with these properties, unless it is from the broker."""
     return _by_tag.get((properties or {}).get("delivery_tag", ""))
-
-
-def _on_received(request: Any, **kwargs: Any) -> None:
-    fair: FairOptions | None = getattr(request.app, ATTRIBUTE, None)
-    if fair is None:
-        return
-    if delivery := _delivery_of(request.message.properties):
-        delivery.follow(request)
-    elif key := request.request_dict.get(TENANT):
-        route = request.delivery_info
-        scoped = fair.queue_of(request.type, route["exchange"], route["routing_key"]) is not None
-        internals.intercept_execution(request, partial(_submit, Run(key, scoped)))
-
-
-def gate(to_pool: Callable[[Any], object], request: Any) -> None:
-    """Receive a request that is ready to run. One from the broker goes straight to the pool."""
-    if delivery := _delivery_of(request.message.properties):
-        delivery.wait_for_room(to_pool)
-    else:
-        to_pool(request)
-
-
-def _on_revoked(request: Any, expired: bool, **kwargs: Any) -> None:
-    if delivery := _delivery_of(request.properties):
-        delivery.revoked(expired=expired)
-
-
-signals.task_received.connect(_on_received, weak=False)
-signals.task_revoked.connect(_on_revoked, weak=False)

@@ -16,6 +16,7 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.threads import start_guarded
+from vtrr_django.contrib.celery.gate import Slot, gate
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind, Renewal
 from vtrr_django.domain.waits import Wait
@@ -47,6 +48,7 @@ class _Feed:
         self.queue = queue
         self.tracker = tracker = LeaseTracker(queue, feeder.worker_id, feeder.hooks)
         self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
+        self.unsaved: list[Slot] = []
         self._feeder, self._fair = feeder, fair
         tracker.on_wait = self._on_wait
         tracker.grants_grace = True
@@ -111,8 +113,9 @@ class Feeder(BackgroundThread):
         consumer = self.slots.consumer
         self.slots.withdraw_stuck()
         self._collect()
+        was_closed = gate.is_closed
         wanted, consumed = 0, self._consumed(consumer)
-        if consumed:
+        if consumed and not gate.is_closed:
             self.slots.size = internals.pool_size(consumer)
             wanted = self.slots.wanted(consumer.initial_prefetch_count)
         now = time.monotonic()
@@ -125,6 +128,11 @@ class Feeder(BackgroundThread):
                 due.remove(feed)
             if count or feed.tracker.has_pending:
                 wanted -= sum(map(self._accept, feed.call(count)))
+        for feed in feeds:
+            while feed.unsaved and not feed.tracker.has_pending:  # A crash would lose the outcome.
+                gate.leave(feed.unsaved.pop())
+                if was_closed:
+                    self.wake()  # The gate may have opened.
         self.slots.notify()
         for feed in feeds:
             if feed.tracker.has_pending or (wanted > 0 and feed in consumed and not feed.poll_at):
@@ -191,3 +199,4 @@ class Feeder(BackgroundThread):
             if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE:
                 feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
             feed.tracker.defer([lease])
+            feed.unsaved.append(delivery.slot)

@@ -47,6 +47,14 @@ class FairOptions:
             return 1
         return get_config(job.queue).max_timeouts or math.inf
 
+    def is_suspect(self, job: LeasedJob, starts: int) -> bool:
+        """Return whether two workers have died in a job's task, or the next one would fail it.
+
+        ``starts`` leaves out the first start of a task that may repeat.
+        """
+        has_crashed = job.timeouts > 0 and self.may_repeat(job.task_name)
+        return has_crashed and (starts > 0 or self.max_starts(job) == 1)
+
     def queue_of(self, task_name: str, exchange: str | None, routing_key: str) -> Queue | None:
         """Return the queue that holds a message with this route, if any."""
         if task_name.startswith(_NEVER_HELD):

@@ -55,6 +55,14 @@ class Run:
     valid_until: float = 0.0
 
 
+def submit(target: Any, run: Run, pool: Any, tracer: Any, *, args: Any, **options: Any) -> Any:
+    """Make the pool call ``target``, which takes the arguments of :func:`run_task`."""
+    # If a process dies, Celery sends the task's errbacks from the main process.
+    for name in ("callback", "error_callback", "timeout_callback"):
+        options[name] = tenant(run.key)(options[name])
+    return pool.apply_async(target, args=(run, tracer, *args), **options)
+
+
 def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any:
     """Call Celery's tracer, which also runs the task's hooks and sends the next tasks."""
     if run.job is not None and not _claim(run, run.job):

@@ -12,9 +12,9 @@ from celery import bootsteps
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import logger
-from vtrr_django.contrib.celery.fair.delivery import gate
 from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions
+from vtrr_django.contrib.celery.fair.requests import on_request
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 
 SHUTDOWN_SECONDS: Final = 10.0
@@ -29,7 +29,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
     def __init__(self, consumer: Any, **kwargs: Any) -> None:
         super().__init__(consumer, **kwargs)
         self._feeder = Feeder(getattr(consumer.app, ATTRIBUTE), self._wake_loop)
-        internals.intercept_requests(consumer, gate)
+        internals.intercept_requests(consumer, on_request)
         self._deliver: partial[None] | None = None
         self._reader, self._writer = socket.socketpair()
         self._reader.setblocking(consumer.hub is None)

@@ -6,6 +6,7 @@ Most take a label, and one step for each time that they start. Without a step, t
 import os
 import signal
 import threading
+import time
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -105,6 +106,11 @@ def _wait_and_retry(task, flag):
     _retry(task)
 
 
+def _crash(task, after=0):
+    time.sleep(after)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
 STEPS = {
     "wait": _wait,
     "query later": _query_later,
@@ -118,7 +124,8 @@ STEPS = {
     "progress": _report_progress,
     "send": lambda task, other: signature(other, app=task.app).delay(),
     "replace": lambda task, other: task.replace(signature(other, app=task.app)),
-    "crash": lambda task: os.kill(os.getpid(), signal.SIGKILL),
+    "sleep": lambda task, seconds: time.sleep(seconds),
+    "crash": _crash,
 }
 
 

@@ -1,0 +1,43 @@
+"""Connect the requests that Celery creates to their jobs and tenants."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from celery import signals
+
+from vtrr_django.contrib.celery import internals
+from vtrr_django.contrib.celery.fair.delivery import delivery_of
+from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, TENANT, FairOptions
+from vtrr_django.contrib.celery.fair.running import Run, run_task, submit
+
+
+def _on_received(request: Any, **kwargs: Any) -> None:
+    fair: FairOptions | None = getattr(request.app, ATTRIBUTE, None)
+    if fair is None:
+        return
+    if delivery := delivery_of(request.message.properties):
+        delivery.follow(request)
+    elif key := request.request_dict.get(TENANT):
+        route = request.delivery_info
+        scoped = fair.queue_of(request.type, route["exchange"], route["routing_key"]) is not None
+        internals.intercept_execution(request, partial(submit, run_task, Run(key, scoped)))
+
+
+def on_request(to_pool: Callable[[Any], object], request: Any) -> None:
+    """Receive a request that is ready to run. One from the broker goes straight to the pool."""
+    if delivery := delivery_of(request.message.properties):
+        delivery.wait_for_room(to_pool)
+    else:
+        to_pool(request)
+
+
+def _on_revoked(request: Any, expired: bool, **kwargs: Any) -> None:
+    if delivery := delivery_of(request.properties):
+        delivery.revoked(expired=expired)
+
+
+signals.task_received.connect(_on_received, weak=False)
+signals.task_revoked.connect(_on_revoked, weak=False)
