@@ -66,6 +66,7 @@ $(BASE): pyproject.toml
 $(DEV): $(BASE)
 	@echo "Installing test and lint dependencies ..."
 	@$(INSTALL) --group dev
+	@$(INSTALL) --no-deps --group addons
 	@touch $@
 
 $(REDIS): $(BASE)

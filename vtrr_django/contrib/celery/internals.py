@@ -16,7 +16,7 @@ from typing import Any, cast
 from billiard import common
 from billiard.einfo import ExceptionWithTraceback
 from billiard.process import current_process
-from celery import _state
+from celery import Task, _state
 from celery.app import trace
 from celery.worker import state
 from celery.worker.request import Request
@@ -186,6 +186,14 @@ def is_continuing_work() -> bool:
 def has_own_call(task: Any) -> bool:
     """Return whether Celery runs a task through its ``__call__()``, instead of its ``run()``."""
     return bool(trace.task_has_custom(task, "__call__"))
+
+
+def has_own_strategy(task: Any) -> bool:
+    """Return whether a task replaces the way in which a worker passes its messages to the pool."""
+    return task is not None and (
+        task.Strategy != "celery.worker.strategy:default"
+        or task.__class__.start_strategy is not Task.start_strategy
+    )
 
 
 def rebuild_tracer(task: Any, hostname: str) -> None:

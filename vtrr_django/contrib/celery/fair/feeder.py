@@ -16,6 +16,7 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.threads import start_guarded
+from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import Slot, gate
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind, Renewal
@@ -180,6 +181,8 @@ class Feeder(BackgroundThread):
                         "Job %s failed: %s", label(job), failure.reason, extra=lease.log_extra
                     )
                     lease.outcome = failure
+                elif self._fair.needs_broker(job.task_name):  # Its sender didn't know the task.
+                    lease.outcome = forward(lease, message, self._fair.app)
                 else:
                     self.slots.add(Delivery(lease, message, self._fair, self.slots))
                     return True

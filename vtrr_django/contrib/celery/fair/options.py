@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from vtrr_django.conf import get_config
+from vtrr_django.contrib.celery.internals import has_own_strategy
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import Key
 from vtrr_django.queues.queue import Queue
@@ -54,6 +55,10 @@ class FairOptions:
         """
         has_crashed = job.timeouts > 0 and self.may_repeat(job.task_name)
         return has_crashed and (starts > 0 or self.max_starts(job) == 1)
+
+    def needs_broker(self, task_name: str) -> bool:
+        """Return whether this process knows that a worker could not follow the task to its end."""
+        return bool(self.app.finalized) and has_own_strategy(self.app.tasks.get(task_name))
 
     def queue_of(self, task_name: str, exchange: str | None, routing_key: str) -> Queue | None:
         """Return the queue that holds a message with this route, if any."""

@@ -95,7 +95,8 @@ class _Holder:
             return self.producer.publish(body, **options)
         key = take_tenant(self.fair, headers, self.name, self.args, self.kwargs)
         exchange = getattr(options["exchange"], "name", options["exchange"])
-        if queue := self.fair.queue_of(self.name, exchange, options["routing_key"]):
+        queue = self.fair.queue_of(self.name, exchange, options["routing_key"])
+        if queue is not None and not self.fair.needs_broker(self.name):
             if not apps.loading:
                 django.setup()  # Scripts can send Celery tasks without this.
             try:

@@ -12,8 +12,9 @@ from celery import bootsteps
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import logger
+from vtrr_django.contrib.celery.fair.coverage import log_coverage
 from vtrr_django.contrib.celery.fair.feeder import Feeder
-from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions
+from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
 from vtrr_django.contrib.celery.fair.requests import on_request
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 
@@ -46,7 +47,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
             consumer.hub.add_reader(self._reader, self._on_readable)
         self._feeder.slots.consumer = consumer
         if self._feeder.ident is None:
-            _warn_of_undeclared_queues(getattr(consumer.app, ATTRIBUTE))
+            log_coverage(getattr(consumer.app, ATTRIBUTE))
             start_guarded(self._feeder)
             if self._thread is not None:
                 self._thread.start()
@@ -88,12 +89,3 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
                     return
             except Exception:  # noqa: BLE001 - the job was released, and the consumer reconnects
                 logger.exception("Could not pass a job to Celery.")
-
-
-def _warn_of_undeclared_queues(fair: FairOptions) -> None:
-    """Report a name that is probably wrong. Without ``task_queues``, Celery accepts any name."""
-    declared = fair.app.amqp.queues
-    for name in map(fair.celery_queue, fair.sources):
-        if fair.app.conf.task_queues and name not in declared:
-            message = "make_fair() names the Celery queue %r, but task_queues only has %s."
-            logger.warning(message, name, ", ".join(declared))

@@ -1,4 +1,4 @@
-"""Publish a queue's held messages to the broker, for a project that stops using ``make_fair``."""
+"""Publish held messages to the broker, for a task or a project that can't use ``make_fair``."""
 
 from __future__ import annotations
 
@@ -11,10 +11,13 @@ from vtrr_django.contrib.celery.broker import RETRY_POLICY, acquire_producer
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
-from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo
+from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo, Outcome, OutcomeKind
 from vtrr_django.domain.payload import load_options
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.run import make_outcome, postpone
 from vtrr_django.queues.queue import Queue
 
 Result = Literal["sent", "failed", "held"]
@@ -42,6 +45,18 @@ def send_to_broker(queue: Queue) -> Iterator[Result]:
     for state in _LIVE:
         for _ in _held(queue, state):
             yield "held"
+
+
+def forward(lease: Lease, message: HeldMessage, app: Any) -> Outcome:
+    """Publish the message of a worker's job, and return the job's outcome."""
+    try:
+        with acquire_producer(app) as producer:
+            _publish(message, lease.job, app, producer)
+    except Exception as error:  # noqa: BLE001 - each broker has its own errors
+        problem = "Job %s was postponed, because it could not be sent to the broker: %r"
+        logger.warning(problem, label(lease.job), error, extra=lease.log_extra)
+        return postpone(lease, "waiting for the broker")
+    return make_outcome(OutcomeKind.ACK, lease)
 
 
 def _held(queue: Queue, state: State) -> Iterator[JobInfo]:

@@ -1,0 +1,33 @@
+"""Add-ons and settings that change how a worker runs its tasks."""
+
+import pytest
+
+from tests import launcher
+from tests.contrib.celery.fair.project.plan import PROJECT
+from tests.contrib.celery.fair.project.tasks import work
+from tests.contrib.celery.fair.site import COMPLETED, outcome
+
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
+
+SEND_BATCHES = f"""
+from {PROJECT}.celery import app
+from {PROJECT}.batched import collect
+for number in range(15, 30):
+    collect.apply_async([number], ignore_result=True)
+"""
+
+
+def test_a_task_with_its_own_strategy_goes_through_the_broker(open_site):
+    name = f"{PROJECT}.batched.collect"
+    with open_site("redis", "redis", celery={"worker_prefetch_multiplier": 10}) as site:
+        for number in range(15):  # This process doesn't know the task.
+            site.app.send_task(name, [number])
+        ended = launcher.run("-c", SEND_BATCHES, env=site.environment())
+        assert ended.status == 0, ended.err
+        assert len(site.queue.jobs("ready").jobs) == 15
+
+        worker = site.start_worker("prefork", "--include", f"{PROJECT}.batched")
+        assert sorted(sum(site.recorded("batch", "ran", 3), ())) == list(range(30))
+        assert outcome(work.delay("other")) == "other"
+        assert site.outcomes(16) == [COMPLETED] * 16
+        assert f"stay in the broker and are not fair: {name}." in worker.err
