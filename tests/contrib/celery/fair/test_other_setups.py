@@ -1,5 +1,6 @@
 """Add-ons and settings that change how a worker runs its tasks."""
 
+import celery
 import pytest
 
 from tests import launcher
@@ -31,3 +32,16 @@ def test_a_task_with_its_own_strategy_goes_through_the_broker(open_site):
         assert outcome(work.delay("other")) == "other"
         assert site.outcomes(16) == [COMPLETED] * 16
         assert f"stay in the broker and are not fair: {name}." in worker.err
+
+
+@pytest.mark.skipif(celery.VERSION < (5, 7), reason="The setting is new in Celery 5.7.")
+def test_a_spawned_pool_process_keeps_the_tenant_and_the_queue(open_site, key):
+    settings = {"worker_pool_start_method": "spawn", "worker_proc_alive_timeout": 60}
+    scope = {"TENANT_SCOPE": f"{PROJECT}.tasks.scope"}
+    with open_site("redis", "redis", celery=settings, vtrr=scope) as site:
+        site.start_worker("prefork", "-c", "1")
+        (work.si("first", ["retry"], ["send", work.si("child")]) | work.si("next")).delay()
+        assert site.outcomes(4) == [COMPLETED] * 4
+        assert [start[:3] for start in site.starts()] == [
+            (key, label, key) for label in ("first", "first", "child", "next")
+        ]

@@ -7,21 +7,27 @@ from the broker (``delivery``). Celery then runs them in its usual way (``runnin
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from celery import Celery
+from celery import Celery, signals
 
 from vtrr_django.conf import DEFAULT_QUEUE
+from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions, TenantFunction
 from vtrr_django.contrib.celery.fair.sending import send_task
 from vtrr_django.contrib.celery.fair.step import FairStep
 from vtrr_django.contrib.celery.fair.tenants import keep_tenant_until_commit
+from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
+
+_by_app_name: dict[str | None, FairOptions] = {}
 
 
 def make_fair(
@@ -50,13 +56,40 @@ def make_fair(
             f"tenant: Must be a function that takes a task's name, args and kwargs, not "
             f"{describe(tenant)}."
         )
-    options = FairOptions(app, _checked(queues), tenant, rerun_after_crash)
+    options = FairOptions(app, _checked(queues), tenant, rerun_after_crash, _loading_module())
     for queue in options.sources:
         queue.hold_for(partial(options.celery_queue, queue))
-    setattr(app, ATTRIBUTE, options)
-    app.send_task = partial(send_task, options)
+    _by_app_name[app.main] = options
+    _install(options)
     keep_tenant_until_commit()
     app.steps["consumer"].add(FairStep)
+
+
+def _install(options: FairOptions) -> None:
+    setattr(options.app, ATTRIBUTE, options)
+    options.app.send_task = partial(send_task, options)
+
+
+def _loading_module() -> str:
+    """Return the name of the module whose import has led to this call."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_name != "<module>":
+        frame = frame.f_back
+    return "__main__" if frame is None else frame.f_globals.get("__name__", "__main__")
+
+
+def _install_in_spawned_process(**kwargs: Any) -> None:
+    """A spawned pool process runs its tasks on a copy of the app, which has only its settings."""
+    app = current_app()
+    if not app.conf.get(ATTRIBUTE) or hasattr(app, ATTRIBUTE):
+        return
+    if options := _by_app_name.get(app.main):
+        _install(replace(options, app=app))
+    else:
+        logger.warning(
+            "This spawned process has not called make_fair(), so the tasks that it sends go to "
+            "the broker without a tenant. Call it at the top level of your Celery app's module."
+        )
 
 
 def _checked(queues: object) -> dict[Queue, str | None]:
@@ -76,3 +109,6 @@ def _checked(queues: object) -> dict[Queue, str | None]:
                 "Give each its own queue, because a worker may consume only one of them."
             )
     return sources
+
+
+signals.worker_process_init.connect(_install_in_spawned_process)

@@ -33,6 +33,7 @@ class FairOptions:
     sources: Mapping[Queue, str | None]
     tenant: TenantFunction | None
     rerun_after_crash: bool
+    module: str
 
     def celery_queue(self, queue: Queue) -> str:
         """Return the name of the Celery queue whose messages a queue holds."""

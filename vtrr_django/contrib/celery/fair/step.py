@@ -29,7 +29,10 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def __init__(self, consumer: Any, **kwargs: Any) -> None:
         super().__init__(consumer, **kwargs)
-        self._feeder = Feeder(getattr(consumer.app, ATTRIBUTE), self._wake_loop)
+        fair, conf = getattr(consumer.app, ATTRIBUTE), consumer.app.conf
+        # A spawned pool process gets these settings, and must call make_fair() too.
+        conf.update({ATTRIBUTE: True, "include": (fair.module, *conf.include)})
+        self._feeder = Feeder(fair, self._wake_loop)
         internals.intercept_requests(consumer, on_request)
         self._deliver: partial[None] | None = None
         self._reader, self._writer = socket.socketpair()
