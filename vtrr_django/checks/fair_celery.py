@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django.checks.utils import configured_queues
+from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.queues.queue import Queue
@@ -28,6 +29,8 @@ def _problems(queue: Queue, configs: dict[str, QueueConfig]) -> Iterator[tuple[s
         "Give it its own queue: add 'celery_tasks': {} to VTRR['QUEUES'], and call "
         f"make_fair(app, queues={{{source!r}: 'celery_tasks'}})."
     )
+    if name == DEFAULT_QUEUE != source:
+        fix += f' With queues="all", add {source!r}: {{}} instead.'
     if name not in configs:
         yield "which is not configured", f"Add {name!r}: {{}} to VTRR['QUEUES']."
     elif configs[name].celery_queue is not None:

@@ -55,7 +55,10 @@ class Settings:
     django_tasks: bool = False
 
 
+QueueSource = Callable[[Mapping[str, QueueConfig]], Mapping[str, QueueConfig]]
+
 _cache: list[Settings] = []
+_queue_sources: list[QueueSource] = []
 
 
 def get_settings() -> Settings:
@@ -89,11 +92,27 @@ def get_config(name: str) -> QueueConfig:
         ) from None
 
 
+def add_queues(source: QueueSource) -> None:
+    """Add the queues that a function returns when it is given those in the settings."""
+    _queue_sources.append(source)
+    _forget(setting="VTRR")
+
+
+def default_config() -> QueueConfig:
+    """Return the configuration of a queue that has no settings of its own."""
+    common = {key: one for key, one in getattr(settings, "VTRR", {}).items() if key in COMMON}
+    return parse(common).queues[DEFAULT_QUEUE]
+
+
 def _parse_current() -> Settings:
     value = getattr(settings, "VTRR", {})
     if isinstance(value, Settings):
         return value
-    return replace(parse(_with_task_queues(value)), django_tasks=bool(fair_backends()))
+    parsed = parse(_with_task_queues(value))
+    queues = dict(parsed.queues)
+    for source in _queue_sources:
+        queues |= source(parsed.queues)
+    return replace(parsed, queues=queues, django_tasks=bool(fair_backends()))
 
 
 def _with_task_queues(value: Any) -> Any:

@@ -18,7 +18,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.hooks import prepare_thread
 from vtrr_django.connections.shared import SharedConnections
 from vtrr_django.contrib.celery.dispatch import TriggerSender
-from vtrr_django.contrib.celery.internals import current_app, widen_result_pipe
+from vtrr_django.contrib.celery.internals import current_app, warn_if_untested, widen_result_pipe
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.contrib.celery.pool import (
     SoftTimeLimitExceeded,
@@ -98,6 +98,7 @@ class Consumer:
         watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
         self.runner, self.shared_runner = CeleryRunner(watchdog()), SharedRunner(watchdog())
         self.renewer = LeaseRenewer(self.tracker)
+        self.renewer.add_queue(self.tracker)
         self.maintenance = CeleryMaintenanceThread(queue, self.tracker)
 
     def start(self) -> None:
@@ -173,6 +174,8 @@ def _on_process_init(**kwargs: object) -> None:
 
 
 def _on_ready(sender: Any, **kwargs: object) -> None:
+    if any(hasattr(task, "vtrr_queue") for task in sender.app.tasks.values()):
+        warn_if_untested()
     # The main process of a prefork pool runs no tasks, and must not fork with connections.
     if not has_processes(sender.pool):
         _start_consumed(sender.app)

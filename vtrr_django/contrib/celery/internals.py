@@ -6,13 +6,16 @@ These have no public equivalent. They were checked against Celery 5.4 and 5.7.
 from __future__ import annotations
 
 import inspect
+import logging
+import re
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
-from functools import partial
+from functools import cache, partial
 from types import SimpleNamespace
 from typing import Any, cast
 
+import celery
 from billiard import common
 from billiard.einfo import ExceptionWithTraceback
 from billiard.process import current_process
@@ -21,9 +24,24 @@ from celery.app import trace
 from celery.worker import state
 from celery.worker.request import Request
 
+NEWEST_TESTED = (5, 7)
+"""A worker warns about a newer Celery, and CI fails if it has installed an older one."""
+
 _CONTINUING_FUNCTIONS = frozenset(
     ("retry", "replace", "_call_task_errbacks", "on_chord_part_return", "unlock_chord")
 )
+
+
+@cache
+def warn_if_untested() -> None:
+    """Log a warning if this Celery's private interfaces may have changed."""
+    if tuple(map(int, re.findall(r"\d+", celery.__version__)[:2])) > NEWEST_TESTED:
+        logging.getLogger("vtrr_django.celery").warning(
+            "Celery %s is newer than %d.%d, the newest version with which vtrr-django was tested. "
+            "It uses Celery's private interfaces, so upgrade vtrr-django or pin Celery.",
+            celery.__version__,
+            *NEWEST_TESTED,
+        )
 
 
 def current_app() -> Any:

@@ -16,22 +16,31 @@ from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 
 
 class LeaseRenewer(BackgroundThread):
-    """Manages one queue's leases in a pool process. It holds ``lock`` while it renews them."""
+    """Manages a process's leases on one store. It holds ``lock`` while it renews them."""
 
-    def __init__(self, tracker: LeaseTracker, before_mark: BeforeMark | None = None) -> None:
+    def __init__(self, tracker: LeaseTracker) -> None:
         super().__init__(f"vtrr-renewer-{tracker.name}", tracker.hooks, tracker.worker_id)
-        self._tracker = tracker
-        self._schedule = RenewalSchedule(tracker)
-        self._marks = ShutdownMarks(tracker, before_mark)
-        self._flush_at = 0.0
+        self._queues: list[tuple[LeaseTracker, RenewalSchedule, ShutdownMarks]] = []
+        self._flush_at: dict[LeaseTracker, float] = {}
         self.lock = threading.Lock()
 
+    def add_queue(self, tracker: LeaseTracker, before_mark: BeforeMark | None = None) -> None:
+        """Manage a queue's leases from the next tick on."""
+        self._flush_at[tracker] = 0.0
+        marks = ShutdownMarks(tracker, before_mark)
+        self._queues.append((tracker, RenewalSchedule(tracker), marks))
+
     def tick(self) -> float:
+        return min(self._tick(*queue) for queue in self._queues)
+
+    def _tick(
+        self, tracker: LeaseTracker, schedule: RenewalSchedule, marks: ShutdownMarks
+    ) -> float:
         # Only the main process gets the signal, so this polls the memory that it shares.
-        due = self._marks.update() if is_shutting_down() else time.monotonic() + CHECK_SECONDS
+        due = marks.update() if is_shutting_down() else time.monotonic() + CHECK_SECONDS
         with self.lock:
-            due = min(due, self._schedule.renew_if_due())
-        if self._tracker.has_pending and self._flush_at <= time.monotonic():
-            self._flush_at = time.monotonic() + RETRY_SECONDS
-            self._tracker.flush()
-        return min(due, self._flush_at) if self._tracker.has_pending else due
+            due = min(due, schedule.renew_if_due())
+        if tracker.has_pending and self._flush_at[tracker] <= time.monotonic():
+            self._flush_at[tracker] = time.monotonic() + RETRY_SECONDS
+            tracker.flush()
+        return min(due, self._flush_at[tracker]) if tracker.has_pending else due

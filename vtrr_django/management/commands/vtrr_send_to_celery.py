@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
+from importlib import import_module
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
-from django.utils.module_loading import import_string
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import QueueCommand, add_queues_argument, select_queues
@@ -25,14 +25,15 @@ class Command(QueueCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         try:
-            send = import_string("vtrr_django.contrib.celery.fair.way_back.send_to_broker")
+            way_back = import_module("vtrr_django.contrib.celery.fair.way_back")
         except ImportError as error:
             raise CommandError(f"Celery could not be imported: {error}") from error
         unfinished = []
-        for queue in select_queues(options["queue"]):
+        others = [] if options["queue"] else way_back.unconfigured_queues()
+        for queue in [*select_queues(options["queue"]), *others]:
             counts: Counter[str] = Counter()
             try:
-                for result in send(queue):
+                for result in way_back.send_to_broker(queue):
                     counts[result] += 1
             finally:
                 sent = pluralize(counts["sent"], "message")

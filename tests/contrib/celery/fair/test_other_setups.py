@@ -45,3 +45,11 @@ def test_a_spawned_pool_process_keeps_the_tenant_and_the_queue(open_site, key):
         assert [start[:3] for start in site.starts()] == [
             (key, label, key) for label in ("first", "first", "child", "next")
         ]
+
+
+def test_a_worker_warns_of_unfair_queues_and_of_a_newer_celery(open_site):
+    with open_site("redis", "redis") as site:
+        worker = site.start_worker("solo", "--include", f"{PROJECT}.next_celery")
+        main, mail, plain = map(site.plan.celery_queue, ("main", "mail", "plain"))
+        assert f"Fair queues of this worker: {main}, {mail}. Not fair: {plain}." in worker.err
+        assert worker.err.count("Celery 5.100.0b1 is newer than") == 1

@@ -8,15 +8,15 @@ from the broker (``delivery``). Celery then runs them in its usual way (``runnin
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 from celery import Celery, signals
 
-from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.contrib.celery.broker import logger
+from vtrr_django.contrib.celery.fair.all_queues import AllQueues
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions, TenantFunction
 from vtrr_django.contrib.celery.fair.sending import send_task
 from vtrr_django.contrib.celery.fair.step import FairStep
@@ -33,7 +33,7 @@ _by_app_name: dict[str | None, FairOptions] = {}
 def make_fair(
     app: Any,
     *,
-    queues: Mapping[str, str] | None = None,
+    queues: Mapping[str, str] | Literal["all"] | None = None,
     tenant: TenantFunction | None = None,
     rerun_after_crash: bool = False,
 ) -> None:
@@ -42,6 +42,7 @@ def make_fair(
     Args:
         app: The Celery app.
         queues: Maps Celery's queues to ours. By default, Celery's default queue uses "default".
+            "all" covers each queue in the app's settings, and needs no entries in ours.
         tenant: Called as ``tenant(task_name, args, kwargs)`` if there is no current tenant. It
             returns a tenant's key, or None.
         rerun_after_crash: Run any task again if its process dies, even without ``acks_late``.
@@ -56,9 +57,7 @@ def make_fair(
             f"tenant: Must be a function that takes a task's name, args and kwargs, not "
             f"{describe(tenant)}."
         )
-    options = FairOptions(app, _checked(queues), tenant, rerun_after_crash, _loading_module())
-    for queue in options.sources:
-        queue.hold_for(partial(options.celery_queue, queue))
+    options = FairOptions(app, _hold(app, queues), tenant, rerun_after_crash, _loading_module())
     _by_app_name[app.main] = options
     _install(options)
     keep_tenant_until_commit()
@@ -92,23 +91,28 @@ def _install_in_spawned_process(**kwargs: Any) -> None:
         )
 
 
-def _checked(queues: object) -> dict[Queue, str | None]:
-    """Return the Celery queue of each of our queues. None stands for the default one."""
+def _hold(app: Any, queues: object) -> Callable[[], Mapping[str, Queue]]:
+    """Reserve our queues for Celery's messages, and return ``FairOptions.queues``."""
+    if queues == "all":
+        return AllQueues(app)
     if queues is None:
-        return {get_queue(DEFAULT_QUEUE): None}
+        get_queue().hold_for(lambda: app.conf.task_default_queue)
+        return lambda: {app.conf.task_default_queue: get_queue()}
     if not (isinstance(queues, Mapping) and queues and all(isinstance(k, str) for k in queues)):
         raise ConfigurationError(
             'queues: Must map the names of Celery\'s queues to ours, as in {"celery": "default"}, '
-            f"not {queues!r}."
+            f'or be "all", not {queues!r}.'
         )
-    sources: dict[Queue, str | None] = {}
+    sources: dict[Queue, str] = {}
     for celery_queue, name in queues.items():
         if (first := sources.setdefault(get_queue(name), celery_queue)) != celery_queue:
             raise ConfigurationError(
                 f"queues: The Celery queues {first!r} and {celery_queue!r} both use {name!r}. "
                 "Give each its own queue, because a worker may consume only one of them."
             )
-    return sources
+    for queue, celery_queue in sources.items():
+        queue.hold_for(partial(str, celery_queue))
+    return {celery_queue: queue for queue, celery_queue in sources.items()}.copy
 
 
 signals.worker_process_init.connect(_install_in_spawned_process)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery.broker import logger
+from vtrr_django.contrib.celery.fair.all_queues import AllQueues
 from vtrr_django.contrib.celery.fair.options import FairOptions
 
 
 def log_coverage(fair: FairOptions) -> None:
     """Log a warning for everything that the worker will not run fairly."""
+    _log_queues(fair)
     _warn_of_undeclared_queues(fair)
     if names := sorted(filter(fair.needs_broker, fair.app.tasks)):
         logger.warning(
@@ -16,10 +19,27 @@ def log_coverage(fair: FairOptions) -> None:
         )
 
 
+def _log_queues(fair: FairOptions) -> None:
+    covered = {*fair.queues(), *(one.celery_queue for one in get_settings().queues.values())}
+    consumed = fair.app.amqp.queues.consume_from
+    names = ", ".join(name for name in consumed if name in covered) or "none"
+    # Broadcasts and worker_direct use temporary queues, which only the broker can provide.
+    others = [name for name, one in consumed.items() if not (name in covered or one.auto_delete)]
+    if not others:
+        logger.info("Fair queues of this worker: %s.", names)
+        return
+    logger.warning(
+        "Fair queues of this worker: %s. Not fair: %s. To cover those too, declare them in "
+        'task_queues or task_routes, and call make_fair(app, queues="all").',
+        names,
+        ", ".join(others),
+    )
+
+
 def _warn_of_undeclared_queues(fair: FairOptions) -> None:
     """Report a name that is probably wrong. Without ``task_queues``, Celery accepts any name."""
     declared = fair.app.amqp.queues
-    for name in map(fair.celery_queue, fair.sources):
+    for name in () if isinstance(fair.queues, AllQueues) else fair.queues():
         if fair.app.conf.task_queues and name not in declared:
             message = "make_fair() names the Celery queue %r, but task_queues only has %s."
             logger.warning(message, name, ", ".join(declared))

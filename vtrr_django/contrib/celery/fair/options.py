@@ -27,17 +27,18 @@ _NEVER_HELD: Final = ("celery.chord_unlock", "celery.backend_cleanup", "vtrr_que
 
 @dataclass(frozen=True)
 class FairOptions:
-    """``sources`` has the Celery queue of each of our queues, or None for the default one."""
+    """What ``make_fair()`` was given.
+
+    Attributes:
+        queues: Returns our queues by the names of Celery's, once the settings can be read.
+        module: The module that has called ``make_fair()``.
+    """
 
     app: Any
-    sources: Mapping[Queue, str | None]
+    queues: Callable[[], Mapping[str, Queue]]
     tenant: TenantFunction | None
     rerun_after_crash: bool
     module: str
-
-    def celery_queue(self, queue: Queue) -> str:
-        """Return the name of the Celery queue whose messages a queue holds."""
-        return self.sources[queue] or str(self.app.conf.task_default_queue)
 
     def may_repeat(self, task_name: str) -> bool:
         """Return whether a task may run again after its worker has died."""
@@ -65,9 +66,12 @@ class FairOptions:
         """Return the queue that holds a message with this route, if any."""
         if task_name.startswith(_NEVER_HELD):
             return None
+        return self.queues().get(self.destination(exchange, routing_key))
+
+    def destination(self, exchange: str | None, routing_key: str) -> str:
+        """Return the Celery queue that a route leads to, or "" unless there is exactly one."""
         names = self._bound_queues(exchange, routing_key) if exchange else [routing_key]
-        # A message for several Celery queues must reach each of them.
-        return next((queue for queue in self.sources if [self.celery_queue(queue)] == names), None)
+        return names[0] if len(names) == 1 else ""
 
     def _bound_queues(self, exchange: str, routing_key: str) -> list[str]:
         return [

@@ -50,6 +50,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
             consumer.hub.add_reader(self._reader, self._on_readable)
         self._feeder.slots.consumer = consumer
         if self._feeder.ident is None:
+            internals.warn_if_untested()
             log_coverage(getattr(consumer.app, ATTRIBUTE))
             start_guarded(self._feeder)
             if self._thread is not None:

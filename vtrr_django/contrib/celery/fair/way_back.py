@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final, Literal
 
+from django.db import connections
 from kombu.exceptions import OperationalError
 
+from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery.broker import RETRY_POLICY, acquire_producer
+from vtrr_django.contrib.celery.fair.all_queues import missing_queues
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
@@ -25,9 +28,16 @@ Result = Literal["sent", "failed", "held"]
 _LIVE: Final = (State.SCHEDULED, State.READY, State.LEASED)
 
 
+def unconfigured_queues() -> list[Queue]:
+    """Return the queues that ``queues="all"`` had added, if they still hold messages."""
+    configs = missing_queues(current_app(), get_settings().queues)
+    queues = [Queue(name, config) for name, config in configs.items()]
+    return [queue for queue in queues if _has_tables(queue) and _holds_messages(queue)]
+
+
 def send_to_broker(queue: Queue) -> Iterator[Result]:
     """Publish and remove the messages of tenants that aren't paused. Yield each one's result."""
-    if not any(any(_held(queue, state)) for state in _LIVE):
+    if not _holds_messages(queue):
         return
     app = current_app()
     if is_fallback_app(app):
@@ -57,6 +67,15 @@ def forward(lease: Lease, message: HeldMessage, app: Any) -> Outcome:
         logger.warning(problem, label(lease.job), error, extra=lease.log_extra)
         return postpone(lease, "waiting for the broker")
     return make_outcome(OutcomeKind.ACK, lease)
+
+
+def _has_tables(queue: Queue) -> bool:
+    """A project that never used "all" may keep its queues out of the default database."""
+    return "vtrr_django_job" in connections[queue.config.database].introspection.table_names()
+
+
+def _holds_messages(queue: Queue) -> bool:
+    return any(any(_held(queue, state)) for state in _LIVE)
 
 
 def _held(queue: Queue, state: State) -> Iterator[JobInfo]:

@@ -12,7 +12,7 @@ app = Celery("project")
 app.config_from_object("django.conf:settings", namespace="CELERY")
 app.autodiscover_tasks()
 if plan.fair is not None:
-    make_fair(app, queues=plan.mapping, **plan.fair)
+    make_fair(app, **{"queues": plan.mapping, **plan.fair})
 
 
 def record_signal(signal, sender, request=None, **kwargs):

@@ -1,0 +1,109 @@
+"""The queues that a worker consumes, and the threads that every worker needs for them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, Final
+
+from django.db import connections
+
+from vtrr_django.contrib.celery.fair.options import FairOptions
+from vtrr_django.contrib.celery.fair.threads import start_guarded
+from vtrr_django.contrib.celery.gate import Slot
+from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
+from vtrr_django.domain.job import Renewal
+from vtrr_django.domain.waits import Wait
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.listening import ListenerThread
+from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
+from vtrr_django.maintenance import MaintenanceThread, Step
+from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
+
+POLL_SECONDS: Final = 0.25
+
+MIN_WAIT_SECONDS: Final = 0.01
+"""The shortest pause after a rate limit has held jobs back."""
+
+
+class Feed:
+    """A queue that the worker consumes.
+
+    Attributes:
+        poll_at: When to lease next. It is 0 if more jobs are expected.
+        unsaved: The places in the gate of jobs whose outcomes are pending.
+    """
+
+    def __init__(self, queue: Queue, feeder: BackgroundThread, fair: FairOptions) -> None:
+        self.queue = queue
+        self.tracker = LeaseTracker(queue, feeder.worker_id, feeder.hooks)
+        self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
+        self.unsaved: list[Slot] = []
+        self.steps: dict[str, Step] = {}
+        self._fair = fair
+        self.tracker.on_wait = self._on_wait
+        self.tracker.grants_grace = True
+
+    def refund_starts(self, leases: Collection[Lease]) -> None:
+        """Keep a shutdown from using up the starts of tasks that may run again."""
+        renewals = [
+            Renewal(job_id=job.id, token=job.token, runtime=0, delivery_count=job.delivery_count)
+            for job in (lease.job for lease in leases)
+            if job.timeouts and self._fair.may_repeat(job.task_name)
+        ]
+        if renewals:
+            self.queue.renew_many(renewals)
+
+    def _on_wait(self, wait: Wait) -> None:
+        self.poll_at = min(self.poll_at, time.monotonic() + max(wait.seconds, MIN_WAIT_SECONDS))
+
+    def call(self, count: int) -> list[Lease]:
+        """Save the pending outcomes, and lease up to ``count`` jobs."""
+        now = time.monotonic()
+        stale, self.called_at = now - self.called_at > RETRY_SECONDS, now
+        if count:
+            self.poll_at = now + POLL_SECONDS
+        try:
+            leases = self.tracker.finish_and_lease([], min(count, MAX_PER_LEASE), stale=stale)
+        except Exception as error:  # noqa: BLE001 - the outcomes stay pending
+            self.paused_until = time.monotonic() + self.tracker.outage.failed(error)
+            return []
+        self.tracker.outage.recovered()
+        if leases:
+            self.served_at = now
+        if count and len(leases) == min(count, MAX_PER_LEASE):
+            self.poll_at = 0.0
+        return leases
+
+
+def consumed_queues(consumer: Any) -> list[str]:
+    """Return the names of the Celery queues that a worker consumes now, in their order."""
+    if consumer is None or (source := consumer.task_consumer) is None:
+        return []
+    names = [queue.name for queue in source.queues]
+    return names if any(map(source.consuming_from, names)) else []
+
+
+def start_threads(
+    feeds: Sequence[Feed], wake_feeder: Callable[[], object]
+) -> list[BackgroundThread | ListenerThread]:
+    """Start the threads for queues that share a store, so that they share connections too."""
+
+    def on_jobs(names: Collection[str]) -> None:
+        for feed in feeds:
+            if feed.queue.name in names:
+                feed.poll_at = 0.0
+        wake_feeder()
+
+    maintenance, renewer = MaintenanceThread(feeds[0].tracker), LeaseRenewer(feeds[0].tracker)
+    for feed in feeds:
+        feed.steps = maintenance.add_queue(feed.tracker, feed.queue.reclaim)
+        renewer.add_queue(feed.tracker, feed.refund_starts)
+    alias = feeds[0].queue.engine.transaction_alias
+    start_guarded(maintenance)
+    start_guarded(renewer)
+    if alias is not None and connections[alias].vendor == "sqlite":
+        return [maintenance, renewer]  # A listener would keep its file open while the worker forks.
+    listener = ListenerThread([feed.queue for feed in feeds], on_jobs)
+    listener.start()
+    return [maintenance, renewer, listener]
