@@ -67,7 +67,11 @@ def count_triggers(producer: Any, app: Any, celery_queue: str) -> int:
     channel = producer.channel
     if not is_redis_channel(channel):
         return _count_by_declaring(producer.connection, celery_queue)
-    lists = trigger_lists(channel, app, celery_queue)
+    return count_messages(channel, trigger_lists(channel, app, celery_queue))
+
+
+def count_messages(channel: Any, lists: Sequence[str]) -> int:
+    """Return the total length of some of a Redis broker's lists."""
     with redis_connection(channel) as connection:
         return sum(
             execute_commands(

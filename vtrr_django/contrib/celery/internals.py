@@ -9,7 +9,7 @@ import inspect
 import logging
 import re
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cache, partial
 from types import SimpleNamespace
@@ -23,6 +23,7 @@ from celery import Task, _state
 from celery.app import trace
 from celery.worker import state
 from celery.worker.request import Request
+from kombu.transport import virtual
 
 NEWEST_TESTED = (5, 7)
 """A worker warns about a newer Celery, and CI fails if it has installed an older one."""
@@ -93,6 +94,23 @@ def is_redis_channel(channel: Any) -> bool:
 def priority_list(channel: Any, celery_queue: str, priority: int) -> str:
     """Return the name of the Redis list for messages of one priority."""
     return str(channel._q_for_pri(celery_queue, priority))
+
+
+def skip_queues(channel: Any, names: Container[str]) -> None:
+    """Keep a Redis channel from polling a queue while it is in ``names``."""
+    cycle = channel._queue_cycle
+    consume = partial(type(cycle).consume, cycle)
+    cycle.consume = lambda count: [name for name in consume(count) if name not in names]
+
+
+def return_to_broker(channel: Any, request: Any) -> None:
+    """Put a message back at the front of its Redis list. Rejecting it would put it last."""
+    forget_request(request)
+    if channel.ack_emulation:
+        virtual.QoS.ack(channel.qos, tag := request.message.delivery_tag)
+        channel.qos.restore_by_tag(tag)
+    else:
+        request.message.requeue()
 
 
 def capture_pushes(channel: Any) -> list[tuple[str, str]]:

@@ -44,18 +44,23 @@ def open_site(django_db_setup, django_db_blocker, tmp_path_factory):
     """A context manager that yields a Site. Uppercase arguments are settings of its queues."""
 
     @contextmanager
-    def start(store_name="sqlite", broker="memory", *, vtrr=None, celery=None, **config):
+    def start(
+        store_name="sqlite", broker="memory", *, vtrr=None, celery=None, transport=None, **config
+    ):
         for name in {store_name, broker} - {"sqlite", "memory"}:
             services.need(name)
         store, folder = STORES[store_name](), tmp_path_factory.mktemp("fair")
         run = f"t{uuid.uuid4().hex[:10]}"
         place = {"ENGINE": "redis"} if "URL" in config else store.settings()
+        servers = broker_settings(broker, run, folder)
+        if transport:
+            servers["broker_transport_options"] = servers["broker_transport_options"] | transport
         plan = Plan(
             run=run,
             journal=str(folder / "journal"),
             store={**place, "LEASE_SECONDS": 600, **config},
             vtrr=vtrr or {},
-            celery={**broker_settings(broker, run, folder), **(celery or {})},
+            celery={**servers, **(celery or {})},
         )
         with pytest.MonkeyPatch.context() as patch, override_settings(VTRR=plan.vtrr_settings()):
             for name, value in plan.environment().items():

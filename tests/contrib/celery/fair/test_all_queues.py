@@ -1,7 +1,6 @@
 """make_fair(app, queues="all")."""
 
 import pytest
-from django.core import checks
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
@@ -55,7 +54,6 @@ def cover(site, settings):
 )
 def test_each_way_to_declare_a_queue(cover, celery):
     assert cover({}, **celery) == {"celery": "default", "mail": "mail"}
-    assert [error for error in checks.run_checks() if error.id == "vtrr.E021"] == []
 
 
 def test_names_become_valid_and_stay_distinct(cover):

@@ -13,6 +13,7 @@ from vtrr_django.contrib.celery.fair.delivery import Delivery
 from vtrr_django.contrib.celery.fair.feeds import POLL_SECONDS, Feed, consumed_queues, start_threads
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
+from vtrr_django.contrib.celery.fair.order import QueueOrder
 from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
@@ -37,40 +38,54 @@ class Feeder(BackgroundThread):
     def __init__(self, fair: FairOptions, wake_loop: Callable[[], object]) -> None:
         super().__init__("vtrr-feeder", DjangoHooks(), new_worker_id())
         self.slots = Slots(wake_loop, self.wake)
+        self.order: QueueOrder | None = None
         self._fair = fair
+        self._wanted = 0
         self._feeds: dict[str, Feed] = {}
         self._threads: list[BackgroundThread | ListenerThread] = []
 
     def tick(self) -> float:
-        consumer = self.slots.consumer
+        consumer, order, was_closed = self.slots.consumer, self.order, gate.is_closed
         self.slots.withdraw_stuck()
         self._collect()
-        was_closed = gate.is_closed
-        wanted, consumed = 0, self._consumed(consumer).values()
-        if consumed and not gate.is_closed:
+        self._wanted, consumed = 0, self._consumed(consumer)
+        if consumed and not was_closed:
             self.slots.size = internals.pool_size(consumer)
-            wanted = self.slots.wanted(consumer.initial_prefetch_count)
+            self._wanted = self.slots.wanted(consumer.initial_prefetch_count)
         now = time.monotonic()
-        feeds = [feed for feed in self._feeds.values() if feed.paused_until <= now]
-        due = [feed for feed in feeds if feed in consumed and feed.poll_at <= now]
-        for feed in sorted(feeds, key=lambda feed: feed.served_at):
+        turns = consumed.values() if order is None else order.serve(consumed, self._empty)
+        self._take_turns([feed for feed in turns if max(feed.poll_at, feed.paused_until) <= now])
+        self.slots.notify()
+        if was_closed and not gate.is_closed:
+            return now
+        due = [feed.paused_until for feed in self._feeds.values() if feed.tracker.has_pending]
+        for feed in consumed.values() if self._wanted > 0 else ():
+            if feed in turns or feed.poll_at > now:  # The others wait for an earlier queue.
+                due.append(max(feed.poll_at, feed.paused_until))
+        return min([now + POLL_SECONDS, *due])
+
+    def _take_turns(self, due: list[Feed]) -> None:
+        """Divide the pool's room between these feeds, and save the outcomes of all."""
+        for feed in sorted(self._feeds.values(), key=lambda feed: feed.served_at):
             count = 0
             if feed in due:
-                count = max(0, math.ceil(wanted / len(due)))
+                count = max(0, math.ceil(self._wanted / len(due)))
                 due.remove(feed)
-            if count or feed.tracker.has_pending:
-                wanted -= sum(map(self._accept, feed.call(count)))
-        for feed in feeds:
+            if count or (feed.tracker.has_pending and feed.paused_until <= time.monotonic()):
+                self._wanted -= sum(map(self._accept, feed.call(count)))
             while feed.unsaved and not feed.tracker.has_pending:  # A crash would lose the outcome.
                 gate.leave(feed.unsaved.pop())
-                if was_closed:
-                    self.wake()  # The gate may have opened.
-        self.slots.notify()
-        for feed in feeds:
-            if feed.tracker.has_pending or (wanted > 0 and feed in consumed and not feed.poll_at):
-                return max(now, feed.paused_until)
-        polls = [max(feed.poll_at, feed.paused_until) for feed in consumed if wanted > 0]
-        return min([now + POLL_SECONDS, *polls])
+
+    def _empty(self, feed: Feed) -> bool:
+        """Give a feed all of the pool's room. Return whether it has no more jobs to offer."""
+        if feed.paused_until > time.monotonic():
+            return True
+        if self._wanted <= 0:
+            return False
+        self._wanted -= sum(map(self._accept, feed.call(self._wanted)))
+        if not feed.poll_at and self._wanted > 0:
+            self.wake()
+        return bool(feed.poll_at)
 
     def finalize(self) -> None:
         with self.guard:

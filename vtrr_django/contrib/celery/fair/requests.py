@@ -10,6 +10,7 @@ from celery import signals
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.delivery import delivery_of
+from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.running import Run, run_task, submit
 
@@ -26,12 +27,16 @@ def _on_received(request: Any, **kwargs: Any) -> None:
         internals.intercept_execution(request, partial(submit, run_task, Run(key, scoped)))
 
 
-def on_request(to_pool: Callable[[Any], object], request: Any) -> None:
-    """Receive a request that is ready to run. One from the broker goes straight to the pool."""
+def on_request(feeder: Feeder, to_pool: Callable[[Any], object], request: Any) -> None:
+    """Receive a request that is ready to run, from a job or from the broker."""
     if delivery := delivery_of(request.message.properties):
         delivery.wait_for_room(to_pool)
-    else:
+    elif (order := feeder.order) is None:
         to_pool(request)
+    else:
+        if not order.hold(to_pool, request):
+            to_pool(request)
+        feeder.wake()  # It may now be another queue's turn.
 
 
 def _on_revoked(request: Any, expired: bool, **kwargs: Any) -> None:

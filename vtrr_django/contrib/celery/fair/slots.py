@@ -7,13 +7,20 @@ import time
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from vtrr_django.contrib.celery.fair.delivery import Delivery
 from vtrr_django.execution.leases import drain
 
 AHEAD_SECONDS: Final = 1.0
 """A job that was leased ahead is released if the pool has no room for it by then."""
+
+
+class Turn(Protocol):
+    """A delivery, or a message from the broker that must not overtake any."""
+
+    def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None: ...
+    def start(self) -> bool: ...
 
 
 class Slots:
@@ -31,11 +38,11 @@ class Slots:
         self.size = 1
         self.ahead = 0
         self.ended: deque[Delivery] = deque()
-        self._wake_loop, self._wake_feeder = wake_loop, wake_feeder
+        self.wake_loop, self.wake_feeder = wake_loop, wake_feeder
         self._all: dict[Delivery, None] = {}  # In the order of their leases.
-        self._undelivered: deque[Delivery] = deque()
-        self._ready: deque[Delivery] = deque()
-        self._in_pool: set[Delivery] = set()
+        self._undelivered: deque[Turn] = deque()
+        self._ready: deque[Turn] = deque()
+        self._in_pool: set[Turn] = set()
         self._loop: int | None = None  # The thread that fills the pool, unless it is doing so.
 
     # The feeder calls these methods.
@@ -50,12 +57,16 @@ class Slots:
     def add(self, delivery: Delivery) -> None:
         """Accept a leased job. Call :meth:`notify` afterwards."""
         self._all[delivery] = None
-        self._undelivered.append(delivery)
+        self.enqueue(delivery)
+
+    def enqueue(self, turn: Turn) -> None:
+        """Make something wait for the pool, after the jobs that have been leased."""
+        self._undelivered.append(turn)
 
     def notify(self) -> None:
         """Wake Celery's event loop if it has something to do."""
         if self._undelivered or (self._ready and len(self._in_pool) < self.size):
-            self._wake_loop()
+            self.wake_loop()
 
     def withdraw_stuck(self) -> None:
         """Release the jobs that wait behind long tasks, or for a worker that has stopped."""
@@ -85,7 +96,7 @@ class Slots:
         for delivery in self._all.copy():
             delivery.interrupt()
 
-    def on_ready(self, delivery: Delivery) -> None:
+    def on_ready(self, delivery: Turn) -> None:
         """Start a task when the pool has room."""
         self._ready.append(delivery)
         self._fill_pool()
@@ -93,7 +104,7 @@ class Slots:
     def on_start(self) -> None:
         """Lease the next batch while the pool is busy, so that no task waits for the feeder."""
         if self.ahead and len(self._all) <= 2 * self.size:
-            self._wake_feeder()
+            self.wake_feeder()
 
     def on_end(self, delivery: Delivery) -> None:
         """Save an outcome now if the pool has room, or else with the next batch."""
@@ -103,11 +114,11 @@ class Slots:
         if self._ready:
             self._fill_pool()
         if len(self._all) < self.size or not self.ahead:
-            self._wake_feeder()
+            self.wake_feeder()
 
     def _fill_pool(self) -> None:
         if self._loop != threading.get_ident():
-            self._wake_loop()
+            self.wake_loop()
             return
         self._loop = None
         try:

@@ -15,6 +15,7 @@ from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.coverage import log_coverage
 from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
+from vtrr_django.contrib.celery.fair.order import QueueOrder, has_strict_order
 from vtrr_django.contrib.celery.fair.requests import on_request
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 
@@ -32,8 +33,9 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         fair, conf = getattr(consumer.app, ATTRIBUTE), consumer.app.conf
         # A spawned pool process gets these settings, and must call make_fair() too.
         conf.update({ATTRIBUTE: True, "include": (fair.module, *conf.include)})
+        self._fair = fair
         self._feeder = Feeder(fair, self._wake_loop)
-        internals.intercept_requests(consumer, on_request)
+        internals.intercept_requests(consumer, partial(on_request, self._feeder))
         self._deliver: partial[None] | None = None
         self._reader, self._writer = socket.socketpair()
         self._reader.setblocking(consumer.hub is None)
@@ -48,10 +50,12 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         )
         if consumer.hub is not None:
             consumer.hub.add_reader(self._reader, self._on_readable)
+        if has_strict_order(consumer):
+            self._feeder.order = QueueOrder(self._fair, consumer, self._feeder.slots)
         self._feeder.slots.consumer = consumer
         if self._feeder.ident is None:
             internals.warn_if_untested()
-            log_coverage(getattr(consumer.app, ATTRIBUTE))
+            log_coverage(self._fair)
             start_guarded(self._feeder)
             if self._thread is not None:
                 self._thread.start()
@@ -59,6 +63,8 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
     def stop(self, consumer: Any) -> None:
         self._deliver = None
         self._feeder.slots.interrupt()
+        if (order := self._feeder.order) is not None:
+            order.is_connected, self._feeder.order = False, None
         if consumer.hub is not None:
             consumer.hub.remove(self._reader)
 

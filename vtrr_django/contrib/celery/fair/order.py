@@ -1,0 +1,151 @@
+"""Keep the order of queues that a Redis broker's ``queue_order_strategy`` asks for.
+
+The broker only orders its own messages. So the feeder leases from a queue only if the earlier ones
+are empty, and a message from a later queue waits here until the feeder has seen the same.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict, deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final
+
+from vtrr_django.contrib.celery import internals
+from vtrr_django.contrib.celery.broker import count_messages, logger
+from vtrr_django.contrib.celery.fair.feeds import Feed, consumed_queues
+from vtrr_django.contrib.celery.fair.options import FairOptions
+from vtrr_django.contrib.celery.fair.slots import Slots
+
+HOLD_SECONDS: Final = 2.0
+"""A message that waits longer goes back to the broker, for other workers and to free its place."""
+
+
+@dataclass(eq=False)
+class _Message:
+    """A request from the broker, which starts after the jobs that were leased before its turn."""
+
+    order: QueueOrder
+    request: Any
+    to_pool: Callable[[Any], object]
+    received_at: float = field(default_factory=time.monotonic)
+
+    def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
+        self.order.slots.on_ready(self)
+
+    def start(self) -> bool:
+        if self.order.is_connected:  # Otherwise, the broker delivers it again.
+            self.to_pool(self.request)
+        return False
+
+
+@dataclass(eq=False)
+class _AfterReading:
+    """Calls a function once Celery's loop has read what the broker has sent so far."""
+
+    callback: Callable[[], object]
+
+    def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
+        if consumer.hub is None:
+            self.callback()
+        else:
+            consumer.hub.call_soon(self.callback)
+
+    def start(self) -> bool:
+        return False
+
+
+def has_strict_order(consumer: Any) -> bool:
+    """Return whether a worker's broker empties each queue before it turns to the next."""
+    channel = consumer.task_consumer.channel
+    return internals.is_redis_channel(channel) and (
+        channel.queue_order_strategy in ("priority", "sorted")
+    )
+
+
+class QueueOrder:
+    """The order of a worker's queues, for as long as one connection to the broker lasts."""
+
+    def __init__(self, fair: FairOptions, consumer: Any, slots: Slots) -> None:
+        self.slots = slots
+        self.is_connected = True
+        self._fair, self._consumer = fair, consumer
+        self._channel = consumer.task_consumer.channel
+        self._usual_priority = fair.app.conf.task_default_priority or 0
+        self._held: defaultdict[str, deque[_Message]] = defaultdict(deque)
+        self._flowing: set[str] = set()
+        self._skipped: set[str] = set()
+        internals.skip_queues(self._channel, self._skipped)
+
+    def hold(self, to_pool: Callable[[Any], object], request: Any) -> bool:
+        """Keep a request from the broker and return True, if a fair queue precedes its own."""
+        route, names = request.delivery_info, self._names()
+        name = self._fair.destination(route["exchange"], route["routing_key"])
+        self._flowing.add(name)
+        if name not in names or self._fair.queues().keys().isdisjoint(names[: names.index(name)]):
+            return False
+        self._held[name].append(_Message(self, request, to_pool))
+        return True
+
+    def serve(self, feeds: Mapping[str, Feed], empty: Callable[[Feed], bool]) -> list[Feed]:
+        """Take work from the queues in order, and return the feeds that should take turns instead.
+
+        ``empty`` leases what the pool has room for, and returns whether the feed has no more.
+        """
+        began, names = time.monotonic(), deque(self._names())
+        turns: list[Feed] = []
+        for name in set(self._held) - set(names):  # The worker has stopped consuming it.
+            self._admit(name, began)
+        try:
+            while names:
+                self._admit(name := names.popleft(), began)
+                feed = feeds.get(name)
+                # In Celery, tasks with a low priority don't keep later queues waiting.
+                if feed is not None and (turns or -feed.priority > self._usual_priority):
+                    turns.append(feed)
+                elif (feed is not None and not empty(feed)) or (
+                    not feeds.keys().isdisjoint(names) and self._has_messages(name)
+                ):
+                    break
+            for name in names:
+                self._return_stale(name, began - HOLD_SECONDS)
+        except self._consumer.connection_errors + self._consumer.channel_errors as error:
+            logger.warning("Could not keep the order of the broker's queues: %r", error)
+            return list(feeds.values())
+        return turns
+
+    def _names(self) -> list[str]:
+        names = consumed_queues(self._consumer)
+        return sorted(names) if self._channel.queue_order_strategy == "sorted" else names
+
+    def _admit(self, name: str, before: float) -> None:
+        self._skipped.discard(name)
+        held = self._held[name]
+        while held and held[0].received_at < before:
+            self.slots.enqueue(held.popleft())
+
+    def _has_messages(self, name: str) -> bool:
+        steps = [step for step in self._channel.priority_steps if step <= self._usual_priority]
+        lists = [internals.priority_list(self._channel, name, step) for step in steps]
+        if count_messages(self._channel, lists):
+            self._flowing.add(name)
+            return True
+        if name in self._flowing:  # Its last message may be on its way here.
+            self.slots.enqueue(_AfterReading(partial(self._on_drained, name)))
+            return True
+        return bool(self._held[name])
+
+    def _on_drained(self, name: str) -> None:
+        self._flowing.discard(name)
+        self.slots.wake_feeder()
+
+    def _return_stale(self, name: str, before: float) -> None:
+        held = self._held[name]
+        if held and held[0].received_at < before:
+            self._skipped.add(name)
+            while held:
+                internals.return_to_broker(self._channel, (last := held[-1]).request)
+                held.remove(last)
+            self.slots.wake_loop()  # The worker has room for other messages.
