@@ -1,12 +1,25 @@
-"""A worker whose database connections go silent."""
+"""Workers and senders whose database connections go silent."""
 
 from pathlib import Path
 
 import pytest
 
+from tests import launcher
 from tests.contrib.celery.fair.project import tasks
+from tests.contrib.celery.fair.project.plan import PROJECT
 from tests.contrib.celery.fair.site import COMPLETED
 from tests.relay import Relay
+
+SENDER = f"""
+import os, sys
+from {PROJECT}.celery import app
+from tests.races.waiting import until
+app.send_task("before")
+print("connected", flush=True)
+until(lambda: os.path.exists(sys.argv[1]), "the flag")
+app.send_task("during")
+app.send_task("after")
+"""
 
 
 @pytest.mark.extended
@@ -23,3 +36,17 @@ def test_it_reconnects(store, open_site, monkeypatch):
         tasks.work.delay("after")
         assert site.outcomes(2) == ["NoReply", COMPLETED]
         assert "no reply" in worker.err
+
+
+@pytest.mark.extended
+@pytest.mark.stores("postgres", slow=["mariadb"])
+def test_a_sender_reconnects(store, open_site):
+    with Relay.to_service(store.name) as relay, open_site(store.name) as site:
+        env = site.environment() | relay.environment
+        with launcher.start("-c", SENDER, flag := site.flag(), env=env) as sender:
+            sender.wait_for("connected")
+            relay.silence()
+            Path(flag).touch()
+            assert sender.end().status == 0, sender.err
+        names = sorted(job.task_name for job in site.queue.jobs("ready").jobs)
+        assert names == ["after", "before", "during"]
