@@ -79,12 +79,12 @@ class Site:
         self._processes.append(process)
         return process
 
-    def worker(self, *arguments: str) -> launcher.Process:
+    def worker(self, *arguments: str, **keywords: str) -> launcher.Process:
         """Start a worker, and wait until it is ready."""
         queues = ",".join(self.plan.name_of(queue) for queue in self.plan.queues)
         name = f"{self.plan.run}-{len(self._processes)}@test"
         options = ("-Q", queues, "-n", name, "--without-gossip", "--without-mingle")
-        worker = self.celery("worker", *options, *arguments)
+        worker = self.celery("worker", *options, *arguments, **keywords)
         worker.wait_for(" ready.")
         return worker
 

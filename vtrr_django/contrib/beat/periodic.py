@@ -6,7 +6,7 @@ import logging
 from contextlib import suppress
 from typing import Any, Final
 
-from celery.signals import beat_init, worker_init
+from celery.signals import beat_init, worker_init, worker_process_init
 from django.apps import apps
 from django.utils.module_loading import import_string
 
@@ -14,7 +14,11 @@ from vtrr_django.conf import get_settings
 from vtrr_django.contrib.beat.enqueue import enqueue
 from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.internals import on_every_app
-from vtrr_django.contrib.celery.registration import register_django_tasks, register_polled_tasks
+from vtrr_django.contrib.celery.registration import (
+    register_django_tasks,
+    register_in_spawned_process,
+    register_polled_tasks,
+)
 from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, StoreUnavailable, VTRRError
@@ -29,6 +33,9 @@ def connect() -> None:
     """Register the tasks on all current and future apps. It is safe to call this again."""
     on_every_app(register_on)
     beat_init.connect(schedule_reclaims, dispatch_uid="vtrr_django.contrib.beat")
+    worker_process_init.connect(
+        register_in_spawned_process, dispatch_uid="vtrr_django.contrib.beat"
+    )
     worker_init.connect(register_polled_tasks, dispatch_uid="vtrr_django.contrib.beat")
 
 

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import atexit
 import faulthandler
 import mmap
+import os
 import signal
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module
+from tempfile import NamedTemporaryFile
 from types import FrameType
 from typing import Any, Final
 
+from billiard import get_start_method
 from billiard.exceptions import SoftTimeLimitExceeded as CelerySoftTimeLimitExceeded
 from billiard.process import current_process
 from celery import signals
 from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
+from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.interruptions import Interruption, can_raise
 from vtrr_django.execution.time_limits import RECHECK_SECONDS
@@ -35,16 +40,36 @@ class SoftTimeLimitExceeded(
 
 
 _shutting_down = mmap.mmap(-1, 1)
-"""One byte that the pool's processes share with the worker that forked them."""
+"""One byte that the pool's processes share with their worker."""
+
+_INHERITED: Final = "vtrr_inherited"
 
 _worker_limits: tuple[float | None, float | None] = (None, None)
 
 
 def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
     """Record the worker's default time limits before the pool is forked."""
-    global _worker_limits  # noqa: PLW0603 - a process has one worker
+    global _worker_limits, _shutting_down  # noqa: PLW0603 - a process has one worker
     _worker_limits = (getattr(sender, "time_limit", None), getattr(sender, "soft_time_limit", None))
     _shutting_down[0] = 0
+    methods = {getattr(sender, "pool_start_method", "fork"), get_start_method()}
+    if methods != {"fork"} and os.name == "posix":
+        # A spawned process inherits nothing but the app's settings.
+        flag = NamedTemporaryFile(prefix="vtrr-")  # noqa: SIM115 - it lasts as long as the worker
+        atexit.register(flag.close)
+        flag.truncate(1)
+        _shutting_down = mmap.mmap(flag.fileno(), 1)
+        queues = list(sender.app.amqp.queues.consume_from)
+        sender.app.conf[_INHERITED] = _worker_limits, queues, flag.name
+
+
+def _on_process_init(**kwargs: Any) -> None:
+    global _worker_limits, _shutting_down  # noqa: PLW0603
+    if inherited := (app := current_app()).conf.get(_INHERITED):
+        _worker_limits, queues, path = inherited
+        app.amqp.queues.select(queues)
+        with open(path, "r+b") as file:
+            _shutting_down = mmap.mmap(file.fileno(), 1)
 
 
 def _on_shutting_down(**kwargs: Any) -> None:
@@ -52,6 +77,7 @@ def _on_shutting_down(**kwargs: Any) -> None:
 
 
 signals.worker_init.connect(_on_worker_init, weak=False)
+signals.worker_process_init.connect(_on_process_init, weak=False)
 signals.worker_shutting_down.connect(_on_shutting_down, weak=False)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Mapping
+from types import SimpleNamespace
 from typing import Any
 
 from celery import Task as CeleryTask
@@ -15,7 +16,7 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.dispatch import TriggerSender
-from vtrr_django.contrib.celery.internals import on_every_app
+from vtrr_django.contrib.celery.internals import current_app, on_every_app, rebuild_tracer
 from vtrr_django.contrib.celery.request import TriggerRequest
 from vtrr_django.contrib.celery.task import (
     ProgressMixin,
@@ -121,6 +122,15 @@ def register_polled_tasks(sender: Any, **kwargs: Any) -> None:
                     register(sender.app, queue, task)
                     for alias in task.aliases:
                         sender.app.tasks.setdefault(alias, sender.app.tasks[task.name])
+
+
+def register_in_spawned_process(sender: str | None, **kwargs: Any) -> None:
+    """Repeat :func:`register_polled_tasks` in a pool process that has not inherited its tasks."""
+    app = current_app()
+    known = set(app.tasks)
+    register_polled_tasks(SimpleNamespace(app=app))
+    for name in app.tasks.keys() - known:
+        rebuild_tracer(app.tasks[name], sender or "")
 
 
 def register_shared_trigger(app: Any, queue: Queue) -> None:
