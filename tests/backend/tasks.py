@@ -55,7 +55,8 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
     wrapped = task(plain_function)
 
     @task
-    def misbehave(how):
+    def misbehave(how, after=0):
+        time.sleep(after)
         match how:
             case "raise":
                 raise ValueError("no such invoice")

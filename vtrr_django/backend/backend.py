@@ -113,6 +113,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
             [job] = new_jobs([item], max_bytes=max_bytes, context=context, resolve=resolve)
             check_backlog(queue.engine, [job])
             payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
+            queue.has_django_tasks = True
             [job_id] = store(queue, [job._replace(id=fresh_id, payload=payload)], None)
         if job_id != fresh_id:
             update(result, id=job_id)

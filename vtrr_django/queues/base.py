@@ -67,6 +67,7 @@ class BaseQueue(TaskRegistry):
         self._others: dict[str, BaseQueue] = {}
         self._dispatcher: Dispatcher | None = None
         self._lock = threading.Lock()
+        self.has_django_tasks = False  # Set when this process enqueues one, or a trigger finds one.
         self.recorder = Recorder()
         self.contact = Contact(self._grant_grace)
         self._holds_for: Callable[[], str] | None = None

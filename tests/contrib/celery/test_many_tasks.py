@@ -9,6 +9,7 @@ from tests.backend.helpers import on
 from tests.contrib.celery.test_workers import END, FAIL, OK, RETRIED, SOFT, store_without_trigger
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.retry_message import dump_job
+from vtrr_django.domain.beat_tasks import django_tasks_trigger
 from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
@@ -21,6 +22,9 @@ QUEUES = {
     "woven-drain": {"DRAIN_SECONDS": 600, "MAX_CONCURRENCY": 1},
     "hard": {},
     "plain": {},
+    "plain-single": {},
+    "watched-single": {},
+    "watched-old-single": {},
 }
 
 
@@ -153,3 +157,35 @@ def test_jobs_and_messages_with_an_alias_run(site):
     job = put(site, "plain", "old-first", RETRY, END)
     assert site.end_of("plain", job) == OK
     assert site.starts(job) == RETRIED
+
+
+@pytest.mark.parametrize("old_producer", [True, False])
+def test_django_tasks_get_nothing_from_a_queues_only_task(site, settings, old_producer):
+    settings.TASKS = {"default": {"BACKEND": "vtrr_django.backend.FairBackend"}}
+    name = "watched-old-single" if old_producer else "watched-single"
+    queue = site.queue(name)
+    with pytest.MonkeyPatch.context() as patch:
+        if old_producer:
+            patch.setattr(queue.dispatcher, "task", lambda: site.app.tasks[site.tasks[name].name])
+        result = on(queue, django_tasks.misbehave).enqueue("raise", after=1.5)
+    until(lambda: result.refresh() or result.is_finished, "the Django task")
+    assert [error.exception_class for error in result.errors] == [ValueError]  # No soft limit.
+
+    site.enqueue(name, name, FAIL, END)
+    site.heard("watched", "task_postrun", name, count=2)
+    said = site.journal.said("watched")
+    assert {label for _, label in said} <= {None, *QUEUES}  # An empty trigger has no arguments.
+    first = ["before_start", "task_prerun", "on_retry", "task_retry", "task_postrun"]
+    retry = ["on_success", "task_success", "after_return", "task_postrun"]
+    assert sorted(what for what, label in said if label == name) == sorted(first + retry)
+    assert site.end_of(name, site.enqueue(name, name, ["sleep", 60])) == SOFT
+    site.heard("watched", "task_failure", name)
+
+
+def test_a_trigger_for_django_tasks_does_not_postpone_the_queues_own_task(site):
+    queue = site.queue("plain-single")
+    store_without_trigger(site, "plain-single", "not postponed")
+    trigger = django_tasks_trigger(queue.name)
+    site.app.send_task(trigger, queue=queue.name, headers={"vtrr_kind": "trigger"})
+    row = until(CompletedJob.objects.filter(queue=queue.name).first, "the job")
+    assert row.ready_at == row.created_at

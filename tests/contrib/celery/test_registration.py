@@ -20,6 +20,7 @@ from django.test import TestCase, override_settings
 from kombu.transport import virtual
 
 from tests import launcher, services
+from tests.backend import tasks as django_tasks
 from tests.contract.stores import STORES
 from tests.contrib.celery.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
@@ -120,6 +121,22 @@ def test_several_tasks_without_a_worker(app, queue, eager):
         if not eager:
             run_jobs(queue)
     assert runs == [(tasks[0].name, 0), (tasks[1].name, 0), (tasks[1].name, 1)]
+
+
+def test_an_eager_trigger_passes_a_django_task_on(app, queue, settings):
+    settings.TASKS = {"default": django_tasks.FAIR}
+    failures = []
+
+    class Base(Task):
+        def on_failure(self, exc, *args):
+            failures.append(exc)
+
+    queue.task(name=queue.name, base=Base)(do_nothing)
+    result = django_tasks.misbehave.using(queue_name=queue.name).enqueue("raise")
+    app.conf.task_always_eager = True
+    app.tasks[queue.name].apply(headers={"vtrr_kind": "trigger"})
+    result.refresh()
+    assert (result.status, failures) == ("FAILED", [])
 
 
 def test_base_must_be_a_celery_task():

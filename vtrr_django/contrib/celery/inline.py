@@ -37,7 +37,7 @@ class InlineRunner(CeleryRunner):
         with ExitStack() as stack:
             stack.callback(task.pop_request)
             stack.callback(TASK.reset, TASK.set(task))
-            if task.is_shared_trigger and (own := self._dispatcher.task_of(job, task.app)):
+            if (own := self._dispatcher.task_of(job, task.app)) not in (None, task):
                 stack.enter_context(switch_task(task, own, job))
             copy_context().run(super().run, lease)
 

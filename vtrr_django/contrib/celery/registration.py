@@ -100,10 +100,13 @@ class CeleryDispatcher(TriggerSender):
                 "@queue.task in the tasks.py of an installed app, or import the module that "
                 "defines it."
             )
+        if self._queue.has_django_tasks:
+            return self.app.tasks[shared_trigger(self._queue.name)]
         return self.app.tasks[self._trigger]
 
     def task_of(self, job: LeasedJob, app: Any) -> Any:
         if job.metadata is not None:
+            self._queue.has_django_tasks = True
             return register_django_tasks(app, self._queue)
         runnable = self._queue.resolve(job.task_name)
         task = None if runnable is None else app.tasks.get(runnable.name)

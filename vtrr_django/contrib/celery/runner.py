@@ -117,6 +117,8 @@ class CeleryRunner(Runner):
     pools. The watchdog enforces them in the threads and solo pools, and with ``DRAIN_SECONDS``.
     """
 
+    is_shared = False
+
     def __init__(self, watchdog: Watchdog | None = None) -> None:
         super().__init__(watchdog)
         self._runnables: dict[Any, CeleryRunnable] = {}
@@ -183,7 +185,7 @@ class CeleryRunner(Runner):
             return self._call_signalled(lease, runnable, cast("Attempt", context))
         if not is_green():
             return self._started(self._watchdog).call(lease, runnable, context)
-        if not TASK.get().shares_queue:
+        if not (self.is_shared or TASK.get().shares_queue):
             return runnable.run(context, lease.job)
         with green_limits(runnable.time_limit, runnable.soft_time_limit):
             return runnable.run(context, lease.job)

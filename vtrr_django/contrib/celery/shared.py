@@ -13,9 +13,10 @@ from copy import copy
 from typing import Any, cast
 
 from billiard.einfo import ExceptionInfo
-from celery import states
+from celery import signals, states
 from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
+from celery.utils.dispatch import Signal
 
 from vtrr_django.contrib.celery.internals import as_current_task
 from vtrr_django.contrib.celery.pool import backstop, is_prefork
@@ -46,8 +47,11 @@ def switch_task(trigger: Any, task: Any, job: LeasedJob) -> Iterator[None]:
 class SharedRunner(CeleryRunner):
     """Calls ``before_start``, and enforces the time limits that Celery would."""
 
+    is_shared = True
+
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
         attempt, job = cast("Attempt", super().make_context(runnable, lease)), lease.job
+        _send(signals.task_prerun, attempt.task, task=attempt.task, **_details(attempt))
         try:  # This is outside the job's context, so that after_return can reset its variables.
             attempt.task.before_start(attempt.celery_request.id, job.args, job.kwargs)
         except BaseException as error:  # noqa: BLE001 - raised again as the job's exception
@@ -72,7 +76,7 @@ class SharedRunner(CeleryRunner):
 def call_hooks(
     attempt: Attempt, outcome: Outcome | None, report: Callable[[Attempt, Outcome | None], None]
 ) -> None:
-    """Call the hooks that Celery would call if ``report`` were the job's task."""
+    """Call the hooks and receivers that Celery would call if ``report`` were the job's task."""
     task, request = attempt.task, attempt.celery_request
 
     def call(name: str, *args: Any) -> None:
@@ -83,15 +87,37 @@ def call_hooks(
             logger.exception(text, name, label(attempt.job), extra=attempt.lease.log_extra)
 
     message = request.id, request.args, request.kwargs
+    details, value = _details(attempt), attempt.value
     try:
         report(attempt, outcome)
-    except (Ignore, Reject):
-        return  # Celery has no hooks for these.
+    except (Ignore, Reject) as error:  # Celery has no hooks for these.
+        state, value = states.IGNORED if isinstance(error, Ignore) else states.REJECTED, error
     except CeleryRetry as retry:
-        call("on_retry", retry.exc, *message, ExceptionInfo())
+        state, value, info = states.RETRY, retry, ExceptionInfo()
+        call("on_retry", retry.exc, *message, info)
+        _send(signals.task_retry, task, request=request, reason=retry, einfo=info)
     except Exception as error:  # noqa: BLE001 - the trigger reports it to Celery as well
-        call("on_failure", error, *message, ExceptionInfo())
-        call("after_return", states.FAILURE, error, *message, None)
+        state, value, info = states.FAILURE, error, ExceptionInfo()
+        call("on_failure", error, *message, info)
+        failure = {"exception": error, "traceback": error.__traceback__, "einfo": info}
+        _send(signals.task_failure, task, **failure, **details)
     else:
-        call("on_success", attempt.value, *message)
-        call("after_return", states.SUCCESS, attempt.value, *message, None)
+        state = states.SUCCESS
+        call("on_success", value, *message)
+        _send(signals.task_success, task, result=value, runtime=attempt.lease.runtime)
+    if state in states.READY_STATES:
+        call("after_return", state, value, *message, None)
+    _send(signals.task_postrun, task, task=task, retval=value, state=state, **details)
+
+
+def _details(attempt: Attempt) -> dict[str, Any]:
+    request = attempt.celery_request
+    return {"task_id": request.id, "args": request.args, "kwargs": request.kwargs}
+
+
+def _send(signal: Any, sender: Any, **details: Any) -> None:
+    """Call the receivers that have this ``sender``. Celery calls the others for the trigger."""
+    if receivers := [(key, one) for key, one in signal.receivers if key[1] == id(sender)]:
+        filtered = Signal(name=signal.name)
+        filtered.receivers = receivers
+        filtered.send(sender, **details)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from celery.exceptions import Ignore
 from celery.exceptions import Retry as CeleryRetry
@@ -75,7 +75,12 @@ class _Trigger:
         queue_is_empty = False
         try:
             while lease is not None:
-                with self._job_task(lease):
+                RUNNING.set(None)
+                task = self._sender.task_of(lease.job, self._task.app) or self._task
+                if task.name != self._task.name and not self._shared and retried is None:
+                    foreign, lease = lease, None
+                    self._release(foreign)
+                with self._switch_to(task, lease):
                     if self._slot is None or gate.admit(self._slot, lease, self._max_wait):
                         self._runner.run(lease)
                     attempt, outcome = RUNNING.get(), lease.outcome
@@ -90,9 +95,7 @@ class _Trigger:
             queue_is_empty = wants_more
         except BaseException:
             if lease is not None:  # Otherwise it would be renewed until the process exits.
-                if lease.outcome is None:
-                    self._tracker.drop(lease, "died")
-                self._finish(lease, None, 0)
+                self._abandon(lease)
             raise
         finally:
             # Other jobs may be waiting, whatever happened to this one.
@@ -100,9 +103,25 @@ class _Trigger:
                 self._send_next()
         _report_to_celery(attempt, outcome)
 
-    def _job_task(self, lease: Lease) -> AbstractContextManager[None]:
-        task = self._sender.task_of(lease.job, self._task.app) if self._shared else None
-        return nullcontext() if task is None else switch_task(self._task, task, lease.job)
+    def _abandon(self, lease: Lease) -> None:
+        if lease.outcome is None:
+            self._tracker.drop(lease, "died")
+        self._finish(lease, None, 0)
+
+    def _switch_to(self, task: Any, lease: Lease) -> AbstractContextManager[None]:
+        switches = self._shared and task is not self._task
+        return switch_task(self._task, task, lease.job) if switches else nullcontext()
+
+    def _release(self, lease: Lease) -> NoReturn:
+        """Leave another task's job to the next trigger, which will be able to run it.
+
+        Celery would apply the hooks and time limits of this trigger's task to it.
+        """
+        lease.outcome = lease.release_outcome()
+        self._finish(lease, None, 0)
+        if self._eager:
+            self._sender.dispatch(1)
+        raise Ignore
 
     def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
         if self._slot is not None and not gate.enter(self._slot):

@@ -5,10 +5,10 @@ import time
 from contextvars import ContextVar
 from dataclasses import dataclass
 
-from celery import Task, current_task
+from celery import Task, current_task, signals
 from celery.exceptions import SoftTimeLimitExceeded
 
-from tests.contrib.celery.project.tasks import _STEPS, Wanted, act, plan, say
+from tests.contrib.celery.project.tasks import _STEPS, Wanted, Watched, act, plan, say
 from vtrr_django import get_queue
 
 started = ContextVar("started", default=None)
@@ -62,6 +62,18 @@ def greet(message: Greeting):
 def run(self, label, *steps):
     act(self, label, *steps)
     return label
+
+
+def report_signal(signal, sender, **kwargs):
+    sender.report(signal.name)
+
+
+@signals.worker_init.connect
+def watch_signals(sender, **kwargs):
+    for task in sender.app.tasks.values():
+        if isinstance(task, Watched):
+            for name in ("prerun", "postrun", "success", "retry", "failure"):
+                getattr(signals, f"task_{name}").connect(report_signal, sender=task)
 
 
 def declare(queue, name, **options):

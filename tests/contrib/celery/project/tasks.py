@@ -73,6 +73,28 @@ class Woven(Task):
         say("hook", type(exc).__name__, list(args))
 
 
+class Watched(Task):
+    """Reports its hooks, and the signals whose sender it is."""
+
+    def report(self, what):
+        say("watched", what, next(iter(self.request.args), None))
+
+    def before_start(self, *args):
+        self.report("before_start")
+
+    def on_success(self, *args):
+        self.report("on_success")
+
+    def on_retry(self, *args):
+        self.report("on_retry")
+
+    def on_failure(self, *args):
+        self.report("on_failure")
+
+    def after_return(self, *args):
+        self.report("after_return")
+
+
 def act(self: Any, label: str, *steps: Any) -> None:
     """Do a step: the one of this run, or the last one."""
     request = self.request
@@ -512,6 +534,12 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "asynchard": {"soft_time_limit": 1, "time_limit": 2},
     "asyncauto": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 2, "countdown": 0}},
     "woven": {"base": Woven},
+    "watched": {
+        "base": Watched,
+        "soft_time_limit": 1,
+        "autoretry_for": (Wanted, ValueError),
+        "retry_kwargs": {"countdown": 0},
+    },
     "late": {"acks_late": True, "reject_on_worker_lost": True},
 }
 """Options of the task of a queue, by the queue's short name."""
