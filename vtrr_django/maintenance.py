@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from vtrr_django.domain.contact import with_grace
+from vtrr_django.domain.tracing import untraced
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -88,9 +89,10 @@ class Step:
     def run(self) -> object:
         """Run the step now and schedule the next run."""
         self.due = time.monotonic() + self.interval
-        if self.hooks is not None:
-            self.hooks.before_store()
-        return self.action()
+        with untraced():
+            if self.hooks is not None:
+                self.hooks.before_store()
+            return self.action()
 
     def try_run(self) -> float:
         """Run the step and log any error. Return the seconds to back off, or 0 on success."""

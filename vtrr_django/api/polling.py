@@ -18,6 +18,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.pools import return_pooled_connections
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.tracing import untraced
 from vtrr_django.domain.waits import Wait, wait_of
 from vtrr_django.queues.queue import Queue
 
@@ -68,7 +69,8 @@ class LongPolls:
         deadline = time.monotonic() + seconds
         if seconds > 0 and _is_disconnected(request):
             return [], None
-        leased_at, jobs = time.monotonic(), lease()
+        with untraced():
+            leased_at, jobs = time.monotonic(), lease()
         if jobs or seconds <= 0:
             return jobs, None
         in_transaction = any(db.in_atomic_block for db in connections.all(initialized_only=True))
@@ -89,8 +91,9 @@ class LongPolls:
                     self._wakeups.wait(queue.name, pause)
                 if self._stopping or _is_disconnected(request):
                     break
-                hooks.before_store()
-                leased_at, jobs = time.monotonic(), lease()
+                with untraced():
+                    hooks.before_store()
+                    leased_at, jobs = time.monotonic(), lease()
                 interval = min(interval * _BACKOFF, _MAX_INTERVAL)
             return jobs, None
         finally:

@@ -16,6 +16,7 @@ from vtrr_django.domain.contact import with_grace
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.propagation import Propagator
 from vtrr_django.domain.tokens import PREFIX
+from vtrr_django.domain.tracing import untraced
 from vtrr_django.domain.waits import Wait, wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
@@ -148,11 +149,12 @@ class LeaseTracker:
         if self._pending:
             finished = [*finished, *islice(drain(self._pending), MAX_PENDING_PER_CALL)]
         try:
-            if stale:
-                self.hooks.before_store()
-            if self._suspects:
-                self._save_suspects()
-            return self._save(finished, count)
+            with untraced():
+                if stale:
+                    self.hooks.before_store()
+                if self._suspects:
+                    self._save_suspects()
+                return self._save(finished, count)
         except StoreUnavailable:
             for lease in finished:
                 is_large = lease.outcome and len(lease.outcome.result or "") > LARGE_RESULT

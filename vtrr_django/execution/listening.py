@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol, runtime_checkable
 
 from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
+from vtrr_django.domain.tracing import untraced
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.logs import Outage, logger
 
@@ -56,6 +57,10 @@ class ListenerThread(threading.Thread):
                 self._interrupt.send(b"\0")
 
     def run(self) -> None:
+        with untraced():
+            self._run()
+
+    def _run(self) -> None:
         while not self._stopping.is_set():
             try:
                 listener = self._queues[0].open_listener(self._queues)

@@ -18,6 +18,7 @@ from vtrr_django.domain.job import (
     OutcomeKind,
     Reclaimed,
 )
+from vtrr_django.domain.tracing import traced
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.store import Store
 from vtrr_django.engines.sql.transactions import after_commit
@@ -135,7 +136,9 @@ def reclaimed(queue: TaskRegistry, jobs: Sequence[Reclaimed]) -> None:
 
 
 def _send(signal: Signal, queue: TaskRegistry, **details: Any) -> None:
-    for receiver, response in signal.send_robust(queue, queue=queue, **details):
+    with traced():
+        responses = signal.send_robust(queue, queue=queue, **details)
+    for receiver, response in responses:
         if isinstance(response, Exception):
             logger.error(
                 "Signal receiver %r raised an exception on queue %s. The job is not affected.",
