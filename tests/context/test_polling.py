@@ -72,7 +72,7 @@ def test_only_the_projects_code_is_traced(tmp_path, request, sdk, runner, store)
 
     calls = [call["text"] for call in site.read("calls")]
     start, end = calls.index("SELECT 'job'"), calls.index("SELECT 'enqueued'")
-    assert start <= 2, calls  # These check the store at startup, or record the job's start.
+    assert start <= 2, calls  # These check the store at startup.
     assert calls[end + 1 :] == ([] if runner == "remote" else ["SELECT 'receiver'"])
     if store == "sqlite":  # Sentry only traces Redis within another span.
         assert any("INSERT" in call for call in calls[start:end])

@@ -21,6 +21,7 @@ from billiard.einfo import ExceptionWithTraceback
 from billiard.process import current_process
 from celery import Task, _state
 from celery.app import trace
+from celery.utils.dispatch import Signal
 from celery.worker import state
 from celery.worker.request import Request
 from kombu.transport import virtual
@@ -78,6 +79,14 @@ def as_current_task(task: Any, request: Any) -> Iterator[None]:
     finally:
         task.request_stack.pop()
         _state.pop_current_task()
+
+
+def send_for(signal: Any, sender: Any, **details: Any) -> None:
+    """Call the receivers that have this ``sender``. Celery calls the others for the trigger."""
+    if receivers := [(key, one) for key, one in signal.receivers if key[1] == id(sender)]:
+        filtered = Signal(name=signal.name)
+        filtered.receivers = receivers
+        filtered.send(sender, **details)
 
 
 def skip_timers(result: Any) -> None:

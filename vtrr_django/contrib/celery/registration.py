@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Mapping
+from functools import cache
 from types import SimpleNamespace
 from typing import Any
 
@@ -15,6 +16,7 @@ from django.utils.module_loading import autodiscover_modules, import_string
 
 from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery import reclaim
+from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.internals import current_app, on_every_app, rebuild_tracer
 from vtrr_django.contrib.celery.request import TriggerRequest
@@ -101,6 +103,7 @@ class CeleryDispatcher(TriggerSender):
                 "defines it."
             )
         if self._queue.has_django_tasks:
+            _warn_of_rate_limit(self.app.tasks[self._trigger])
             return self.app.tasks[shared_trigger(self._queue.name)]
         return self.app.tasks[self._trigger]
 
@@ -111,6 +114,16 @@ class CeleryDispatcher(TriggerSender):
         runnable = self._queue.resolve(job.task_name)
         task = None if runnable is None else app.tasks.get(runnable.name)
         return task if getattr(task, "vtrr_queue", None) is self._queue else None
+
+
+@cache
+def _warn_of_rate_limit(task: Any) -> None:
+    if task.rate_limit and not task.is_shared_trigger:
+        logger.warning(
+            "The rate_limit of task %s doesn't apply, because Django tasks share its queue. Give "
+            "it its own queue, or set the queue's RATE.",
+            task.name,
+        )
 
 
 def register_polled_tasks(sender: Any, **kwargs: Any) -> None:

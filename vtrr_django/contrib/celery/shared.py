@@ -16,9 +16,8 @@ from billiard.einfo import ExceptionInfo
 from celery import signals, states
 from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
-from celery.utils.dispatch import Signal
 
-from vtrr_django.contrib.celery.internals import as_current_task
+from vtrr_django.contrib.celery.internals import as_current_task, send_for
 from vtrr_django.contrib.celery.pool import backstop, is_prefork
 from vtrr_django.contrib.celery.runner import TASK, Attempt, CeleryRunner
 from vtrr_django.domain.job import LeasedJob, Outcome
@@ -51,7 +50,7 @@ class SharedRunner(CeleryRunner):
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
         attempt, job = cast("Attempt", super().make_context(runnable, lease)), lease.job
-        _send(signals.task_prerun, attempt.task, task=attempt.task, **_details(attempt))
+        send_for(signals.task_prerun, attempt.task, task=attempt.task, **_details(attempt))
         try:  # This is outside the job's context, so that after_return can reset its variables.
             attempt.task.before_start(attempt.celery_request.id, job.args, job.kwargs)
         except BaseException as error:  # noqa: BLE001 - raised again as the job's exception
@@ -95,29 +94,21 @@ def call_hooks(
     except CeleryRetry as retry:
         state, value, info = states.RETRY, retry, ExceptionInfo()
         call("on_retry", retry.exc, *message, info)
-        _send(signals.task_retry, task, request=request, reason=retry, einfo=info)
+        send_for(signals.task_retry, task, request=request, reason=retry, einfo=info)
     except Exception as error:  # noqa: BLE001 - the trigger reports it to Celery as well
         state, value, info = states.FAILURE, error, ExceptionInfo()
         call("on_failure", error, *message, info)
         failure = {"exception": error, "traceback": error.__traceback__, "einfo": info}
-        _send(signals.task_failure, task, **failure, **details)
+        send_for(signals.task_failure, task, **failure, **details)
     else:
         state = states.SUCCESS
         call("on_success", value, *message)
-        _send(signals.task_success, task, result=value, runtime=attempt.lease.runtime)
+        send_for(signals.task_success, task, result=value, runtime=attempt.lease.runtime)
     if state in states.READY_STATES:
         call("after_return", state, value, *message, None)
-    _send(signals.task_postrun, task, task=task, retval=value, state=state, **details)
+    send_for(signals.task_postrun, task, task=task, retval=value, state=state, **details)
 
 
 def _details(attempt: Attempt) -> dict[str, Any]:
     request = attempt.celery_request
     return {"task_id": request.id, "args": request.args, "kwargs": request.kwargs}
-
-
-def _send(signal: Any, sender: Any, **details: Any) -> None:
-    """Call the receivers that have this ``sender``. Celery calls the others for the trigger."""
-    if receivers := [(key, one) for key, one in signal.receivers if key[1] == id(sender)]:
-        filtered = Signal(name=signal.name)
-        filtered.receivers = receivers
-        filtered.send(sender, **details)

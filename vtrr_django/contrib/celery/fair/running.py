@@ -21,6 +21,7 @@ from vtrr_django.contrib.celery.pool import is_prefork
 from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.current_tenant import tenant
 from vtrr_django.domain.job import LeasedJob, Renewal
+from vtrr_django.domain.tracing import untraced
 from vtrr_django.engines.sql.deadlines import watch_jobs
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.queues.registry import get_queue
@@ -100,8 +101,9 @@ def _claim(run: Run, job: LeasedJob) -> bool:
     renew = partial(queue.engine.renew, [renewal], lease_seconds=queue.config.lease_seconds)
     problem: object = "Its lease has ended."
     try:
-        if (renew() if queue.engine.transaction_alias is None else call_apart(renew))[0]:
-            return True
+        with untraced():
+            if (renew() if queue.engine.transaction_alias is None else call_apart(renew))[0]:
+                return True
     except Exception as error:  # noqa: BLE001 - the main process releases the job
         problem = error
     message = "Job %s was not started, and remains in its queue. %s"

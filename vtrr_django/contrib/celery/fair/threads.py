@@ -17,6 +17,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.tracing import Resume, current_trace
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.threads import BackgroundThread
 
@@ -58,16 +59,18 @@ class ForkGuard:
 class _Caller(BackgroundThread):
     def __init__(self) -> None:
         super().__init__("vtrr-store", DjangoHooks(), "")
-        self.calls: deque[tuple[Callable[[], Any], Future[Any]]] = deque()
+        self.calls: deque[tuple[Callable[[], Any], Resume, Future[Any]]] = deque()
         self._close_at = math.inf
 
     def tick(self) -> float:
         prepare_thread()
         while self.calls:
-            call, future = self.calls.popleft()
+            call, resume_trace, future = self.calls.popleft()
             try:
                 if future.set_running_or_notify_cancel():
-                    future.set_result(call())
+                    with resume_trace():
+                        result = call()
+                    future.set_result(result)
             except BaseException as error:  # noqa: BLE001 - the waiting thread raises it
                 future.set_exception(error)
             self._close_at = time.monotonic() + IDLE_SECONDS
@@ -108,7 +111,7 @@ def call_apart(call: Callable[[], T]) -> T:
     future: Future[T] = Future()
     with _process.quick_calls:
         caller = _take_caller()
-        caller.calls.append((call, future))
+        caller.calls.append((call, current_trace(), future))
         try:
             caller.wake()
             wait([future], SLOW_SECONDS)
