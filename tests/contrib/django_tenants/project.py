@@ -113,6 +113,14 @@ def celery_tasks():
     work.apply_async(["our header"], headers={"vtrr_tenant": "acme"})
 
 
+def database_scheduler():
+    from tenant_schemas_celery.db_scheduler import TenantAwareDatabaseScheduler
+
+    call_command("migrate_schemas", verbosity=0)
+    rows = TenantAwareDatabaseScheduler(app, lazy=True).enabled_models()
+    json.dump({row.name: json.loads(row.headers)["_schema_name"] for row in rows}, sys.stdout)
+
+
 if __name__ == "__main__":
     django.setup()
     globals()[sys.argv[1]](*sys.argv[2:])

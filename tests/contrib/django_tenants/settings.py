@@ -15,6 +15,9 @@ DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 SHARED_APPS = ["django_tenants", APP, "django.contrib.contenttypes", "vtrr_django"]
 TENANT_APPS = ["django.contrib.sessions"]
 INSTALLED_APPS = SHARED_APPS + TENANT_APPS
+if "TENANTS_BEAT" in os.environ:
+    for _apps in (SHARED_APPS, TENANT_APPS, INSTALLED_APPS):
+        _apps.append("django_celery_beat")
 MIDDLEWARE = ["django_tenants.middleware.main.TenantMainMiddleware"]
 ROOT_URLCONF = f"{APP}.urls"
 SECRET_KEY = "not a secret"

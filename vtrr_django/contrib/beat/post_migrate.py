@@ -10,6 +10,7 @@ from django.core.exceptions import ValidationError
 from django.db import DatabaseError
 from django.db.models.signals import post_migrate
 
+from vtrr_django.connections import schemas
 from vtrr_django.contrib.beat import sync
 from vtrr_django.contrib.beat.messages import describe_change
 from vtrr_django.contrib.beat.plan import required_tasks
@@ -28,7 +29,8 @@ def sync_after_migrate(*, using: str, verbosity: int = 1, **kwargs: Any) -> None
     if using != sync.database() or not sync.has_table(using):
         return
     try:
-        changes = sync.sync(required_tasks())
+        # A copy in each tenant's schema would stop tenant-schemas-celery's scheduler.
+        changes = sync.sync(required_tasks() if schemas.selected() == schemas.public() else [])
     except (DatabaseError, ValidationError, VTRRError) as error:
         logger.warning(
             "Could not create the periodic tasks for the queues (%s: %s). Fix the error and run "
