@@ -61,6 +61,20 @@ def test_messages_wait_in_the_broker_behind_a_long_backlog(site):
     assert (site.worker.end().status, waiting()) == (0, 0)
 
 
+def test_urgent_tasks_overtake_earlier_queues(site):
+    for number in range(300):
+        work.apply_async([number, ["sleep", 0.1]], priority=5)
+    send(site, "mail", priority=5)
+    send(site, "plain", priority=5)
+    site.start_worker("prefork", celery=site.plan.celery | {"task_default_priority": 5})
+    site.starts(5)
+    for name in ("mail", "plain"):
+        work.apply_async(["urgent"], queue=site.plan.celery_queue(name), priority=0)
+    until(lambda: site.labels().count("urgent") == 2, "the urgent tasks")
+    assert {label for label in site.labels() if isinstance(label, str)} == {"urgent"}
+    assert 299 not in site.labels()
+
+
 def test_a_paused_tenant_does_not_hold_up_later_queues(site, key):
     site.queue.pause(key)
     send(site, "main")

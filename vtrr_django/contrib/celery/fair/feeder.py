@@ -53,7 +53,7 @@ class Feeder(BackgroundThread):
             self.slots.size = internals.pool_size(consumer)
             self._wanted = self.slots.wanted(consumer.initial_prefetch_count)
         now = time.monotonic()
-        turns = consumed.values() if order is None else order.serve(consumed, self._empty)
+        turns = consumed.values() if order is None else order.serve(consumed, self)
         self._take_turns([feed for feed in turns if max(feed.poll_at, feed.paused_until) <= now])
         self.slots.notify()
         if was_closed and not gate.is_closed:
@@ -76,7 +76,7 @@ class Feeder(BackgroundThread):
             while feed.unsaved and not feed.tracker.has_pending:  # A crash would lose the outcome.
                 gate.leave(feed.unsaved.pop())
 
-    def _empty(self, feed: Feed) -> bool:
+    def empty(self, feed: Feed) -> bool:
         """Give a feed all of the pool's room. Return whether it has no more jobs to offer."""
         if feed.paused_until > time.monotonic():
             return True
@@ -86,6 +86,18 @@ class Feeder(BackgroundThread):
         if not feed.poll_at and self._wanted > 0:
             self.wake()
         return bool(feed.poll_at)
+
+    def empty_of(self, feed: Feed, is_urgent: Callable[[Feed], bool]) -> bool:
+        """Do the same while a feed's next job is urgent, which only leasing it can show."""
+        while self._wanted > 0:
+            if feed.paused_until > time.monotonic() or not (leases := feed.call(1)):
+                return True
+            if not is_urgent(feed):
+                leases[0].outcome = leases[0].release_outcome()
+                feed.tracker.defer(leases)
+                return True
+            self._wanted -= self._accept(leases[0])
+        return False
 
     def finalize(self) -> None:
         with self.guard:

@@ -31,7 +31,7 @@ class Feed:
 
     Attributes:
         poll_at: When to lease next. It is 0 if more jobs are expected.
-        priority: The highest priority in the last lease.
+        priority: The highest priority in the last lease, unless that was empty.
         unsaved: The places in the gate of jobs whose outcomes are pending.
     """
 
@@ -39,7 +39,7 @@ class Feed:
         self.queue = queue
         self.tracker = LeaseTracker(queue, feeder.worker_id, feeder.hooks)
         self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
-        self.priority = 0
+        self.priority: int | None = None
         self.unsaved: list[Slot] = []
         self.steps: dict[str, Step] = {}
         self._fair = fair
@@ -72,7 +72,7 @@ class Feed:
             return []
         self.tracker.outage.recovered()
         if count:
-            self.priority = max((lease.job.priority for lease in leases), default=0)
+            self.priority = max((lease.job.priority for lease in leases), default=None)
         if leases:
             self.served_at = now
         if count and len(leases) == min(count, MAX_PER_LEASE):

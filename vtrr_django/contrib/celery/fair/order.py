@@ -6,12 +6,13 @@ are empty, and a message from a later queue waits here until the feeder has seen
 
 from __future__ import annotations
 
+import threading
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import count_messages, logger
@@ -22,6 +23,16 @@ from vtrr_django.contrib.celery.fair.slots import Slots
 HOLD_SECONDS: Final = 2.0
 """A message that waits longer goes back to the broker, for other workers and to free its place."""
 
+URGENT_SECONDS: Final = 1.0
+"""How often later queues are checked for tasks that have a better priority than the default."""
+
+
+class Leaser(Protocol):
+    """The feeder. Its methods fill the pool's room, and return whether a feed has no more jobs."""
+
+    def empty(self, feed: Feed) -> bool: ...
+    def empty_of(self, feed: Feed, is_urgent: Callable[[Feed], bool]) -> bool: ...
+
 
 @dataclass(eq=False)
 class _Message:
@@ -31,6 +42,7 @@ class _Message:
     request: Any
     to_pool: Callable[[Any], object]
     received_at: float = field(default_factory=time.monotonic)
+    gone: threading.Event = field(default_factory=threading.Event)
 
     def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
         self.order.slots.on_ready(self)
@@ -38,6 +50,7 @@ class _Message:
     def start(self) -> bool:
         if self.order.is_connected:  # Otherwise, the broker delivers it again.
             self.to_pool(self.request)
+        self.gone.set()
         return False
 
 
@@ -73,7 +86,9 @@ class QueueOrder:
         self.is_connected = True
         self._fair, self._consumer = fair, consumer
         self._channel = consumer.task_consumer.channel
-        self._usual_priority = fair.app.conf.task_default_priority or 0
+        self._usual_priority = self._step(fair.app.conf.task_default_priority)
+        self._behind: Sequence[str] = ()
+        self._urgent_at = 0.0
         self._held: defaultdict[str, deque[_Message]] = defaultdict(deque)
         self._flowing: set[str] = set()
         self._skipped: set[str] = set()
@@ -86,35 +101,62 @@ class QueueOrder:
         self._flowing.add(name)
         if name not in names or self._fair.queues().keys().isdisjoint(names[: names.index(name)]):
             return False
-        self._held[name].append(_Message(self, request, to_pool))
+        if self._step(route.get("priority")) < self._usual_priority:
+            return False
+        self._held[name].append(message := _Message(self, request, to_pool))
+        if self._consumer.hub is None and not self._channel.qos.can_consume():
+            self.slots.wake_feeder()
+            message.gone.wait(2 * HOLD_SECONDS)  # A greenlet pool's loop would sleep for seconds.
         return True
 
-    def serve(self, feeds: Mapping[str, Feed], empty: Callable[[Feed], bool]) -> list[Feed]:
-        """Take work from the queues in order, and return the feeds that should take turns instead.
+    def serve(self, feeds: Mapping[str, Feed], leaser: Leaser) -> list[Feed]:
+        """Take work from the queues in order. Return the feeds that should take turns instead."""
+        try:
+            if self._usual_priority and self._urgent_at <= time.monotonic():
+                self._serve_urgent(feeds, leaser)
+            return self._serve_in_order(feeds, leaser)
+        except self._consumer.connection_errors + self._consumer.channel_errors as error:
+            logger.warning("Could not keep the order of the broker's queues: %r", error)
+            return list(feeds.values())
 
-        ``empty`` leases what the pool has room for, and returns whether the feed has no more.
-        """
+    def _serve_in_order(self, feeds: Mapping[str, Feed], leaser: Leaser) -> list[Feed]:
         began, names = time.monotonic(), deque(self._names())
         turns: list[Feed] = []
         for name in set(self._held) - set(names):  # The worker has stopped consuming it.
             self._admit(name, began)
-        try:
-            while names:
-                self._admit(name := names.popleft(), began)
-                feed = feeds.get(name)
-                # In Celery, tasks with a low priority don't keep later queues waiting.
-                if feed is not None and (turns or -feed.priority > self._usual_priority):
-                    turns.append(feed)
-                elif (feed is not None and not empty(feed)) or (
-                    not feeds.keys().isdisjoint(names) and self._has_messages(name)
-                ):
-                    break
-            for name in names:
-                self._return_stale(name, began - HOLD_SECONDS)
-        except self._consumer.connection_errors + self._consumer.channel_errors as error:
-            logger.warning("Could not keep the order of the broker's queues: %r", error)
-            return list(feeds.values())
+        while names:
+            self._admit(name := names.popleft(), began)
+            feed = feeds.get(name)
+            # In Celery, tasks with a worse priority don't keep later queues waiting.
+            if feed is not None and (turns or self._step_of(feed) > self._usual_priority):
+                turns.append(feed)
+            elif (feed is not None and not leaser.empty(feed)) or (
+                not feeds.keys().isdisjoint(names) and self._has_messages(name)
+            ):
+                break
+        # Urgent tasks overtake the queue at which this has stopped, unless its own are urgent too.
+        self._behind = () if names and feed is not None and self._is_urgent(feed) else names
+        for name in names:
+            self._return_stale(name, began - HOLD_SECONDS)
         return turns
+
+    def _serve_urgent(self, feeds: Mapping[str, Feed], leaser: Leaser) -> None:
+        for name in self._behind:
+            if name in self._skipped and self._count(name, self._usual_priority - 1):
+                self._skipped.discard(name)
+            if name in feeds and not leaser.empty_of(feeds[name], self._is_urgent):
+                return
+        self._urgent_at = time.monotonic() + URGENT_SECONDS
+
+    def _step(self, priority: int | None) -> int:
+        """Return the one of the broker's ``priority_steps`` that applies. The lowest runs first."""
+        return int(self._channel.priority(max(0, int(priority or 0))))
+
+    def _step_of(self, feed: Feed) -> int:
+        return self._usual_priority if feed.priority is None else self._step(-feed.priority)
+
+    def _is_urgent(self, feed: Feed) -> bool:
+        return self._step_of(feed) < self._usual_priority
 
     def _names(self) -> list[str]:
         names = consumed_queues(self._consumer)
@@ -127,15 +169,18 @@ class QueueOrder:
             self.slots.enqueue(held.popleft())
 
     def _has_messages(self, name: str) -> bool:
-        steps = [step for step in self._channel.priority_steps if step <= self._usual_priority]
-        lists = [internals.priority_list(self._channel, name, step) for step in steps]
-        if count_messages(self._channel, lists):
+        if self._count(name, self._usual_priority):
             self._flowing.add(name)
             return True
         if name in self._flowing:  # Its last message may be on its way here.
             self.slots.enqueue(_AfterReading(partial(self._on_drained, name)))
             return True
         return bool(self._held[name])
+
+    def _count(self, name: str, worst_priority: int) -> int:
+        steps = [step for step in self._channel.priority_steps if step <= worst_priority]
+        lists = [internals.priority_list(self._channel, name, step) for step in steps]
+        return count_messages(self._channel, lists) if lists else 0
 
     def _on_drained(self, name: str) -> None:
         self._flowing.discard(name)
@@ -148,4 +193,5 @@ class QueueOrder:
             while held:
                 internals.return_to_broker(self._channel, (last := held[-1]).request)
                 held.remove(last)
+                last.gone.set()
             self.slots.wake_loop()  # The worker has room for other messages.
