@@ -118,6 +118,18 @@ def test_a_task_that_crashes_a_threads_pool_fails_no_other_job(open_site, key, m
         assert site.labels().count("guilty") == max_timeouts + 1
 
 
+def test_a_gevent_pool_starts_no_task_after_sigterm(open_site):
+    with open_site("redis", "redis") as site:
+        worker, flag = site.start_worker("gevent"), site.flag()
+        for number in range(6):
+            work.delay(number, ["wait", flag])
+        site.starts(2)
+        worker.terminate()
+        worker.wait_for("Warm shutdown")
+        Path(flag).touch()
+        assert (worker.end().status, sorted(site.labels())) == (0, [0, 1])
+
+
 @setups(THREADS)
 def test_a_warm_shutdown_finishes_running_tasks_and_releases_the_others(
     open_site, store_name, broker, pool, key

@@ -75,6 +75,26 @@ def test_urgent_tasks_overtake_earlier_queues(site):
     assert 299 not in site.labels()
 
 
+def test_a_gevent_pool_acknowledges_every_message(site):
+    send(site, "plain", 200)
+    worker = site.start_worker("gevent", "-c", "30")
+    site.starts(200)
+    worker.terminate()
+    assert (worker.end().status, site.published("plain")) == (0, [])
+
+
+def test_a_worker_leases_no_further_ahead_than_celery_prefetches(site):
+    mail = site.plan.celery_queue("mail")
+    send(site, "mail", 3)
+    work.apply_async(["long", ["wait", flag := site.flag()]], queue=mail)
+    send(site, "mail")
+    site.start_worker("prefork", "--prefetch-multiplier", "1")
+    site.starts(4)
+    work.delay("urgent")
+    Path(flag).touch()
+    assert site.labels(5)[4] == "urgent"
+
+
 def test_a_paused_tenant_does_not_hold_up_later_queues(site, key):
     site.queue.pause(key)
     send(site, "main")

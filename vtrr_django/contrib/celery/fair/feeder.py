@@ -49,8 +49,12 @@ class Feeder(BackgroundThread):
         self.slots.withdraw_stuck()
         self._collect()
         self._wanted, consumed = 0, self._consumed(consumer)
-        if consumed and not was_closed:
+        if consumed and not (was_closed or self.slots.is_stopped):
             self.slots.size = internals.pool_size(consumer)
+            if order is not None and len(consumed_queues(consumer)) > 1:
+                # An earlier queue's new task waits for no more than Celery would have prefetched.
+                most = (consumer.prefetch_multiplier or self.slots.ahead + 1) - 1
+                self.slots.ahead = min(self.slots.ahead, most)
             self._wanted = self.slots.wanted(consumer.initial_prefetch_count)
         now = time.monotonic()
         turns = consumed.values() if order is None else order.serve(consumed, self)

@@ -104,9 +104,11 @@ class QueueOrder:
         if self._step(route.get("priority")) < self._usual_priority:
             return False
         self._held[name].append(message := _Message(self, request, to_pool))
-        if self._consumer.hub is None and not self._channel.qos.can_consume():
+        if self._consumer.hub is None:
+            # A greenlet pool must get one at a time. Its loop sleeps for seconds once it has filled
+            # its prefetch count, and a burst of acknowledgements exhausts its Redis connections.
             self.slots.wake_feeder()
-            message.gone.wait(2 * HOLD_SECONDS)  # A greenlet pool's loop would sleep for seconds.
+            message.gone.wait(0 if self.slots.is_stopped else 2 * HOLD_SECONDS)
         return True
 
     def serve(self, feeds: Mapping[str, Feed], leaser: Leaser) -> list[Feed]:

@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Any, Final, Protocol
 
 from vtrr_django.contrib.celery.fair.delivery import Delivery
+from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.execution.leases import drain
 
 AHEAD_SECONDS: Final = 1.0
@@ -45,6 +46,11 @@ class Slots:
         self._in_pool: set[Turn] = set()
         self._loop: int | None = None  # The thread that fills the pool, unless it is doing so.
 
+    @property
+    def is_stopped(self) -> bool:
+        """Whether no task may start. A greenlet pool's consumer stops seconds after SIGTERM."""
+        return self.consumer is None or is_shutting_down()
+
     # The feeder calls these methods.
 
     def wanted(self, prefetch_count: int) -> int:
@@ -70,7 +76,7 @@ class Slots:
 
     def withdraw_stuck(self) -> None:
         """Release the jobs that wait behind long tasks, or for a worker that has stopped."""
-        stopped, limit = self.consumer is None, time.monotonic() - AHEAD_SECONDS
+        stopped, limit = self.is_stopped, time.monotonic() - AHEAD_SECONDS
         unparked = [delivery for delivery in self._all.copy() if not delivery.is_parked]
         for delivery in unparked if stopped else unparked[self.size :]:
             if stopped or delivery.lease.received_at < limit:
@@ -122,7 +128,7 @@ class Slots:
             return
         self._loop = None
         try:
-            while self._ready and len(self._in_pool) < self.size and self.consumer is not None:
+            while self._ready and len(self._in_pool) < self.size and not self.is_stopped:
                 self._in_pool.add(delivery := self._ready.popleft())
                 if not delivery.start():
                     self._in_pool.discard(delivery)
