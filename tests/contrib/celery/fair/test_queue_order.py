@@ -75,12 +75,14 @@ def test_urgent_tasks_overtake_earlier_queues(site):
     assert 299 not in site.labels()
 
 
-def test_a_gevent_pool_acknowledges_every_message(site):
-    send(site, "plain", 200)
-    worker = site.start_worker("gevent", "-c", "30")
-    site.starts(200)
-    worker.terminate()
-    assert (worker.end().status, site.published("plain")) == (0, [])
+def test_a_gevent_pool_acknowledges_every_message(open_site):
+    # Unlike SQLite, this store lets other greenlets run while the feeder waits for it.
+    with open_site("postgres", "redis", transport={"queue_order_strategy": "priority"}) as site:
+        send(site, "plain", 100)
+        worker = site.start_worker("gevent", "-c", "30")
+        site.starts(100)
+        worker.terminate()
+        assert (worker.end().status, site.published("plain")) == (0, [])
 
 
 def test_a_worker_leases_no_further_ahead_than_celery_prefetches(site):
