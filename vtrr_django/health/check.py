@@ -14,6 +14,7 @@ from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
 from vtrr_django.health.schedules import schedules_finding
+from vtrr_django.health.tenants import tenants_finding
 from vtrr_django.health.workers import workers_finding
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
@@ -70,6 +71,7 @@ def _run_checks(
         if totals is not None:
             yield workers_finding(probe, depth, totals)
             yield reclaim_finding(probe, depth, totals)
+            yield tenants_finding(probe, depth, totals)
         yield _outbox(probe, depth)
     if totals is not None and not probe.queue.holds_for:
         yield beat_finding(probe, totals)

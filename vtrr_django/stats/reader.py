@@ -142,6 +142,11 @@ class Reader:
         """
         return self.activity(partition_keys, past).tenants
 
+    def has_tenants(self) -> bool:
+        """Return whether any job with a tenant has run in roughly the last hour."""
+        samples = self._samples(PartitionSample, from_microseconds(self.store.now()) - HOUR)
+        return bool(self.store.with_retries(samples.exclude(partition_key="").exists))
+
     def activity(
         self, partition_keys: Sequence[str] | None = None, past: timedelta = HOUR
     ) -> Activity:

@@ -28,6 +28,7 @@ from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, is_active
 from vtrr_django.health.schedules import schedule_statuses
 from vtrr_django.health.status import infer_due, stall_notes
+from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS, Overview, count_history
 from vtrr_django.stats.reader import Minute, Reader, SeenWorker, Tenant
@@ -82,6 +83,9 @@ class QueueDetailView(QueueView):
             context["notes"].append(self._paused_note(paused, named))
         reader = Reader(name, store)
         context["notes"] += stall_notes(overview, reader, self.active_workers, self.tenants)
+        starts = {key: tenant.leases for key, tenant in self.last_hour.items()}
+        if stats and activity and jobs_without_tenant(self.tenants, starts):
+            context["notes"].append(gettext(NO_TENANTS))
         context |= {
             "title": gettext("Queue %(queue)s") % {"queue": name},
             "failed_url": self.links.url(FailedJob, "changelist", queue=name),
