@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache, wraps
 from importlib import import_module
 from typing import Any, Final, TypeVar
 
@@ -49,13 +50,18 @@ class SchemaSwitches:
     ``TENANT_SCOPE`` would otherwise run them in the schema of the block's tenant.
     """
 
-    def mark(self) -> tuple[Any, str]:
-        return _connection(), selected()
+    def __init__(self) -> None:
+        _count_blocks()
+
+    def mark(self) -> tuple[Any, str, int]:
+        return _connection(), selected(), _open_blocks(_connection())
 
     def has_switched(self, mark: Any) -> bool:
-        connection, before = mark or (_connection(), public())
+        connection, before, blocks = mark or (_connection(), public(), 0)
         # Another thread's connection says nothing about what has happened in the block.
-        return connection is _connection() and selected() != before
+        if connection is not _connection():
+            return False
+        return selected() != before or _open_blocks(connection) > blocks
 
     def tenant(self, key: str | None) -> str | None:
         if key is None:
@@ -97,6 +103,33 @@ def in_selected_schema(call: Callable[[], T]) -> Callable[[], T]:
             return call()
 
     return call_in_schema
+
+
+@cache
+def _count_blocks() -> None:
+    """Make each connection count the ``schema_context()`` and ``tenant_context()`` it is in.
+
+    A block may select the schema that was current before a ``tenant()`` block. Nothing else
+    distinguishes that from code that only resets the connection, as creating a tenant does.
+    """
+    for manager in (_utils().schema_context, _utils().tenant_context):
+        manager.__enter__ = _counting(manager.__enter__, 1)
+        manager.__exit__ = _counting(manager.__exit__, -1)
+
+
+def _counting(method: Callable[..., T], change: int) -> Callable[..., T]:
+    @wraps(method)
+    def call(manager: Any, *args: Any) -> T:
+        result = method(manager, *args)
+        connection: Any = connections[manager.database]
+        connection.vtrr_schema_blocks = _open_blocks(connection) + change
+        return result
+
+    return call
+
+
+def _open_blocks(connection: Any) -> int:
+    return getattr(connection, "vtrr_schema_blocks", 0)
 
 
 def _connection() -> Any:

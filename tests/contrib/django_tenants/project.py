@@ -56,11 +56,22 @@ def switch_schemas(send):
     in_globex("command")
 
 
+def switch_back(send):
+    """Select the schema that was current before a ``tenant()`` block."""
+    with tenant("acme"), schema_context("acme"), schema_context("public"):
+        send("back to public")
+    in_view(lambda: tenant("globex")(schema_context("acme")(send))("back to the view's"))
+
+
 def own_tasks(name):
     from tests.contrib.django_tenants.customers import tasks
 
     send = getattr(tasks, name).enqueue
     switch_schemas(send)
+    switch_back(send)
+    with tenant("initech"):  # Creating a schema selects it, and then the public one.
+        get_tenant_model()(schema_name="initech").save(verbosity=0)
+        send("new tenant")
     in_view(lambda: tenant("globex")(send)("block in a view"))
     with tenant("acme"), schema_context("acme"), schema_context("globex"):
         send("nested")
@@ -80,7 +91,6 @@ def numbered_tasks():
 
 
 def celery_switches():
-
     switch_schemas(work.delay)
 
 
@@ -102,6 +112,7 @@ def celery_tasks():
         app.send_task(triggered.name, ["converted"], queue="triggers")
 
     celery_switches()
+    switch_back(work.delay)
     in_view(view)
     fan_out.delay("from a public task")
     entry = {"task": work.name, "args": ["beat"], "schedule": 60, "tenant_schemas": ["globex"]}

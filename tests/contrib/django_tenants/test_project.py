@@ -71,7 +71,13 @@ def test_jobs_run_in_their_tenants_schema(env):
 @pytest.mark.parametrize("task", ["django_task", "queue_task"])
 def test_the_innermost_schema_or_tenant_block_decides(env, task):
     others = ["block in a view", "nested", "from a job", "from a job without a tenant"]
-    assert read_reports(run(env, "own_tasks", task)) == SWITCHES | dict.fromkeys(others, GLOBEX)
+    assert read_reports(run(env, "own_tasks", task)) == {
+        **SWITCHES,
+        **dict.fromkeys(others, GLOBEX),
+        "back to public": ("public", "public"),
+        "back to the view's": ACME,
+        "new tenant": ("initech", "initech"),
+    }
 
 
 def test_keys_that_are_not_schema_names_stay(env):
@@ -91,8 +97,8 @@ class TestTenantSchemasCelery:
         **SWITCHES,
         **dict.fromkeys(["on commit", "retry", "chain", "globex header", "beat"], GLOBEX),
         **dict.fromkeys(["from a task", "from a public task"], GLOBEX),
-        **dict.fromkeys(["public", "public header", "trigger"], PUBLIC),
-        **dict.fromkeys(["converted", "our header"], ACME),
+        **dict.fromkeys(["public", "public header", "trigger", "back to public"], PUBLIC),
+        **dict.fromkeys(["converted", "our header", "back to the view's"], ACME),
         "stored": ("globex", "acme"),
     }
 
