@@ -10,6 +10,8 @@ from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import QueueCommand, add_queues_argument, select_queues
+from vtrr_django.queues import orphans
+from vtrr_django.queues.registry import all_queues
 
 
 class Command(QueueCommand):
@@ -46,6 +48,9 @@ class Command(QueueCommand):
                 )
             if counts["held"]:
                 unfinished.append(f"{pluralize(counts['held'], 'message')} in queue {queue.name}")
+        if not options["queue"]:  # They may be another project's, so they are not sent.
+            for sentence in orphans.warnings(orphans.find(all_queues())):
+                self.warn(sentence, options)
         if unfinished:
             raise CommandError(
                 f"Could not send {', '.join(unfinished)}. Resume paused queues and tenants, wait "

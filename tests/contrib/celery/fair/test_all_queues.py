@@ -1,17 +1,29 @@
 """make_fair(app, queues="all")."""
 
+from dataclasses import dataclass
+
 import pytest
+from celery import current_app
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
+from tests.contrib.celery.fair.project.plan import PROJECT
 from tests.contrib.celery.fair.project.tasks import work
 from tests.contrib.celery.fair.site import QUEUES, outcome
 from tests.management.manage import call
 from vtrr_django import conf, get_queue
 from vtrr_django.contrib.celery import make_fair
+from vtrr_django.contrib.celery.fair.all_queues import former_queue
 from vtrr_django.queues.registry import all_queues, known_queues
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+
+ALL = {"queues": "all"}
+
+
+@dataclass
+class Report:
+    pass
 
 
 def remove_the_line():
@@ -63,6 +75,12 @@ def test_names_become_valid_and_stay_distinct(cover):
     assert [found[name] for name in ("celery", "a_b", "c:d")] == ["default", "a_b", "c_d"]
 
 
+def test_an_undeclared_queue_does_not_drain_one_that_is_in_use(cover):
+    cover({}, task_queues=[Queue("a_b")])
+    assert [former_queue(current_app, name) for name in ("a.b", "default")] == [None, None]
+    assert former_queue(current_app, "c.d").name == "c_d"
+
+
 def test_a_queue_has_its_own_entry_or_copies_the_default_one(cover):
     entries = {"default": {"PREFETCH": 3, "RATE": "1/s"}, "mail": {"PREFETCH": 4}}
     cover({"QUEUES": entries}, task_queues=[Queue("mail"), Queue("other")])
@@ -85,14 +103,55 @@ def test_the_way_back_finds_queues_that_have_no_entry(site, cover):
     assert [message.headers["id"] for message in site.published("plain")] == [result.id]
 
 
+def test_the_way_back_warns_of_a_queue_that_is_no_longer_declared(site, cover, capsys):
+    name = cover({}, task_routes={work.name: site.plan.run})[site.plan.run]
+    work.delay("held")
+    remove_the_line()
+    site.new_app(task_routes=None)
+    call("vtrr_send_to_celery")
+    assert f"Queue {name} has orphaned jobs" in capsys.readouterr().err
+
+
 @pytest.mark.extended
 def test_a_worker_runs_all_of_them(open_site, key):
     with open_site("sqlite", "redis") as site:
         make_fair(app := site.new_app(), queues="all")
-        worker = site.start_worker("prefork", fair={"queues": "all"})
+        worker = site.start_worker("prefork", fair=ALL)
         names = list(map(site.plan.celery_queue, QUEUES))
         assert f"Fair queues of this worker: {', '.join(names)}.\n" in worker.err
         for name in names:
             assert outcome(work.apply_async([name], queue=name)) == name
             [job] = site.history(1, app.vtrr_fair.queues()[name])
             assert job.partition_key == key
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("store_name", "has_entry"), [("sqlite", False), ("redis", True)])
+def test_a_worker_drains_a_queue_whose_route_was_removed(open_site, key, store_name, has_entry):
+    scope = {"TENANT_SCOPE": f"{PROJECT}.tasks.scope"}
+    with open_site(store_name, "redis", vtrr=scope, celery={"task_queues": None}) as site:
+        main, old = site.plan.our_queue("main"), site.plan.our_queue("mail" if has_entry else "old")
+        celery = site.plan.celery | {"task_default_queue": main, "task_routes": None}
+        make_fair(site.new_app(**celery | {"task_routes": {work.name: old}}), queues="all")
+        for number in range(30):
+            work.delay(number)
+        assert get_queue(old).depth().ready == 30
+
+        site.celery("worker", "-c1", "-Q", old, celery=celery, fair=ALL)
+        assert site.starts(30) == [(key, number, key, 0) for number in range(30)]
+        assert outcome(work.apply_async(["from an old process"], countdown=0.1))
+
+
+@pytest.mark.extended
+def test_a_worker_leaves_other_jobs_in_a_queue_of_the_same_name(open_site):
+    with open_site("sqlite", "redis", celery={"task_queues": None}) as site:
+        other, old = site.mail.name, site.plan.our_queue("old")
+        site.mail.hold_for(None)
+        job_id = site.mail.publish(Report())
+        celery = site.plan.celery | {"task_default_queue": site.queue.name, "task_routes": None}
+        make_fair(site.new_app(**celery | {"task_routes": {work.name: old}}), queues="all")
+        result = work.delay("checked after the other queue")
+        worker = site.celery("worker", "-c1", "-Q", f"{other},{old}", celery=celery, fair=ALL)
+        assert outcome(result)
+        assert [job.id for job in site.mail.jobs("ready").jobs] == [job_id]
+        assert "ERROR" not in worker.err

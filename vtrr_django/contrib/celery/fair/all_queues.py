@@ -41,9 +41,24 @@ class AllQueues:
 
 def missing_queues(app: Any, configured: Mapping[str, QueueConfig]) -> dict[str, QueueConfig]:
     """Return the queues that have no entry in the settings. They copy the default queue's."""
-    names = _our_names(app, configured)
-    config = configured.get(names.get(app.conf.task_default_queue, "")) or conf.default_config()
-    return {name: replace(config, rate=None) for name in names.values() if name not in configured}
+    config = _copied_config(app, configured)
+    return {name: config for name in _our_names(app, configured).values() if name not in configured}
+
+
+def _copied_config(app: Any, configured: Mapping[str, QueueConfig]) -> QueueConfig:
+    """Return the settings of a queue that has no entry."""
+    name = _our_names(app, configured).get(app.conf.task_default_queue, "")
+    return replace(configured.get(name) or conf.default_config(), rate=None)
+
+
+def former_queue(app: Any, source: str) -> Queue | None:
+    """Return what held a Celery queue's messages while it was declared, unless that is in use."""
+    name, configured = _valid_name(source), conf.get_settings().queues
+    if get_queue(name).holds_for:
+        return None
+    queue = Queue(name, configured.get(name) or _copied_config(app, configured))
+    queue.hold_for(partial(str, source))
+    return queue
 
 
 def _our_names(app: Any, configured: Mapping[str, QueueConfig]) -> dict[str, str]:

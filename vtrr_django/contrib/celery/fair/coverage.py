@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery.broker import logger
-from vtrr_django.contrib.celery.fair.all_queues import AllQueues
 from vtrr_django.contrib.celery.fair.options import FairOptions
 
 
@@ -19,13 +20,21 @@ def log_coverage(fair: FairOptions) -> None:
         )
 
 
-def _log_queues(fair: FairOptions) -> None:
-    covered = {*fair.queues(), *(one.celery_queue for one in get_settings().queues.values())}
-    consumed = fair.app.amqp.queues.consume_from
-    names = ", ".join(name for name in consumed if name in covered) or "none"
+def uncovered(fair: FairOptions, names: Iterable[str]) -> list[str]:
+    """Return those of these Celery queues that could be fair, but are not."""
     # Broadcasts and worker_direct use temporary queues, which only the broker can provide.
-    others = [name for name, one in consumed.items() if not (name in covered or one.auto_delete)]
-    if not others:
+    temporary = {name for name, one in list(fair.app.amqp.queues.items()) if one.auto_delete}
+    return [name for name in names if name not in _covered(fair) | temporary]
+
+
+def _covered(fair: FairOptions) -> set[str | None]:
+    return {*fair.queues(), *(one.celery_queue for one in get_settings().queues.values())}
+
+
+def _log_queues(fair: FairOptions) -> None:
+    consumed = fair.app.amqp.queues.consume_from
+    names = ", ".join(name for name in consumed if name in _covered(fair)) or "none"
+    if not (others := uncovered(fair, consumed)):
         logger.info("Fair queues of this worker: %s.", names)
         return
     logger.warning(
@@ -39,7 +48,7 @@ def _log_queues(fair: FairOptions) -> None:
 def _warn_of_undeclared_queues(fair: FairOptions) -> None:
     """Report a name that is probably wrong. Without ``task_queues``, Celery accepts any name."""
     declared = fair.app.amqp.queues
-    for name in () if isinstance(fair.queues, AllQueues) else fair.queues():
+    for name in () if fair.covers_all else fair.queues():
         if fair.app.conf.task_queues and name not in declared:
             message = "make_fair() names the Celery queue %r, but task_queues only has %s."
             logger.warning(message, name, ", ".join(declared))

@@ -11,6 +11,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.delivery import Delivery
 from vtrr_django.contrib.celery.fair.feeds import POLL_SECONDS, Feed, consumed_queues, start_threads
+from vtrr_django.contrib.celery.fair.leftovers import Leftovers
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.order import QueueOrder
@@ -42,6 +43,7 @@ class Feeder(BackgroundThread):
         self._fair = fair
         self._wanted = 0
         self._feeds: dict[str, Feed] = {}
+        self._leftovers = Leftovers(fair, self.hooks)
         self._threads: list[BackgroundThread | ListenerThread] = []
 
     def tick(self) -> float:
@@ -66,6 +68,8 @@ class Feeder(BackgroundThread):
         for feed in consumed.values() if self._wanted > 0 else ():
             if feed in turns or feed.poll_at > now:  # The others wait for an earlier queue.
                 due.append(max(feed.poll_at, feed.paused_until))
+        if not self.slots.is_stopped:
+            due.append(self._leftovers.forward(consumed_queues(consumer)))
         return min([now + POLL_SECONDS, *due])
 
     def _take_turns(self, due: list[Feed]) -> None:

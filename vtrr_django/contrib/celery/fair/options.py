@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from vtrr_django.conf import get_config
+from vtrr_django.contrib.celery.fair.all_queues import AllQueues
 from vtrr_django.contrib.celery.internals import has_own_strategy
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import Key
@@ -40,6 +41,11 @@ class FairOptions:
     rerun_after_crash: bool
     module: str
 
+    @property
+    def covers_all(self) -> bool:
+        """Whether ``queues`` was "all"."""
+        return isinstance(self.queues, AllQueues)
+
     def may_repeat(self, task_name: str) -> bool:
         """Return whether a task may run again after its worker has died."""
         return self.rerun_after_crash or getattr(self.app.tasks.get(task_name), "acks_late", False)
@@ -67,6 +73,14 @@ class FairOptions:
         if task_name.startswith(_NEVER_HELD):
             return None
         return self.queues().get(self.destination(exchange, routing_key))
+
+    def is_scoped(self, task: Any, exchange: str | None, routing_key: str) -> bool:
+        """Return whether to enter ``TENANT_SCOPE`` for a message from the broker."""
+        if self.queue_of(task.name, exchange, routing_key) is not None:
+            return True
+        # The runner of a @queue.task enters the scope itself.
+        is_exempt = task.name.startswith(_NEVER_HELD) or hasattr(task, "vtrr_queue")
+        return self.covers_all and not is_exempt
 
     def destination(self, exchange: str | None, routing_key: str) -> str:
         """Return the Celery queue that a route leads to, or "" unless there is exactly one."""

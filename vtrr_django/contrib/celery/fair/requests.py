@@ -23,7 +23,7 @@ def _on_received(request: Any, **kwargs: Any) -> None:
         delivery.follow(request)
     elif key := request.request_dict.get(TENANT):
         route = request.delivery_info
-        scoped = fair.queue_of(request.type, route["exchange"], route["routing_key"]) is not None
+        scoped = fair.is_scoped(request.task, route["exchange"], route["routing_key"])
         internals.intercept_execution(request, partial(submit, run_task, Run(key, scoped)))
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final, Literal
 
 from django.db import connections
@@ -14,7 +16,7 @@ from vtrr_django.contrib.celery.fair.all_queues import missing_queues
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
-from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo, Outcome, OutcomeKind
+from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo, LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.payload import load_options
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
@@ -48,7 +50,7 @@ def send_to_broker(queue: Queue) -> Iterator[Result]:
     try:
         with acquire_producer(app) as producer:
             yield from _send_scheduled(queue, app, producer)
-            yield from _send_ready(queue, app, producer)
+            yield from send_ready(queue, partial(publish, app, producer), lambda name: False)
     except OperationalError as error:
         raise StoreUnavailable(f"The Celery broker is unavailable: {error}") from error
     queue.archive()
@@ -61,12 +63,18 @@ def forward(lease: Lease, message: HeldMessage, app: Any) -> Outcome:
     """Publish the message of a worker's job, and return the job's outcome."""
     try:
         with acquire_producer(app) as producer:
-            _publish(message, lease.job, app, producer)
+            publish(app, producer, message, lease.job)
     except Exception as error:  # noqa: BLE001 - each broker has its own errors
         problem = "Job %s was postponed, because it could not be sent to the broker: %r"
         logger.warning(problem, label(lease.job), error, extra=lease.log_extra)
         return postpone(lease, "waiting for the broker")
     return make_outcome(OutcomeKind.ACK, lease)
+
+
+def has_message_next(queue: Queue) -> bool:
+    """Return whether a queue holds messages, without reading all of one that has other jobs."""
+    jobs = (job for state in _LIVE for job in queue.engine.jobs(state, limit=1).jobs)
+    return any(CELERY_MESSAGE in load_options(job.payload) for job in jobs)
 
 
 def _has_tables(queue: Queue) -> bool:
@@ -91,12 +99,15 @@ def _send_scheduled(queue: Queue, app: Any, producer: Any) -> Iterator[Result]:
     for job in () if queue.engine.depth().paused else _held(queue, State.SCHEDULED):
         if not any(tenant.paused for tenant in queue.partitions(job.partition_key)):
             message = HeldMessage.from_options(load_options(job.payload))
-            _publish(message, job, app, producer)
+            publish(app, producer, message, job)
             queue.cancel(job.id)
             yield "sent"
 
 
-def _send_ready(queue: Queue, app: Any, producer: Any) -> Iterator[Result]:
+def send_ready(
+    queue: Queue, send: Callable[[HeldMessage, LeasedJob], None], may_repeat: Callable[[str], bool]
+) -> Iterator[Result]:
+    """Send and remove the messages that are due. A task that has started fails, or may repeat."""
     while jobs := queue.lease():  # A lease keeps any remaining worker from also running the job.
         [job] = jobs
         try:
@@ -106,8 +117,9 @@ def _send_ready(queue: Queue, app: Any, producer: Any) -> Iterator[Result]:
                     "such jobs first."
                 )
             message = HeldMessage.from_options(job.options)
-            if not (failure := message.failure_if_started(job)):
-                _publish(message, job, app, producer)
+            max_starts = math.inf if may_repeat(job.task_name) else 1
+            if not (failure := message.failure_if_started(job, max_starts)):
+                send(message, job)
         except BaseException:
             queue.release(job)
             raise
@@ -115,7 +127,8 @@ def _send_ready(queue: Queue, app: Any, producer: Any) -> Iterator[Result]:
         yield "failed" if failure else "sent"
 
 
-def _publish(message: HeldMessage, job: Any, app: Any, producer: Any) -> None:
+def publish(app: Any, producer: Any, message: HeldMessage, job: JobInfo | LeasedJob) -> None:
+    """Send a job's message to the broker, with its tenant in a header."""
     queues, headers = app.amqp.queues, message.headers_for(job.delivery_count)
     names = list(queues) if message.exchange else [message.routing_key]
     producer.publish(
