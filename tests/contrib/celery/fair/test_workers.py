@@ -210,6 +210,23 @@ class Scheduling(Worker):
         assert [start.retries for start in site.starts()] == [0, 1, 0, 1]
         until(lambda: site.app.AsyncResult(result.id).successful(), "the new result")
 
+    @pytest.mark.parametrize("protocol", [1, 2])
+    def test_inspect_lists_a_scheduled_task_as_celery_does(self, site, key, protocol):
+        eta = datetime.now(UTC) + timedelta(hours=1)
+        plain, fair = (site.new_app(task_protocol=protocol) for _ in range(2))
+        make_fair(fair, queues=site.plan.mapping)
+        site.app.set_current()
+        for app in (plain, fair):
+            app.send_task(add.name, [1], {"y": "é" * 2000}, eta=eta, task_id=key)
+
+        def entries():
+            found = [one for one in site.control("scheduled") if one["request"]["id"] == key]
+            return found if len(found) == 2 else None
+
+        from_the_broker, from_the_store = until(entries, "both tasks")
+        assert from_the_store == from_the_broker
+        assert site.queue.cancel([job.id for job in site.jobs("scheduled")])
+
     def test_a_countdown_is_spent_in_the_store(self, site):
         work.apply_async(["later"], countdown=3600)
         assert site.queue.cancel([job.id for job in site.jobs("scheduled")])

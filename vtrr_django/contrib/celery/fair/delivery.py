@@ -12,8 +12,6 @@ from weakref import WeakValueDictionary
 
 from billiard.exceptions import TimeLimitExceeded, WorkerLostError
 from celery.exceptions import Ignore, NotRegistered, Reject, Retry, TaskRevokedError
-from kombu.message import Message
-from kombu.serialization import prepare_accept_content
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.message import HeldMessage
@@ -28,16 +26,6 @@ from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.run import fail, make_outcome
 
 _by_tag: WeakValueDictionary[str, Delivery] = WeakValueDictionary()
-
-
-class _Message(Message):
-    """A message without a broker. Its request knows whether it was acknowledged."""
-
-    def ack(self, multiple: bool = False) -> None:
-        pass
-
-    def reject(self, requeue: bool = False) -> None:
-        pass
 
 
 class Observer(Protocol):
@@ -84,18 +72,10 @@ class Delivery:
         """Pass the message to Celery. Call this where the worker receives its messages."""
         if self._ended.locked():
             return
-        job, held = self.lease.job, self._message
+        job = self.lease.job
         _by_tag[tag := f"vtrr-{job.id}-{id(self)}"] = self
-        route = {"exchange": held.exchange, "routing_key": held.routing_key}
-        message = _Message(  # type: ignore[no-untyped-call]
-            body=held.body,
-            content_type=held.content_type,
-            content_encoding=held.content_encoding,
-            headers=held.headers_for(job.delivery_count),
-            properties={**held.properties, "delivery_tag": tag},
-            delivery_info={**route, "redelivered": bool(job.timeouts or job.earlier_attempts)},
-            accept=prepare_accept_content(consumer.app.conf.accept_content),
-        )
+        redelivered = bool(job.timeouts or job.earlier_attempts)
+        message = self._message.to_kombu(consumer.app, job.delivery_count, tag, redelivered)
         try:
             with tenant(job.partition_key):
                 handler(message)

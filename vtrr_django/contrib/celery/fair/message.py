@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from kombu import compression, serialization
+from kombu.message import Message
 from kombu.utils import json
 
 from vtrr_django.domain.job import CELERY_MESSAGE, LeasedJob, Outcome, OutcomeKind
@@ -25,6 +26,16 @@ _NOT_PROPERTIES: Final = {
     *("retry", "retry_policy", "timeout", "confirm_timeout", "headers", "exchange", "routing_key"),
 }
 """Arguments of ``Producer.publish()``. Celery also has the expiration in a header."""
+
+
+class _Message(Message):
+    """A message without a broker. Its request knows whether it was acknowledged."""
+
+    def ack(self, multiple: bool = False) -> None:
+        pass
+
+    def reject(self, requeue: bool = False) -> None:
+        pass
 
 
 @dataclass
@@ -58,6 +69,19 @@ class HeldMessage:
         """Return the message in a job's options. Raise an exception if it is corrupt."""
         fields = json.loads(options[CELERY_MESSAGE])
         return cls(**{**fields, "body": base64.b64decode(fields["body"])})
+
+    def to_kombu(self, app: Any, delivery_count: int, tag: str, redelivered: bool) -> Any:
+        """Return the message as a worker would receive it from the broker."""
+        route = {"exchange": self.exchange, "routing_key": self.routing_key}
+        return _Message(  # type: ignore[no-untyped-call]
+            body=self.body,
+            content_type=self.content_type,
+            content_encoding=self.content_encoding,
+            headers=self.headers_for(delivery_count),
+            properties={"priority": 0, **self.properties, "delivery_tag": tag},
+            delivery_info={**route, "redelivered": redelivered},
+            accept=serialization.prepare_accept_content(app.conf.accept_content),
+        )
 
     def payload(self, args: Sequence[Any], kwargs: Mapping[str, Any], max_bytes: int) -> str:
         """Return a job's payload, with a copy of these arguments for the admin.

@@ -17,6 +17,7 @@ from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
 from vtrr_django.contrib.celery.fair.order import QueueOrder, has_strict_order
 from vtrr_django.contrib.celery.fair.requests import on_request
+from vtrr_django.contrib.celery.fair.scheduled import register_scheduled
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 
 SHUTDOWN_SECONDS: Final = 10.0
@@ -36,6 +37,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         self._fair = fair
         self._feeder = Feeder(fair, self._wake_loop)
         internals.intercept_requests(consumer, partial(on_request, self._feeder))
+        register_scheduled()
         self._deliver: partial[None] | None = None
         self._reader, self._writer = socket.socketpair()
         self._reader.setblocking(consumer.hub is None)
