@@ -66,12 +66,12 @@ def test_max_timeouts_counts_starts_instead_of_expired_leases(open_site):
         work.delay("not started")
         assert len(site.queue.lease(2)) == 2
         site.expire_leases()
-        worker = site.start_worker("threads")
+        worker = site.start_worker("prefork")
         site.starts(2)
         assert site.outcomes(1) == [COMPLETED]
         worker.kill()
         site.expire_leases()
-        site.start_worker("threads")
+        site.start_worker("prefork")
         assert site.outcomes(2) == ["WorkerLostError", COMPLETED]
         assert sorted(site.labels()) == ["late", "not started"]
 
