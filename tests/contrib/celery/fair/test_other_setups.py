@@ -53,3 +53,15 @@ def test_a_worker_warns_of_unfair_queues_and_of_a_newer_celery(open_site):
         main, mail, plain = map(site.plan.celery_queue, ("main", "mail", "plain"))
         assert f"Fair queues of this worker: {main}, {mail}. Not fair: {plain}." in worker.err
         assert worker.err.count("Celery 5.100.0b1 is newer than") == 1
+
+
+def test_a_slow_receiver_does_not_make_a_worker_lease_more_than_it_can_run(open_site):
+    with open_site("redis", "redis") as site:
+        results = [work.delay(number, ["wait", site.flag()]) for number in range(3)]
+        worker = site.start_worker("prefork", "-c", "1", "--include", f"{PROJECT}.slow_receiver")
+        site.starts(1)
+        assert [f"[{result.id}] received" in worker.err for result in results] == [
+            True,
+            False,
+            False,
+        ]

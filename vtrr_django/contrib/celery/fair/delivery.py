@@ -59,14 +59,14 @@ class Delivery:
         self._taken = threading.Lock()  # By the pool, or by withdraw().
         self._request: Any = None
         self._to_pool: Callable[[Any], object] | None = None
-        self._is_submitted = False
+        self._is_delivered = self._is_submitted = False
         self._pool_result: Any = None
         self._requeue = False
 
     @property
     def is_parked(self) -> bool:
         """Whether Celery is keeping the message back, for its rate limit or its ETA."""
-        return self._request is not None and self._to_pool is None
+        return self._is_delivered and self._to_pool is None
 
     def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None:
         """Pass the message to Celery. Call this where the worker receives its messages."""
@@ -86,6 +86,7 @@ class Delivery:
             self.lease.outcome = fail(self.lease, error)
             self._end()
         if self._request is not None:
+            self._is_delivered = True
             return
         if job.task_name not in consumer.strategies:
             self._fail(NotRegistered(job.task_name))
