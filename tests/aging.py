@@ -7,7 +7,7 @@ from datetime import timedelta
 from django.db.models import BigIntegerField, F, Value
 
 from vtrr_django.engines.sql.history import MIN_RETENTION_SECONDS
-from vtrr_django.engines.sql.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedJob
 
 
 def bigint(number: float) -> Value:

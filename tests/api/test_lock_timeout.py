@@ -22,8 +22,8 @@ from tests.races.threads import together
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.api import maintenance
-from vtrr_django.engines.sql import store as sql_store
-from vtrr_django.engines.sql.store import SHORT_TIMEOUT, Store, lock_timeout
+from vtrr_django.db import store as sql_store
+from vtrr_django.db.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Job, Nonce
 

@@ -217,7 +217,7 @@ def test_django_logs_each_step(queue, caplog):
 
 @pytest.mark.stores("mariadb")
 def test_task_finished_reports_a_result_that_the_store_rejected(queue, connect, monkeypatch):
-    monkeypatch.setattr("vtrr_django.engines.sql.limits.packet_limit", lambda connection: 2**20)
+    monkeypatch.setattr("vtrr_django.db.limits.packet_limit", lambda connection: 2**20)
     statuses = []
     connect("task_finished", lambda task_result, **_: statuses.append(task_result.status))
     result = on(queue, tasks.echo).enqueue("x" * 2**19)

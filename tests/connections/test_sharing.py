@@ -11,7 +11,7 @@ from django.db.backends.signals import connection_created
 from tests.races.waiting import until
 from tests.worker.fakes import MemorySource
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.engines.sql import failover
+from vtrr_django.db import failover
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.signals import job_finished

@@ -18,10 +18,10 @@ from django.db.models import F
 from tests.aging import age_history, bigint
 from tests.own_redis import OwnRedis
 from tests.races.faults import Server, database_server
+from vtrr_django.db.store import Store as Database
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
-from vtrr_django.engines.sql.store import Store as Database
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,

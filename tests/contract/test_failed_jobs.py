@@ -15,8 +15,8 @@ from tests.contract.stores import Store, every_store, one_sql_store
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.models import COMPLETED, FAILED
 from vtrr_django.models import FailedJob
+from vtrr_django.models.tables import COMPLETED, FAILED
 
 pytestmark = one_sql_store
 

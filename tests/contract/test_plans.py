@@ -14,10 +14,10 @@ from django.db import connections
 
 from tests.contract.jobs import ack_all, job, put, take
 from tests.contract.stores import SQL_STORES, OrmStore
+from vtrr_django.db.store import Store as Database
 from vtrr_django.domain.states import State
-from vtrr_django.engines.sql.models import JOB, PARTITION, QUEUE
 from vtrr_django.engines.sql.orphans import find_orphans
-from vtrr_django.engines.sql.store import Store as Database
+from vtrr_django.models.tables import JOB, PARTITION, QUEUE
 
 EXPLAIN = {
     "sqlite": "EXPLAIN QUERY PLAN ",

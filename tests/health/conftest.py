@@ -15,7 +15,7 @@ from tests import services
 from tests.aging import bigint
 from tests.ports import claim_port
 from vtrr_django import Queue
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.db.store import Store
 from vtrr_django.health import Finding, check_health
 from vtrr_django.models import QueueTotals, WorkerSighting
 

@@ -7,8 +7,8 @@ from django.db import connections, transaction
 
 from tests.network.conftest import SECONDS
 from tests.races.suspend import resume, suspend
-from vtrr_django.engines.sql.store import Store
-from vtrr_django.engines.sql.timeouts import Timeouts
+from vtrr_django.db.store import Store
+from vtrr_django.db.timeouts import Timeouts
 from vtrr_django.models import QueueState
 
 pytestmark = pytest.mark.stores("postgres", "mariadb")

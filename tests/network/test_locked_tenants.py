@@ -68,7 +68,7 @@ def test_health_names_the_tenant(site):
 
 
 def test_changing_its_settings_fails_instead_of_being_skipped(site, monkeypatch):
-    monkeypatch.setattr("vtrr_django.engines.sql.store.MAX_ATTEMPTS", 2)
+    monkeypatch.setattr("vtrr_django.db.store.MAX_ATTEMPTS", 2)
     site.enqueue("acme", count=2)
     lock(site, "acme")
     with pytest.raises(StoreUnavailable, match="still busy"):

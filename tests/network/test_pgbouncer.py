@@ -12,7 +12,7 @@ from tests.network.test_abandoned_transactions import LEASING, LIMITS
 from tests.ports import claim_port, give_back
 from tests.races.waiting import until
 from tests.relay import Relay
-from vtrr_django.engines.sql import deadlines
+from vtrr_django.db import deadlines
 
 pytestmark = [pytest.mark.stores("postgres"), pytest.mark.extended]
 

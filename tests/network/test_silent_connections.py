@@ -9,9 +9,9 @@ from django.db import connections
 from tests.network.conftest import SECONDS
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable
-from vtrr_django.engines.sql import deadlines, sessions
-from vtrr_django.engines.sql.models import BUCKET, JOB
+from vtrr_django.db import deadlines, sessions
 from vtrr_django.execution.listening import ListenerThread
+from vtrr_django.models.tables import BUCKET, JOB
 
 pytestmark = [pytest.mark.stores("postgres", "mariadb"), pytest.mark.extended]
 postgres = pytest.mark.stores("postgres")

@@ -24,7 +24,7 @@ pytestmark = one_sql_store
 def small_batches(monkeypatch):
     for module in ("engines.sql", "queues", "stats"):
         monkeypatch.setattr(f"vtrr_django.{module}.erase.BATCH_SIZE", 2)
-    monkeypatch.setattr("vtrr_django.engines.sql.erase.SCAN_SIZE", 3)
+    monkeypatch.setattr("vtrr_django.db.deleting.SCAN_SIZE", 3)
     monkeypatch.setattr("vtrr_django.engines.redis.outbox.ARCHIVE_BATCH", 2)
 
 

@@ -12,7 +12,7 @@ from tests import services
 from tests.contract.redis_store import RedisStore
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.db.store import Store
 from vtrr_django.models import WorkerSighting
 
 pytestmark = pytest.mark.stores("postgres", "mariadb")

@@ -26,7 +26,7 @@ from vtrr_django import (
     get_queue,
     signals,
 )
-from vtrr_django.engines.sql import store as orm_store
+from vtrr_django.db import store as orm_store
 from vtrr_django.exceptions import Retry
 
 # The contract tests cover the differences between stores.

@@ -9,8 +9,8 @@ from django.db import connections, transaction
 from tests.contract.jobs import outcome
 from tests.errors import invalid
 from vtrr_django import Discard
+from vtrr_django.db import limits
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.engines.sql import limits
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.run import Runner

@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.races.child import Part
 from tests.races.waiting import until
 from tests.stats.jobs import LEASE_SECONDS, end, lease
-from vtrr_django.engines.sql.cursor import Cursor
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.stats.counts import Counts
 from vtrr_django.stats.recorder import Recorder

@@ -17,8 +17,8 @@ from tests.races.threads import together
 from tests.stats.jobs import LEASE_SECONDS, end, lease, reclaimed
 from tests.stats.roles import add, did
 from vtrr_django import Queue
+from vtrr_django.db.store import Store as Database
 from vtrr_django.domain.job import OutcomeKind, PartitionStats, QueueStats
-from vtrr_django.engines.sql.store import Store as Database
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import (
     PartitionSample,

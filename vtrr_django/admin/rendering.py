@@ -19,7 +19,7 @@ from django.utils.translation import gettext
 from django.views import View
 
 from vtrr_django.admin.history_queries import history_database
-from vtrr_django.engines.sql.store import is_missing_table
+from vtrr_django.db.store import is_missing_table
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
 _BUGS = (DataError, IntegrityError, NotSupportedError, ProgrammingError)

@@ -9,12 +9,12 @@ from typing import Final
 from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
+from vtrr_django.db.cursor import MAX_KEYS, Cursor
+from vtrr_django.db.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.signature import WINDOW
-from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
-from vtrr_django.engines.sql.models import Nonce
-from vtrr_django.engines.sql.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.models import Nonce
 
 logger = logging.getLogger("vtrr_django.api")
 

@@ -26,7 +26,7 @@ from vtrr_django.connections.pools import (
     queue_for_pools,
     return_pooled_connections,
 )
-from vtrr_django.engines.sql import deadlines, failover
+from vtrr_django.db import deadlines, failover
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.threads import StoreThread

@@ -14,8 +14,8 @@ from django.core.cache import caches
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from vtrr_django.db import deadlines, failover
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.engines.sql import deadlines, failover
 
 RECHECK_SECONDS: Final = 1.0
 """How often a waiting job wakes up, which also lets a soft time limit interrupt it."""

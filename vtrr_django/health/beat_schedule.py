@@ -8,8 +8,8 @@ from django.apps import apps
 from django.db import router
 from django.db.models import Q
 
+from vtrr_django.db.store import Store
 from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK, RECLAIM_TASK_PREFIX
-from vtrr_django.engines.sql.store import Store
 
 BEAT: Final[str] = "django_celery_beat"
 

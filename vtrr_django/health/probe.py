@@ -11,9 +11,9 @@ from typing import Final, TypeVar
 from django.db import InterfaceError, OperationalError
 
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats
 from vtrr_django.domain.stores import StoreKey
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule

@@ -2,7 +2,7 @@
 
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -16,7 +16,7 @@ class Migration(migrations.Migration):
             fields=[
                 (
                     "queue",
-                    vtrr_django.engines.sql.fields.KeyField(
+                    vtrr_django.db.fields.KeyField(
                         max_length=64, primary_key=True, serialize=False
                     ),
                 ),
@@ -34,27 +34,27 @@ class Migration(migrations.Migration):
             name="CompletedJob",
             fields=[
                 ("seq", models.BigAutoField(primary_key=True, serialize=False)),
-                ("id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("id", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("task_name", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
-                ("payload", vtrr_django.engines.sql.fields.ExactTextField()),
+                ("task_name", vtrr_django.db.fields.KeyField(max_length=255)),
+                ("payload", vtrr_django.db.fields.ExactTextField()),
                 ("weight", models.IntegerField(default=1)),
                 ("delivery_count", models.IntegerField(default=0)),
                 ("timeouts", models.IntegerField(default=0)),
                 (
                     "msg_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255, null=True),
                 ),
                 (
                     "parent_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=64, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=64, null=True),
                 ),
                 ("priority", models.SmallIntegerField(default=0)),
-                ("worker_id", vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255)),
+                ("worker_id", vtrr_django.db.fields.KeyField(blank=True, max_length=255)),
                 ("created_at", models.DateTimeField()),
                 (
                     "ready_at",
@@ -78,27 +78,27 @@ class Migration(migrations.Migration):
             name="FailedJob",
             fields=[
                 ("seq", models.BigAutoField(primary_key=True, serialize=False)),
-                ("id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("id", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("task_name", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
-                ("payload", vtrr_django.engines.sql.fields.ExactTextField()),
+                ("task_name", vtrr_django.db.fields.KeyField(max_length=255)),
+                ("payload", vtrr_django.db.fields.ExactTextField()),
                 ("weight", models.IntegerField(default=1)),
                 ("delivery_count", models.IntegerField(default=0)),
                 ("timeouts", models.IntegerField(default=0)),
                 (
                     "msg_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255, null=True),
                 ),
                 (
                     "parent_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=64, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=64, null=True),
                 ),
                 ("priority", models.SmallIntegerField(default=0)),
-                ("worker_id", vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255)),
+                ("worker_id", vtrr_django.db.fields.KeyField(blank=True, max_length=255)),
                 ("created_at", models.DateTimeField()),
                 (
                     "ready_at",
@@ -107,12 +107,12 @@ class Migration(migrations.Migration):
                 ("claimed_at", models.DateTimeField(blank=True, null=True)),
                 ("failed_at", models.DateTimeField()),
                 ("runtime", models.FloatField(blank=True, help_text="Seconds.", null=True)),
-                ("reason", vtrr_django.engines.sql.fields.ExactTextField(blank=True)),
+                ("reason", vtrr_django.db.fields.ExactTextField(blank=True)),
                 (
                     "error_class",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("traceback", vtrr_django.engines.sql.fields.ExactTextField(blank=True)),
+                ("traceback", vtrr_django.db.fields.ExactTextField(blank=True)),
             ],
             options={
                 "indexes": [
@@ -128,24 +128,24 @@ class Migration(migrations.Migration):
             name="Job",
             fields=[
                 ("seq", models.BigAutoField(primary_key=True, serialize=False)),
-                ("id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("id", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("task_name", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
-                ("payload", vtrr_django.engines.sql.fields.ExactTextField()),
+                ("task_name", vtrr_django.db.fields.KeyField(max_length=255)),
+                ("payload", vtrr_django.db.fields.ExactTextField()),
                 ("weight", models.IntegerField(default=1)),
                 ("delivery_count", models.IntegerField(default=0)),
                 ("timeouts", models.IntegerField(default=0)),
                 (
                     "msg_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255, null=True),
                 ),
                 (
                     "parent_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=64, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=64, null=True),
                 ),
                 (
                     "state",
@@ -154,20 +154,20 @@ class Migration(migrations.Migration):
                     ),
                 ),
                 ("precedence", models.SmallIntegerField(default=0)),
-                ("scheduled_at", vtrr_django.engines.sql.fields.InstantField()),
-                ("created_at", vtrr_django.engines.sql.fields.InstantField()),
+                ("scheduled_at", vtrr_django.db.fields.InstantField()),
+                ("created_at", vtrr_django.db.fields.InstantField()),
                 (
                     "claimed_by",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255, null=True),
                 ),
-                ("claimed_at", vtrr_django.engines.sql.fields.InstantField(blank=True, null=True)),
+                ("claimed_at", vtrr_django.db.fields.InstantField(blank=True, null=True)),
                 (
                     "lease_expires_at",
-                    vtrr_django.engines.sql.fields.InstantField(blank=True, null=True),
+                    vtrr_django.db.fields.InstantField(blank=True, null=True),
                 ),
                 (
                     "token",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=64, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=64, null=True),
                 ),
                 (
                     "charged",
@@ -207,10 +207,10 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
                 (
                     "share",
@@ -235,7 +235,7 @@ class Migration(migrations.Migration):
                 ("at_limit", models.BooleanField(default=False)),
                 (
                     "head_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, default="", max_length=64),
+                    vtrr_django.db.fields.KeyField(blank=True, default="", max_length=64),
                 ),
                 ("head_precedence", models.SmallIntegerField(default=0)),
             ],
@@ -265,12 +265,12 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("task_name", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
+                ("task_name", vtrr_django.db.fields.KeyField(max_length=255)),
                 ("seconds", models.FloatField()),
             ],
             options={

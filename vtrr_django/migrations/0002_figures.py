@@ -2,7 +2,7 @@
 
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -20,16 +20,14 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "at",
-                    vtrr_django.engines.sql.fields.InstantField(
-                        help_text="When the five minutes began."
-                    ),
+                    vtrr_django.db.fields.InstantField(help_text="When the five minutes began."),
                 ),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
                 ("leases", models.IntegerField(default=0)),
                 ("completed", models.IntegerField(default=0)),
@@ -50,10 +48,10 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "at",
-                    vtrr_django.engines.sql.fields.InstantField(help_text="When the minute began."),
+                    vtrr_django.db.fields.InstantField(help_text="When the minute began."),
                 ),
                 ("leases", models.IntegerField(default=0)),
                 ("completed", models.IntegerField(default=0)),
@@ -68,7 +66,7 @@ class Migration(migrations.Migration):
                 ("oldest_wait", models.FloatField(help_text="Seconds.", null=True)),
                 (
                     "waiting",
-                    vtrr_django.engines.sql.fields.ExactTextField(
+                    vtrr_django.db.fields.ExactTextField(
                         blank=True, help_text="JSON: ready jobs of the longest lines."
                     ),
                 ),
@@ -79,7 +77,7 @@ class Migration(migrations.Migration):
             fields=[
                 (
                     "queue",
-                    vtrr_django.engines.sql.fields.KeyField(
+                    vtrr_django.db.fields.KeyField(
                         max_length=64, primary_key=True, serialize=False
                     ),
                 ),
@@ -101,31 +99,29 @@ class Migration(migrations.Migration):
                 ("runs", models.TextField(blank=True, help_text="Histogram of run times.")),
                 (
                     "leased_at",
-                    vtrr_django.engines.sql.fields.InstantField(
-                        help_text="The last lease.", null=True
-                    ),
+                    vtrr_django.db.fields.InstantField(help_text="The last lease.", null=True),
                 ),
                 (
                     "reclaimed_at",
-                    vtrr_django.engines.sql.fields.InstantField(
+                    vtrr_django.db.fields.InstantField(
                         help_text="The last look for leases that ran out.", null=True
                     ),
                 ),
                 (
                     "beat_at",
-                    vtrr_django.engines.sql.fields.InstantField(
+                    vtrr_django.db.fields.InstantField(
                         help_text="The last one that beat asked for.", null=True
                     ),
                 ),
                 (
                     "unknown_at",
-                    vtrr_django.engines.sql.fields.InstantField(
+                    vtrr_django.db.fields.InstantField(
                         help_text="The last job whose worker had no such task.", null=True
                     ),
                 ),
                 (
                     "sampled_at",
-                    vtrr_django.engines.sql.fields.InstantField(
+                    vtrr_django.db.fields.InstantField(
                         help_text="The minute whose gauges were taken last.", null=True
                     ),
                 ),
@@ -143,20 +139,16 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("worker_id", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("worker_id", vtrr_django.db.fields.KeyField(max_length=255)),
                 (
                     "started_at",
-                    vtrr_django.engines.sql.fields.InstantField(
-                        help_text="When it was seen first."
-                    ),
+                    vtrr_django.db.fields.InstantField(help_text="When it was seen first."),
                 ),
-                ("seen_at", vtrr_django.engines.sql.fields.InstantField()),
+                ("seen_at", vtrr_django.db.fields.InstantField()),
                 (
                     "leased_at",
-                    vtrr_django.engines.sql.fields.InstantField(
-                        help_text="Its last lease.", null=True
-                    ),
+                    vtrr_django.db.fields.InstantField(help_text="Its last lease.", null=True),
                 ),
                 ("jobs", models.BigIntegerField(default=0, help_text="Leases it got.")),
                 (

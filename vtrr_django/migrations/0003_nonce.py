@@ -2,7 +2,7 @@
 
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -16,11 +16,11 @@ class Migration(migrations.Migration):
             fields=[
                 (
                     "nonce",
-                    vtrr_django.engines.sql.fields.KeyField(
+                    vtrr_django.db.fields.KeyField(
                         max_length=64, primary_key=True, serialize=False
                     ),
                 ),
-                ("seen_at", vtrr_django.engines.sql.fields.InstantField()),
+                ("seen_at", vtrr_django.db.fields.InstantField()),
             ],
             options={
                 "indexes": [models.Index(fields=["seen_at"], name="vtrr_nonce_seen_at")],

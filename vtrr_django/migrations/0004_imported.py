@@ -2,7 +2,7 @@
 
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -20,9 +20,9 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("job_id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("imported_at", vtrr_django.engines.sql.fields.InstantField()),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("job_id", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("imported_at", vtrr_django.db.fields.InstantField()),
             ],
             options={
                 "constraints": [

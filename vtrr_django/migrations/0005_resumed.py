@@ -2,7 +2,7 @@
 
 from django.db import migrations
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -14,7 +14,7 @@ class Migration(migrations.Migration):
         migrations.AddField(
             model_name="queuetotals",
             name="resumed_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 help_text="The last time waiting jobs were let go on.", null=True
             ),
         ),

@@ -2,7 +2,7 @@
 
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -20,17 +20,15 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("job_id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("at", vtrr_django.engines.sql.fields.InstantField()),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("job_id", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("at", vtrr_django.db.fields.InstantField()),
                 (
                     "worker_id",
-                    vtrr_django.engines.sql.fields.KeyField(
-                        help_text='"": unknown.', max_length=255
-                    ),
+                    vtrr_django.db.fields.KeyField(help_text='"": unknown.', max_length=255),
                 ),
-                ("error_class", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
-                ("reason", vtrr_django.engines.sql.fields.ExactTextField()),
+                ("error_class", vtrr_django.db.fields.KeyField(max_length=255)),
+                ("reason", vtrr_django.db.fields.ExactTextField()),
             ],
             options={
                 "indexes": [

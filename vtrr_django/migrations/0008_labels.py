@@ -1,6 +1,6 @@
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -44,9 +44,7 @@ class Migration(migrations.Migration):
         migrations.AlterField(
             model_name="failedattempt",
             name="worker_id",
-            field=vtrr_django.engines.sql.fields.KeyField(
-                help_text="Empty if unknown.", max_length=255
-            ),
+            field=vtrr_django.db.fields.KeyField(help_text="Empty if unknown.", max_length=255),
         ),
         migrations.AlterField(
             model_name="failedjob",
@@ -88,7 +86,7 @@ class Migration(migrations.Migration):
         migrations.AlterField(
             model_name="queuesample",
             name="waiting",
-            field=vtrr_django.engines.sql.fields.ExactTextField(
+            field=vtrr_django.db.fields.ExactTextField(
                 blank=True, help_text="Ready jobs of the busiest tenants, as JSON."
             ),
         ),
@@ -103,7 +101,7 @@ class Migration(migrations.Migration):
         migrations.AlterField(
             model_name="queuetotals",
             name="beat_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 help_text="When Celery beat last triggered reclaim.", null=True
             ),
         ),
@@ -120,9 +118,7 @@ class Migration(migrations.Migration):
         migrations.AlterField(
             model_name="queuetotals",
             name="reclaimed_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
-                help_text="When reclaim last ran.", null=True
-            ),
+            field=vtrr_django.db.fields.InstantField(help_text="When reclaim last ran.", null=True),
         ),
         migrations.AlterField(
             model_name="queuetotals",
@@ -132,21 +128,21 @@ class Migration(migrations.Migration):
         migrations.AlterField(
             model_name="queuetotals",
             name="resumed_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 help_text="When waiting jobs were last unblocked.", null=True
             ),
         ),
         migrations.AlterField(
             model_name="queuetotals",
             name="sampled_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 help_text="The last minute that was sampled.", null=True
             ),
         ),
         migrations.AlterField(
             model_name="queuetotals",
             name="unknown_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 help_text="When a worker last got an unregistered task.", null=True
             ),
         ),
@@ -158,15 +154,13 @@ class Migration(migrations.Migration):
         migrations.AlterField(
             model_name="workersighting",
             name="leased_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 help_text="When the worker last leased a job.", null=True
             ),
         ),
         migrations.AlterField(
             model_name="workersighting",
             name="started_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
-                help_text="When the worker was first seen."
-            ),
+            field=vtrr_django.db.fields.InstantField(help_text="When the worker was first seen."),
         ),
     ]

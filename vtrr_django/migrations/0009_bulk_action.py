@@ -1,6 +1,6 @@
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -14,7 +14,7 @@ class Migration(migrations.Migration):
             fields=[
                 (
                     "key",
-                    vtrr_django.engines.sql.fields.KeyField(
+                    vtrr_django.db.fields.KeyField(
                         max_length=32, primary_key=True, serialize=False
                     ),
                 ),
@@ -35,7 +35,7 @@ class Migration(migrations.Migration):
                 ("skipped", models.JSONField(default=dict)),
                 ("errors", models.BigIntegerField(default=0)),
                 ("locked_by", models.CharField(default="", max_length=16)),
-                ("updated_at", vtrr_django.engines.sql.fields.InstantField()),
+                ("updated_at", vtrr_django.db.fields.InstantField()),
             ],
             options={
                 "default_permissions": (),

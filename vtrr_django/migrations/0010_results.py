@@ -1,6 +1,6 @@
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -12,14 +12,14 @@ class Migration(migrations.Migration):
         migrations.AddField(
             model_name="failedjob",
             name="attempts",
-            field=vtrr_django.engines.sql.fields.ExactTextField(
+            field=vtrr_django.db.fields.ExactTextField(
                 blank=True, help_text="The log of earlier attempts.", null=True
             ),
         ),
         migrations.AddField(
             model_name="job",
             name="attempts",
-            field=vtrr_django.engines.sql.fields.ExactTextField(
+            field=vtrr_django.db.fields.ExactTextField(
                 blank=True, help_text="The log of earlier attempts.", null=True
             ),
         ),
@@ -27,27 +27,27 @@ class Migration(migrations.Migration):
             name="JobResult",
             fields=[
                 ("seq", models.BigAutoField(primary_key=True, serialize=False)),
-                ("id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("id", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("task_name", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
-                ("payload", vtrr_django.engines.sql.fields.ExactTextField()),
+                ("task_name", vtrr_django.db.fields.KeyField(max_length=255)),
+                ("payload", vtrr_django.db.fields.ExactTextField()),
                 ("weight", models.IntegerField(default=1)),
                 ("delivery_count", models.IntegerField(default=0)),
                 ("timeouts", models.IntegerField(default=0)),
                 (
                     "msg_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255, null=True),
                 ),
                 (
                     "parent_id",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=64, null=True),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=64, null=True),
                 ),
                 ("priority", models.SmallIntegerField(default=0)),
-                ("worker_id", vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255)),
+                ("worker_id", vtrr_django.db.fields.KeyField(blank=True, max_length=255)),
                 ("created_at", models.DateTimeField()),
                 ("ready_at", models.DateTimeField(help_text="When the job last became ready.")),
                 ("claimed_at", models.DateTimeField(blank=True, null=True)),
@@ -55,13 +55,11 @@ class Migration(migrations.Migration):
                 ("completed_at", models.DateTimeField()),
                 (
                     "result",
-                    vtrr_django.engines.sql.fields.ExactTextField(
-                        help_text="The return value, as JSON."
-                    ),
+                    vtrr_django.db.fields.ExactTextField(help_text="The return value, as JSON."),
                 ),
                 (
                     "attempts",
-                    vtrr_django.engines.sql.fields.ExactTextField(
+                    vtrr_django.db.fields.ExactTextField(
                         blank=True, help_text="The log of earlier attempts.", null=True
                     ),
                 ),

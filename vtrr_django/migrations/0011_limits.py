@@ -1,6 +1,6 @@
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -14,11 +14,11 @@ class Migration(migrations.Migration):
             fields=[
                 (
                     "name",
-                    vtrr_django.engines.sql.fields.KeyField(
+                    vtrr_django.db.fields.KeyField(
                         max_length=70, primary_key=True, serialize=False
                     ),
                 ),
-                ("state", vtrr_django.engines.sql.fields.ExactTextField(help_text="JSON.")),
+                ("state", vtrr_django.db.fields.ExactTextField(help_text="JSON.")),
             ],
             options={
                 "default_permissions": (),
@@ -27,7 +27,7 @@ class Migration(migrations.Migration):
         migrations.AddField(
             model_name="partition",
             name="blocked_until",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 blank=True, help_text="When to check its rate again.", null=True
             ),
         ),
@@ -39,31 +39,31 @@ class Migration(migrations.Migration):
         migrations.AddField(
             model_name="partition",
             name="declared_rate",
-            field=vtrr_django.engines.sql.fields.KeyField(
+            field=vtrr_django.db.fields.KeyField(
                 blank=True, help_text="From PARTITION_RATE.", max_length=64, null=True
             ),
         ),
         migrations.AddField(
             model_name="partition",
             name="empty_at",
-            field=vtrr_django.engines.sql.fields.InstantField(
+            field=vtrr_django.db.fields.InstantField(
                 blank=True, help_text="The rate's token bucket.", null=True
             ),
         ),
         migrations.AddField(
             model_name="partition",
             name="rate",
-            field=vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=64, null=True),
+            field=vtrr_django.db.fields.KeyField(blank=True, max_length=64, null=True),
         ),
         migrations.AddField(
             model_name="partition",
             name="throttled_until",
-            field=vtrr_django.engines.sql.fields.InstantField(blank=True, null=True),
+            field=vtrr_django.db.fields.InstantField(blank=True, null=True),
         ),
         migrations.AddField(
             model_name="queuestate",
             name="throttled_until",
-            field=vtrr_django.engines.sql.fields.InstantField(blank=True, null=True),
+            field=vtrr_django.db.fields.InstantField(blank=True, null=True),
         ),
         migrations.AddIndex(
             model_name="partition",

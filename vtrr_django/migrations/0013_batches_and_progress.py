@@ -1,6 +1,6 @@
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -14,25 +14,25 @@ class Migration(migrations.Migration):
             fields=[
                 (
                     "id",
-                    vtrr_django.engines.sql.fields.KeyField(
+                    vtrr_django.db.fields.KeyField(
                         max_length=36, primary_key=True, serialize=False
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("callback", vtrr_django.engines.sql.fields.KeyField(max_length=255, null=True)),
+                ("callback", vtrr_django.db.fields.KeyField(max_length=255, null=True)),
                 (
                     "callback_job",
-                    vtrr_django.engines.sql.fields.ExactTextField(
+                    vtrr_django.db.fields.ExactTextField(
                         help_text="Its queue and its options, as JSON.", null=True
                     ),
                 ),
-                ("created_at", vtrr_django.engines.sql.fields.InstantField()),
-                ("cancel_requested_at", vtrr_django.engines.sql.fields.InstantField(null=True)),
-                ("finished_at", vtrr_django.engines.sql.fields.InstantField(null=True)),
+                ("created_at", vtrr_django.db.fields.InstantField()),
+                ("cancel_requested_at", vtrr_django.db.fields.InstantField(null=True)),
+                ("finished_at", vtrr_django.db.fields.InstantField(null=True)),
             ],
             options={
                 "default_permissions": (),
@@ -53,9 +53,9 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("job_id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("batch", vtrr_django.engines.sql.fields.KeyField(max_length=36)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("job_id", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("batch", vtrr_django.db.fields.KeyField(max_length=36)),
                 ("state", models.SmallIntegerField(default=0)),
             ],
             options={
@@ -74,17 +74,17 @@ class Migration(migrations.Migration):
             name="JobProgress",
             fields=[
                 ("seq", models.BigAutoField(primary_key=True, serialize=False)),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("id", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("enqueued_at", vtrr_django.engines.sql.fields.InstantField()),
-                ("updated_at", vtrr_django.engines.sql.fields.InstantField()),
+                ("enqueued_at", vtrr_django.db.fields.InstantField()),
+                ("updated_at", vtrr_django.db.fields.InstantField()),
                 ("done", models.FloatField()),
                 ("total", models.FloatField(null=True)),
-                ("text", vtrr_django.engines.sql.fields.ExactTextField()),
+                ("text", vtrr_django.db.fields.ExactTextField()),
             ],
             options={
                 "default_permissions": (),
@@ -98,14 +98,14 @@ class Migration(migrations.Migration):
             name="StopRequest",
             fields=[
                 ("seq", models.BigAutoField(primary_key=True, serialize=False)),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("id", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("id", vtrr_django.db.fields.KeyField(max_length=64)),
                 (
                     "partition_key",
-                    vtrr_django.engines.sql.fields.KeyField(blank=True, max_length=255),
+                    vtrr_django.db.fields.KeyField(blank=True, max_length=255),
                 ),
-                ("enqueued_at", vtrr_django.engines.sql.fields.InstantField()),
-                ("updated_at", vtrr_django.engines.sql.fields.InstantField()),
+                ("enqueued_at", vtrr_django.db.fields.InstantField()),
+                ("updated_at", vtrr_django.db.fields.InstantField()),
             ],
             options={
                 "default_permissions": (),

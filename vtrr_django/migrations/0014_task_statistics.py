@@ -1,6 +1,6 @@
 from django.db import migrations, models
 
-import vtrr_django.engines.sql.fields
+import vtrr_django.db.fields
 
 
 class Migration(migrations.Migration):
@@ -30,9 +30,9 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("task_name", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
-                ("at", vtrr_django.engines.sql.fields.InstantField()),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("task_name", vtrr_django.db.fields.KeyField(max_length=255)),
+                ("at", vtrr_django.db.fields.InstantField()),
                 ("completed", models.BigIntegerField(default=0)),
                 ("failed", models.BigIntegerField(default=0)),
                 ("retried", models.BigIntegerField(default=0)),
@@ -56,9 +56,9 @@ class Migration(migrations.Migration):
                         auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
                     ),
                 ),
-                ("queue", vtrr_django.engines.sql.fields.KeyField(max_length=64)),
-                ("task_name", vtrr_django.engines.sql.fields.KeyField(max_length=255)),
-                ("at", vtrr_django.engines.sql.fields.InstantField()),
+                ("queue", vtrr_django.db.fields.KeyField(max_length=64)),
+                ("task_name", vtrr_django.db.fields.KeyField(max_length=255)),
+                ("at", vtrr_django.db.fields.InstantField()),
                 ("completed", models.BigIntegerField(default=0)),
                 ("failed", models.BigIntegerField(default=0)),
                 ("retried", models.BigIntegerField(default=0)),

@@ -1,6 +1,6 @@
 from django.db import migrations
 
-from vtrr_django.engines.sql import fields
+from vtrr_django.db import fields
 
 
 class Migration(migrations.Migration):

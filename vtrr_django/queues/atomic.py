@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, cast
 
 from django.db import OperationalError, transaction
 
+from vtrr_django.db.deadlines import own_calls
+from vtrr_django.db.store import is_contention
+from vtrr_django.db.timeouts import QUICK, Timeouts, limit_rest
+from vtrr_django.db.worker_session import WorkerSession
 from vtrr_django.domain.job import Outcome
-from vtrr_django.engines.sql.deadlines import own_calls
-from vtrr_django.engines.sql.store import is_contention
-from vtrr_django.engines.sql.timeouts import QUICK, Timeouts, limit_rest
 from vtrr_django.exceptions import Snooze, ValidationError
 from vtrr_django.execution.leases import Lease
 from vtrr_django.queues import events
 from vtrr_django.queues.base import BaseQueue
-from vtrr_django.queues.session import WorkerSession
 
 if TYPE_CHECKING:
     from vtrr_django.engines.sql.engine import SQLEngine

@@ -15,6 +15,7 @@ from django.apps import apps
 from django.utils.module_loading import import_string
 
 from vtrr_django import conf
+from vtrr_django.db.store import Store
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.contact import Contact
 from vtrr_django.domain.forks import at_fork
@@ -24,7 +25,6 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.listener import Listener
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import (
     ConfigurationError,
     UnknownQueueError,

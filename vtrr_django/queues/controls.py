@@ -8,11 +8,11 @@ from functools import partial
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.rates import check_rate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
-from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.base import logger
 from vtrr_django.queues.enqueue import lock_for_writing

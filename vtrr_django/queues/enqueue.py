@@ -7,13 +7,13 @@ from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
+from vtrr_django.db.store import Store, in_transaction, is_manual
+from vtrr_django.db.transactions import after_commit, allow_on_commit
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.unique import is_unique
 from vtrr_django.domain.values import Key
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.store import Store, in_transaction, is_manual
-from vtrr_django.engines.sql.transactions import after_commit, allow_on_commit
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.logs import job_label
 from vtrr_django.queues import events

@@ -14,14 +14,14 @@ from django.db.models import F
 from django.db.transaction import TransactionManagementError
 from django.http import QueryDict
 
+from vtrr_django.db.deleting import BATCH_SIZE
+from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.current_job import current_job
 from vtrr_django.domain.erasure import Erasure
 from vtrr_django.domain.states import State
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.erase import BATCH_SIZE
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.models import BulkAction, ScheduleState
 from vtrr_django.queues.base import BaseQueue

@@ -9,6 +9,8 @@ from typing import Any
 from django.dispatch import Signal
 
 from vtrr_django import signals
+from vtrr_django.db.store import Store
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     JobInfo,
@@ -20,8 +22,6 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.tracing import traced
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.store import Store
-from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.stats.recorder import EndedLeases, Recorder
 from vtrr_django.tasks.registry import TaskRegistry
 

@@ -11,10 +11,10 @@ from typing import Final
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.conf import get_settings
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql import orphans as rows
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.queues.queue import Queue

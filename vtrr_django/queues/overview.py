@@ -9,9 +9,9 @@ from typing import Final
 
 from django.db.models import Count, Max, Q
 
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Due, QueueStats
-from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, QueueSample, QueueTotals, WorkerSighting
 from vtrr_django.queues.queue import Queue

@@ -8,6 +8,12 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Final
 
+from vtrr_django.db.bulk_insert import Table, insert_rows
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
+from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.store import Conflict, Store
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.payload import add_option
@@ -21,12 +27,6 @@ from vtrr_django.domain.progress import (
 )
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
-from vtrr_django.engines.sql.cursor import Cursor
-from vtrr_django.engines.sql.erase import BATCH_SIZE, delete_rows, scan
-from vtrr_django.engines.sql.fields import to_microseconds
-from vtrr_django.engines.sql.store import Conflict, Store
-from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.execution.error_text import storable
 from vtrr_django.models import JobProgress, StopRequest
 

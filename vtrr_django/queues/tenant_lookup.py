@@ -14,11 +14,11 @@ from itertools import chain, compress, islice
 from typing import Final
 
 from vtrr_django.conf import get_settings
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key
-from vtrr_django.engines.sql.models import COMPLETED, FAILED
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.models.tables import COMPLETED, FAILED
 from vtrr_django.queues.plans import read_plans
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.statements import TENANTS

@@ -12,12 +12,12 @@ from email.utils import parsedate_to_datetime
 
 from django.db import Error, connections
 
+from vtrr_django.db.store import in_transaction
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.current_job import current_job
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import check_delay, describe
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.store import in_transaction
-from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.logs import label, logger
 

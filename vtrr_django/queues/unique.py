@@ -10,11 +10,11 @@ from functools import partial
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from vtrr_django.db.store import in_transaction
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.unique import WAITING, is_unique, start_keys
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.store import in_transaction
-from vtrr_django.engines.sql.transactions import after_commit
 
 MIN_WAIT, MAX_WAIT = 0.5, 30.0
 """How long a job is postponed while the previous one is running. It grows with the job's age."""

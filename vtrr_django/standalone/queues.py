@@ -12,11 +12,11 @@ from typing import Any, Final
 from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 
+from vtrr_django.db.store import Store
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError, VTRRError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.standalone.connections import alias_for, connect

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from vtrr_django.db.cursor import Cursor
 from vtrr_django.domain.estimates import SLOT, add_finishes
 from vtrr_django.domain.histogram import Histogram
-from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.stats.counts import (
     MAX_PARTITIONS,
     MAX_TASKS,

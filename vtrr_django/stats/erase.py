@@ -6,13 +6,14 @@ import json
 from collections.abc import Iterator
 from functools import partial
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batches import batched
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.cursor import Cursor
-from vtrr_django.engines.sql.erase import BATCH_SIZE, delete_rows, scan
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import COMPLETED, FAILED, RESULT, PartitionSample
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models import PartitionSample
+from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 from vtrr_django.stats.statements import ATTEMPTS, MINUTES, TENANTS
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Final
 
+from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.domain.batches import batched
-from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
 from vtrr_django.stats.counts import MAX_WORKERS
 from vtrr_django.stats.statements import (
     ATTEMPTS,

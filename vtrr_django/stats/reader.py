@@ -12,12 +12,12 @@ from typing import Any, Final, NamedTuple
 
 from django.db.models import BigIntegerField, Case, ExpressionWrapper, F, Sum, When
 
+from vtrr_django.db.cursor import MAX_KEYS
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.estimates import Finishes
 from vtrr_django.domain.histogram import Histogram
-from vtrr_django.engines.sql.cursor import MAX_KEYS
-from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.models import (
     FailedAttempt,
     PartitionSample,

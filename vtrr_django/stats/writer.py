@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Final, TypeVar
 
+from vtrr_django.db.cursor import Cursor, Row, placeholders
+from vtrr_django.db.fields import from_microseconds, to_microseconds
+from vtrr_django.db.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.domain.job import PartitionStats, QueueStats
-from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
-from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
-from vtrr_django.engines.sql.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.stats.breakdowns import add_tasks, add_tenants, merged
 from vtrr_django.stats.counts import COUNTERS, Counts

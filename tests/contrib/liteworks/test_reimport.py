@@ -20,7 +20,7 @@ from vtrr_django.contrib.liteworks.importer import Importer
 from vtrr_django.contrib.liteworks.report import Status
 from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
-from vtrr_django.engines.sql.store import Conflict
+from vtrr_django.db.store import Conflict
 from vtrr_django.models import ImportedJob
 
 pytestmark = pytest.mark.stores("sqlite")

@@ -20,7 +20,7 @@ from vtrr_django.admin.bulk.actions import ACTIONS, skip_reason
 from vtrr_django.admin.history_queries import all_rows
 from vtrr_django.admin.rendering import translate_db_errors
 from vtrr_django.admin.search import Selection
-from vtrr_django.engines.sql.fields import from_microseconds
+from vtrr_django.db.fields import from_microseconds
 from vtrr_django.exceptions import DuplicateJobError, ValidationError, VTRRError
 from vtrr_django.models import BulkAction, FailedJob
 from vtrr_django.queues.queue import Queue

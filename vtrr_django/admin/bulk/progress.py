@@ -16,8 +16,8 @@ from django.forms import model_to_dict
 
 from vtrr_django.admin.bulk import audit_log, legacy
 from vtrr_django.admin.history_queries import history_database
-from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.models import BulkAction
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.routers import queue_databases

@@ -19,8 +19,8 @@ from vtrr_django.admin.history_queries import (
 )
 from vtrr_django.admin.links import Links
 from vtrr_django.admin.markup import state_label
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.overview import OUTAGE_ERRORS

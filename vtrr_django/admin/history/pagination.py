@@ -15,7 +15,7 @@ from django.db.models import Q
 
 from vtrr_django.admin.history_queries import all_rows, finished_field
 from vtrr_django.admin.search import Selection, parse_datetime
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.db.store import Store
 from vtrr_django.models import CompletedJob, FailedJob
 
 WINDOW_SIZE: Final = 10_000

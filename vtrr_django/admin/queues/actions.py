@@ -21,9 +21,9 @@ from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.rates import check_rate
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
 from vtrr_django.models import QueueState
 from vtrr_django.queues.overview import OUTAGE_ERRORS, count_history

@@ -12,8 +12,8 @@ from django.utils.translation import gettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.db.store import Store
 from vtrr_django.domain.progress import has_stop_option
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.queues.running_jobs import read_progress
 

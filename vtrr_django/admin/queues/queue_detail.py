@@ -20,10 +20,10 @@ from vtrr_django.admin.queues.queue_list import Stat, summarize
 from vtrr_django.admin.queues.schedules import schedule_row
 from vtrr_django.admin.queues.tenant_rows import tenant_rows
 from vtrr_django.admin.queues.tenant_table import TenantTable
+from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.domain.estimates import Forecast
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.engines.sql.fields import to_microseconds
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, is_active
 from vtrr_django.health.schedules import schedule_statuses

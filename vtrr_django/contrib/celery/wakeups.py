@@ -15,10 +15,10 @@ from django.db import Error
 from vtrr_django.contrib.celery.broker import UNRECORDED, WAKEUP
 from vtrr_django.contrib.celery.dispatch import TriggerSender
 from vtrr_django.contrib.celery.runner import TASK
+from vtrr_django.db.store import Store
 from vtrr_django.domain.rates import SECOND
 from vtrr_django.domain.shared_bucket import SharedBucket
 from vtrr_django.domain.waits import Wait
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.queue import Queue
 

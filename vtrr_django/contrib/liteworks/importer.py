@@ -25,11 +25,11 @@ from django.utils import timezone
 from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, Report, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, Row
+from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
+from vtrr_django.db.limits import text_length
+from vtrr_django.db.store import Conflict, Store
+from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.job import NewJob
-from vtrr_django.engines.sql.cursor import Cursor, insert_batches, placeholders
-from vtrr_django.engines.sql.limits import text_length
-from vtrr_django.engines.sql.store import Conflict, Store
-from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
 from vtrr_django.queues.enqueue import store

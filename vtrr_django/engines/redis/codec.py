@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
+from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.attempts import encode_error, read_attempts
 from vtrr_django.domain.batches import batched, batched_by_size
 from vtrr_django.domain.job import (
@@ -21,7 +22,6 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.payload import load_payload
 from vtrr_django.domain.values import MAX_ID_LENGTH, MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH
-from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
 from vtrr_django.engines.sql.history import EndedJob, Failure, timeout_failure
 
 BATCH_JOBS: Final = 125

@@ -11,6 +11,8 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
+from vtrr_django.db.store import Store
+from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.contact import RECLAIM_DEADLINE
@@ -48,8 +50,6 @@ from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.rates import encode_rate
 from vtrr_django.engines.sql.history import History, requeue_in_batches
-from vtrr_django.engines.sql.store import Store
-from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100

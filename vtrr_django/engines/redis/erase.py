@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from vtrr_django.db.cursor import Row
+from vtrr_django.db.store import Store
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.engines.sql.cursor import Row
 from vtrr_django.engines.sql.erase import erase_history
-from vtrr_django.engines.sql.store import Store
 
 
 def erase_tenant(

@@ -8,6 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job_status import JobStatus, unfinished_status
 from vtrr_django.domain.states import State
@@ -15,10 +17,8 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.job_info import JobRef, decode_job
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.find import find_job, is_expired
 from vtrr_django.engines.sql.history import EndedJob
-from vtrr_django.engines.sql.store import Store
 
 
 @dataclass

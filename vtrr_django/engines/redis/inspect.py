@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
 
+from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
@@ -14,7 +15,6 @@ from vtrr_django.domain.limits import SLACK, availability
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.rates import decode_limits
-from vtrr_django.engines.sql.fields import from_microseconds, to_microseconds
 
 _SCAN_COUNT = 1000
 _PARTITIONS_PER_SCRIPT = 250

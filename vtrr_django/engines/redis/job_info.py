@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from vtrr_django.db.fields import from_microseconds
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.states import State
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.sql.fields import from_microseconds
 
 _HASHES = ("meta", "details", "timeouts", "lease_info")
 

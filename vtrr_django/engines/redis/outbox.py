@@ -12,17 +12,17 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.enqueue import find_existing
 from vtrr_django.engines.sql.history import EndedJob, History
-from vtrr_django.engines.sql.models import COMPLETED, FAILED
 from vtrr_django.engines.sql.partition_rows import current_period
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.exceptions import DataRejected
+from vtrr_django.models.tables import COMPLETED, FAILED
 
 ARCHIVE_BATCH = 500
 

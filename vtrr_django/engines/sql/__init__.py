@@ -1,1 +1,1 @@
-"""The SQL engine, and the history tables and transaction helpers that both engines use."""
+"""The SQL engine, and the history that both engines write."""

@@ -14,14 +14,14 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import NamedTuple
 
+from vtrr_django.db.cursor import MAX_KEYS, Cursor
+from vtrr_django.db.dialect import Dialect
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.rates import MAX_WAIT, SECOND
 from vtrr_django.domain.waits import Wait, with_wait
-from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
-from vtrr_django.engines.sql.dialect import Dialect
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
-from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
 
 MAX_ARRIVALS = MAX_KEYS
 """The number of marked jobs that one lease handles."""

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Conflict, Store
 from vtrr_django.domain.shared_bucket import SharedBucket
-from vtrr_django.engines.sql.cursor import Cursor
-from vtrr_django.engines.sql.models import BUCKET
-from vtrr_django.engines.sql.store import Conflict, Store
+from vtrr_django.models.tables import BUCKET
 
 T = TypeVar("T")
 

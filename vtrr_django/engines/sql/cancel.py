@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batch_status import BATCH_MARK
-from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.lookups import Lookup, delete_jobs
 from vtrr_django.engines.sql.members import Members
-from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models.tables import JOB, LEASED, READY, SCHEDULED
 
 
 def delete_waiting(

@@ -8,16 +8,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from vtrr_django.db.cursor import Cursor, Row, placeholders
 from vtrr_django.domain.fairness import FIRST_TAG
-from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import PARTITION, QUEUE
 from vtrr_django.engines.sql.partition_rows import (
     PARTITION_COLUMNS,
     PartitionRow,
     current_virtual_time,
 )
 from vtrr_django.engines.sql.stuck import StuckPartitions
+from vtrr_django.models.tables import PARTITION, QUEUE
 
 # Most candidates have the same flags, and each column costs time in the MySQL driver.
 _COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")

@@ -6,16 +6,16 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.per_tenant import Plan
 from vtrr_django.domain.rates import MAX_WAIT, SECOND
 from vtrr_django.engines.base import NO_SHARES
-from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import PARTITION, QUEUE
 from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.engines.sql.partitions import REFRESH_BATCH, Partitions
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models.tables import PARTITION, QUEUE
 
 _PLANS = Lookup(PARTITION, "partition_key", "partition_key, declared_rate, declared_limit")
 _THROTTLE = "throttled_until = CASE WHEN throttled_until > %s THEN throttled_until ELSE %s END"

@@ -10,6 +10,9 @@ from typing import Any
 
 from django.db import Error
 
+from vtrr_django.db import timeouts
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import (
@@ -31,26 +34,24 @@ from vtrr_django.domain.per_tenant import Plan
 from vtrr_django.domain.rates import Rate
 from vtrr_django.domain.states import State
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.sql import inspect, timeouts
+from vtrr_django.engines.sql import inspect
 from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals, read_unblocked
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.controls import Controls
-from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.enqueue import Enqueuer
 from vtrr_django.engines.sql.erase import erase_history, erase_partition
 from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import EndedJob, History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
-from vtrr_django.engines.sql.models import JOB, SCHEDULED
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.engines.sql.unique import take_msg_id
 from vtrr_django.exceptions import VTRRError, count_progress
+from vtrr_django.models.tables import JOB, SCHEDULED
 
 _RECLAIMS_PER_LEASE = 200
 """The size of the batches of due jobs and expired leases that are handled before each lease."""

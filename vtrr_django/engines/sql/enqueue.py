@@ -15,13 +15,17 @@ from typing import Any
 
 from django.db import IntegrityError
 
+from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
+from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.store import Conflict, Store
+from vtrr_django.db.timeouts import slow
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
 from vtrr_django.domain.unique import is_unique
-from vtrr_django.engines.sql.cursor import Cursor, insert_batches, placeholders
-from vtrr_django.engines.sql.fields import to_microseconds
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import (
+from vtrr_django.engines.sql.partitions import Partitions
+from vtrr_django.models.tables import (
     COMPLETED,
     FAILED,
     JOB,
@@ -30,10 +34,6 @@ from vtrr_django.engines.sql.models import (
     READY,
     SCHEDULED,
 )
-from vtrr_django.engines.sql.partitions import Partitions
-from vtrr_django.engines.sql.store import Conflict, Store
-from vtrr_django.engines.sql.timeouts import slow
-from vtrr_django.engines.sql.transactions import after_commit
 
 _OWN_COLUMNS = (
     "id, queue, partition_key, task_name, payload, weight, precedence, msg_id, parent_id, "

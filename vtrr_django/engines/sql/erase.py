@@ -5,15 +5,21 @@ Rows are found without locks and deleted by primary key, so other tenants' rows 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
-from typing import Any
+from collections.abc import Callable, Iterator
 
-from django.db.models import Model
-
-from vtrr_django.engines.sql.cursor import Cursor, Row
+from vtrr_django.db.cursor import Cursor, Row
+from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
+from vtrr_django.db.store import Store
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import (
+from vtrr_django.engines.sql.partition_rows import (
+    PartitionRow,
+    current_period,
+    current_virtual_time,
+    lock_partitions,
+    save_or_create,
+)
+from vtrr_django.models import JobResult
+from vtrr_django.models.tables import (
     AVERAGE,
     COMPLETED,
     FAILED,
@@ -23,21 +29,7 @@ from vtrr_django.engines.sql.models import (
     READY,
     RESULT,
     SCHEDULED,
-    JobResult,
 )
-from vtrr_django.engines.sql.partition_rows import (
-    PartitionRow,
-    current_period,
-    current_virtual_time,
-    lock_partitions,
-    save_or_create,
-)
-from vtrr_django.engines.sql.store import Store
-
-BATCH_SIZE = 200
-
-SCAN_SIZE = 10_000
-"""The number of rows that one query reads from a table without an index on the tenant."""
 
 
 def erase_history(
@@ -64,30 +56,6 @@ def _by_index(store: Store, table: str, queue: str, key: str) -> Iterator[list[R
     sql, params = lookup.statement(store.dialect, queue, [key])
     while rows := store.read(f"{sql} LIMIT %s", [*params, BATCH_SIZE]):
         yield rows
-
-
-def scan(
-    store: Store, model: type[Model], queue: str, key: str, *columns: str
-) -> Iterator[list[Row]]:
-    """Yield batches of a tenant's primary keys and ``columns``, without using another index."""
-    table = model._default_manager.using(store.alias).order_by("pk")
-    pks, after = table.values_list("pk", flat=True), 0
-    last = store.with_retries(pks.last) or 0
-    while (start := store.with_retries(pks.filter(pk__gt=after, pk__lte=last).first)) is not None:
-        end = start + SCAN_SIZE
-        # A condition on the queue could select an index that has all of the queue's rows.
-        window = table.filter(pk__range=(start, end), partition_key=key)
-        rows: list[Row] = store.with_retries(
-            partial(list, window.values_list("queue", "pk", *columns)[:BATCH_SIZE])
-        )
-        after = rows[-1][1] if len(rows) == BATCH_SIZE else end
-        if ours := [row[1:] for row in rows if row[0] == queue]:
-            yield ours
-
-
-def delete_rows(store: Store, table: str, column: str, values: Sequence[Any]) -> int:
-    """Delete rows by their primary key in one transaction, and return how many."""
-    return store.transact(lambda cursor: cursor.delete(table, column, values))
 
 
 def erase_partition(store: Store, queue: str, key: str) -> None:

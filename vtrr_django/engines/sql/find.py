@@ -9,12 +9,12 @@ from typing import Any
 from django.conf import settings
 from django.utils import timezone
 
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models.tables import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT
 
 _COMMON = "task_name payload partition_key weight delivery_count timeouts msg_id"
 _ENDED = f"{_COMMON} priority worker_id created_at claimed_at"

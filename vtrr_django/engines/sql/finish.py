@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import starmap
 
+from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_charge, new_average
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
-from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
 from vtrr_django.engines.sql.lookups import (
     Lookup,
@@ -21,17 +21,9 @@ from vtrr_django.engines.sql.lookups import (
     update_by_id,
     update_each,
 )
-from vtrr_django.engines.sql.models import (
-    AVERAGE,
-    CLEAR_LEASE,
-    JOB,
-    LEASED,
-    PARTITION,
-    READY,
-    SCHEDULED,
-)
 from vtrr_django.engines.sql.partition_rows import current_period, current_virtual_time
 from vtrr_django.engines.sql.stuck import StuckPartitions
+from vtrr_django.models.tables import AVERAGE, CLEAR_LEASE, JOB, LEASED, PARTITION, READY, SCHEDULED
 
 _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
 _WITHOUT_PAYLOAD = ENDED_COLUMNS.replace("payload", "''")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from vtrr_django.db.cursor import MAX_UNION, Cursor, Row
 from vtrr_django.domain.batches import batched
-from vtrr_django.engines.sql.cursor import MAX_UNION, Cursor, Row
 from vtrr_django.engines.sql.lookups import for_each
-from vtrr_django.engines.sql.models import JOB, JOB_ORDER, READY
+from vtrr_django.models.tables import JOB, JOB_ORDER, READY
 
 SCAN_SIZE = 500
 """The number of heads that a scan reads at a time. One partition can have 201."""

@@ -10,26 +10,20 @@ from typing import Any, Final, NamedTuple
 
 from django.db import transaction
 
+from vtrr_django.db.bulk_insert import Table, insert_rows
+from vtrr_django.db.cursor import Cursor, placeholders
+from vtrr_django.db.limits import may_be_too_large
+from vtrr_django.db.store import Store, field_time
 from vtrr_django.domain.batch_status import BATCH_MARK, batch_of
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.values import pluralize
-from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
-from vtrr_django.engines.sql.cursor import Cursor, placeholders
-from vtrr_django.engines.sql.limits import may_be_too_large
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.members import Members
-from vtrr_django.engines.sql.models import (
-    COMPLETED,
-    FAILED,
-    RESULT,
-    CompletedJob,
-    FailedJob,
-    JobResult,
-)
-from vtrr_django.engines.sql.store import Store, field_time
 from vtrr_django.exceptions import DataRejected, count_progress
+from vtrr_django.models import CompletedJob, FailedJob, JobResult
+from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
 _HISTORY_COLUMNS = (
     *("id", "queue", "partition_key", "task_name", "payload", "weight", "priority"),

@@ -8,6 +8,9 @@ from typing import Any
 
 from django.db.models import Count, Min, Q
 
+from vtrr_django.db.cursor import MAX_KEYS, placeholders
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import FIRST_TAG
@@ -15,20 +18,9 @@ from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_r
 from vtrr_django.domain.limits import SLACK, availability
 from vtrr_django.domain.per_tenant import varies
 from vtrr_django.domain.states import State
-from vtrr_django.engines.sql.cursor import MAX_KEYS, placeholders
-from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.models import (
-    JOB,
-    JOB_ORDER,
-    LEASED,
-    PARTITION,
-    QUEUE,
-    READY,
-    SCHEDULED,
-    Job,
-)
 from vtrr_django.engines.sql.partition_rows import PARTITION_COLUMNS, PartitionRow
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models import Job
+from vtrr_django.models.tables import JOB, JOB_ORDER, LEASED, PARTITION, QUEUE, READY, SCHEDULED
 
 _QUEUES_PER_QUERY = 25
 """This is small because each result row has three columns for every queue in the query."""

@@ -16,6 +16,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from operator import attrgetter
 
+from vtrr_django.db.cursor import Cursor, Row
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Conflict
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_lease, initial_charge
@@ -23,14 +26,11 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.tokens import new_token
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob, lock_candidates
-from vtrr_django.engines.sql.cursor import Cursor, Row
-from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import Lookup, update_all, update_each
-from vtrr_django.engines.sql.models import AVERAGE, JOB, JOB_ORDER, LEASED, READY
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
-from vtrr_django.engines.sql.store import Conflict
 from vtrr_django.engines.sql.stuck import StuckPartitions
+from vtrr_django.models.tables import AVERAGE, JOB, JOB_ORDER, LEASED, READY
 
 _COLUMNS = ", ".join(name for name in ReadyJob._fields if name != "now")
 _job_order = attrgetter("precedence", "scheduled_at", "seq")

@@ -6,11 +6,11 @@ import json
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from vtrr_django.db.cursor import Cursor, Row, placeholders
+from vtrr_django.db.dialect import Dialect
 from vtrr_django.domain.batches import batched
-from vtrr_django.engines.sql.batch_models import MEMBER
-from vtrr_django.engines.sql.cursor import Cursor, Row, placeholders
-from vtrr_django.engines.sql.dialect import Dialect
-from vtrr_django.engines.sql.models import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.models.batches import MEMBER
+from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
 
 _MAX_VALUES = 500
 

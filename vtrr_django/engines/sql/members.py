@@ -5,17 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from vtrr_django.engines.sql.batch_models import (
-    BATCH,
-    CANCELLED,
-    COMPLETED,
-    FAILED,
-    MEMBER,
-    PENDING,
-)
-from vtrr_django.engines.sql.cursor import Cursor
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.transactions import after_commit
+from vtrr_django.models.batches import BATCH, CANCELLED, COMPLETED, FAILED, MEMBER, PENDING
 
 MAX_CHANGED = 10_000
 """This limits memory in a process that does no maintenance."""

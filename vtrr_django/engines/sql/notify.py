@@ -14,13 +14,13 @@ from typing import Any
 
 from django.db import connections
 
+from vtrr_django.db.deadlines import own_calls
+from vtrr_django.db.planner import execute_with_settings
+from vtrr_django.db.sessions import copy_without_pool
+from vtrr_django.db.store import Store, is_contention
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
-from vtrr_django.engines.sql.deadlines import own_calls
-from vtrr_django.engines.sql.models import JOB, NOT_ACTIVATED, PARTITION, QUEUE
-from vtrr_django.engines.sql.planner import execute_with_settings
-from vtrr_django.engines.sql.sessions import copy_without_pool
-from vtrr_django.engines.sql.store import Store, is_contention
-from vtrr_django.engines.sql.transactions import after_commit
+from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
 
 CHANNEL = "vtrr_django"
 """The payload is the queue's name, which can be too long for a channel."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+from vtrr_django.db.cursor import placeholders
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OrphanedJobs
-from vtrr_django.engines.sql.cursor import placeholders
-from vtrr_django.engines.sql.models import JOB, LEASED, READY, SCHEDULED
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models.tables import JOB, LEASED, READY, SCHEDULED
 
 _MAX_QUEUES: Final = 1000
 

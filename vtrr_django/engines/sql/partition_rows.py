@@ -8,18 +8,13 @@ from dataclasses import dataclass, fields
 from operator import attrgetter
 from typing import NamedTuple
 
+from vtrr_django.db.bulk_insert import Table, insert_rows
+from vtrr_django.db.cursor import Cursor, placeholders
+from vtrr_django.db.store import Conflict
 from vtrr_django.domain.fairness import FIRST_TAG
 from vtrr_django.domain.limits import Limits
-from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
-from vtrr_django.engines.sql.cursor import Cursor, placeholders
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs
-from vtrr_django.engines.sql.models import (
-    JOB,
-    LEASED,
-    PARTITION,
-    QUEUE,
-)
-from vtrr_django.engines.sql.store import Conflict
+from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE
 
 
 class PartitionUpdate(NamedTuple):

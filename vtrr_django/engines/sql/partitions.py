@@ -20,24 +20,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
+from vtrr_django.db.transactions import record_partition_locks
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.fairness import after_release
 from vtrr_django.domain.rates import MAX_REFILL, MAX_WAIT, Rate
-from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.finish import FinishResult
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import (
-    AVERAGE,
-    JOB,
-    JOB_ORDER,
-    LEASED,
-    NOT_ACTIVATED,
-    PARTITION,
-    QUEUE,
-    READY,
-    SCHEDULED,
-)
 from vtrr_django.engines.sql.notify import Notifier
 from vtrr_django.engines.sql.partition_rows import (
     BY_KEY,
@@ -48,10 +39,19 @@ from vtrr_django.engines.sql.partition_rows import (
     lock_partitions,
     save_or_create,
 )
-from vtrr_django.engines.sql.store import Store
 from vtrr_django.engines.sql.stuck import StuckPartitions
-from vtrr_django.engines.sql.transactions import record_partition_locks
 from vtrr_django.exceptions import count_progress
+from vtrr_django.models.tables import (
+    AVERAGE,
+    JOB,
+    JOB_ORDER,
+    LEASED,
+    NOT_ACTIVATED,
+    PARTITION,
+    QUEUE,
+    READY,
+    SCHEDULED,
+)
 
 REFRESH_BATCH = 100
 """The number of partitions refreshed in one transaction. It limits how long locks are held."""

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from vtrr_django.engines.sql.cursor import Cursor
+from vtrr_django.db.cursor import Cursor
 from vtrr_django.engines.sql.heads import HeadScan, first_jobs
 from vtrr_django.engines.sql.lookups import list_seqs, select_jobs, update_all, update_each
-from vtrr_django.engines.sql.models import JOB, READY, SCHEDULED
+from vtrr_django.models.tables import JOB, READY, SCHEDULED
 
 
 class _Due(NamedTuple):

@@ -12,11 +12,12 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import starmap
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry, Reclaimed
-from vtrr_django.engines.sql.cursor import Cursor
 from vtrr_django.engines.sql.heads import HeadScan
 from vtrr_django.engines.sql.history import (
     ENDED_COLUMNS,
@@ -26,10 +27,9 @@ from vtrr_django.engines.sql.history import (
     timeout_failure,
 )
 from vtrr_django.engines.sql.lookups import Lookup, delete_jobs, update_all, update_each
-from vtrr_django.engines.sql.models import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, READY
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.promote import Promoter
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, READY
 
 
 @dataclass

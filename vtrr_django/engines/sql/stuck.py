@@ -14,12 +14,12 @@ from contextlib import contextmanager
 
 from django.db import DatabaseError, OperationalError
 
-from vtrr_django.engines.sql.cursor import Cursor
-from vtrr_django.engines.sql.failover import is_forbidden
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.failover import is_forbidden
+from vtrr_django.db.timeouts import is_lock_timeout
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.models import PARTITION
 from vtrr_django.engines.sql.partition_rows import BY_KEY, PartitionRow, lock_partitions
-from vtrr_django.engines.sql.timeouts import is_lock_timeout
+from vtrr_django.models.tables import PARTITION
 
 logger = logging.getLogger("vtrr_django.queue")
 

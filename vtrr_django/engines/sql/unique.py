@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from django.db import IntegrityError
 
-from vtrr_django.engines.sql.cursor import Cursor
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Conflict
 from vtrr_django.engines.sql.lookups import Lookup, update_all
-from vtrr_django.engines.sql.models import JOB, LEASED
-from vtrr_django.engines.sql.store import Conflict
+from vtrr_django.models.tables import JOB, LEASED
 
 
 def take_msg_id(

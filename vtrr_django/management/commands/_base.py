@@ -17,9 +17,9 @@ from django.db import connections
 
 from vtrr_django.conf import get_config
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.db.deadlines import own_calls
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key, pluralize
-from vtrr_django.engines.sql.deadlines import own_calls
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.models import Job, JobResult
 from vtrr_django.queues.queue import Queue

@@ -17,10 +17,17 @@ from functools import partial
 from django.db.models import OuterRef, QuerySet, Subquery
 from django.db.models.functions import Coalesce
 
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.deleting import delete_rows
+from vtrr_django.db.fields import InstantField, from_microseconds
+from vtrr_django.db.timeouts import slow
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import NewJob
-from vtrr_django.engines.sql import models as tables
-from vtrr_django.engines.sql.batch_models import (
+from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
+from vtrr_django.models import tables
+from vtrr_django.models.batches import (
     CANCELLED,
     COMPLETED,
     FAILED,
@@ -29,13 +36,6 @@ from vtrr_django.engines.sql.batch_models import (
     Batch,
     BatchMember,
 )
-from vtrr_django.engines.sql.cursor import Cursor
-from vtrr_django.engines.sql.erase import delete_rows
-from vtrr_django.engines.sql.fields import InstantField, from_microseconds
-from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.timeouts import slow
-from vtrr_django.engines.sql.transactions import after_commit
-from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
 from vtrr_django.queues.base import BaseQueue, logger
 from vtrr_django.queues.batches.callback import callback_is_live, load_callback, named_queue
 from vtrr_django.queues.batches.reading import PAGE_SIZE, Reader

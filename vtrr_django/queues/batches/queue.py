@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batch_status import BatchStatus
 from vtrr_django.domain.current_job import current_job
@@ -15,7 +16,6 @@ from vtrr_django.domain.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.values import Key
-from vtrr_django.engines.sql.transactions import after_commit
 from vtrr_django.maintenance import BATCH_SECONDS
 from vtrr_django.queues.base import BaseQueue
 from vtrr_django.queues.batches.block import BatchBlock
@@ -93,7 +93,7 @@ class BatchingQueue(BaseQueue):
 
     def batch_failures(self, batch_id: Key, *, limit: int | None = None) -> list[JobStatus]:
         """Return a batch's failed jobs, except those that were requeued, discarded or pruned."""
-        from vtrr_django.engines.sql.batch_models import FAILED  # noqa: PLC0415 - models
+        from vtrr_django.models.batches import FAILED  # noqa: PLC0415 - models
 
         if limit is not None:
             checks.check_integer(limit, "limit", 0, checks.MAX_INT32)

@@ -8,10 +8,10 @@ from typing import Any
 
 from django.db.models import Count, QuerySet
 
+from vtrr_django.db.store import Store
 from vtrr_django.domain.batch_status import BatchStatus
-from vtrr_django.engines.sql import batch_models as states
-from vtrr_django.engines.sql.batch_models import Batch, BatchMember
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.models import batches as states
+from vtrr_django.models.batches import Batch, BatchMember
 from vtrr_django.queues.base import BaseQueue
 
 PAGE_SIZE = 500

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from vtrr_django.db.bulk_insert import Table, insert_rows
+from vtrr_django.db.cursor import MAX_KEYS, Cursor
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
+from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.batches import batched
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payload import add_option
-from vtrr_django.engines.sql.batch_models import CANCELLED, MEMBER, PENDING, Batch, BatchMember
-from vtrr_django.engines.sql.bulk_insert import Table, insert_rows
-from vtrr_django.engines.sql.cursor import MAX_KEYS, Cursor
-from vtrr_django.engines.sql.fields import from_microseconds
 from vtrr_django.engines.sql.partition_rows import current_period
-from vtrr_django.engines.sql.store import Store
-from vtrr_django.engines.sql.timeouts import slow
+from vtrr_django.models.batches import CANCELLED, MEMBER, PENDING, Batch, BatchMember
 from vtrr_django.queues.base import BaseQueue
 from vtrr_django.queues.batches.finishing import Finisher
 from vtrr_django.queues.enqueue import announce, insert, store_now

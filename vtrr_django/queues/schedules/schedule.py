@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from django.db.models import QuerySet
 
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
+from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.timetable import is_zone
-from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.store import Store
-from vtrr_django.engines.sql.timeouts import slow
 from vtrr_django.queues.schedules.definition import Definition
 
 if TYPE_CHECKING:

@@ -24,12 +24,12 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
+from vtrr_django.db.store import in_transaction
+from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.current_job import current_job
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
-from vtrr_django.engines.sql.store import in_transaction
-from vtrr_django.engines.sql.transactions import has_partition_locks
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
 from vtrr_django.queues import events
 from vtrr_django.queues.backlog import compare_backlogs, read_limits

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.engines.sql.failover import error_code
+from vtrr_django.db.failover import error_code
 from vtrr_django.exceptions import DataRejected
 
 SAFE_BYTES: Final = 1024 * 1024

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.engines.sql.planner import HINT
+from vtrr_django.db.planner import HINT
 from vtrr_django.exceptions import ConfigurationError
 
 _SQLITE_NAMES = {

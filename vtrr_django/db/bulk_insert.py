@@ -6,9 +6,9 @@ import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from vtrr_django.engines.sql.cursor import Cursor, insert_batches, placeholders
-from vtrr_django.engines.sql.dialect import Dialect
-from vtrr_django.engines.sql.limits import text_length
+from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
+from vtrr_django.db.dialect import Dialect
+from vtrr_django.db.limits import text_length
 
 
 class Table(NamedTuple):

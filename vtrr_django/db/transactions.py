@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.engines.sql.store import is_manual
+from vtrr_django.db.store import is_manual
 
 
 def allow_on_commit(alias: str | None) -> AbstractContextManager[None]:

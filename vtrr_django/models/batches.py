@@ -6,9 +6,9 @@ from typing import ClassVar
 
 from django.db import models
 
+from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
 from vtrr_django.domain.batch_status import BATCH_ID_LENGTH
-from vtrr_django.engines.sql.fields import ExactTextField, InstantField, KeyField
 
 PENDING, COMPLETED, FAILED, CANCELLED = range(4)
 

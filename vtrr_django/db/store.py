@@ -27,13 +27,13 @@ from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
+from vtrr_django.db.cursor import Cursor, Row
+from vtrr_django.db.deadlines import NoReply, own_calls
+from vtrr_django.db.dialect import Dialect, dialect_of
+from vtrr_django.db.failover import discard, error_code, expire, is_read_only
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.timeouts import QUICK, Timeouts, begin, is_idle_timeout
 from vtrr_django.domain.values import pluralize
-from vtrr_django.engines.sql.cursor import Cursor, Row
-from vtrr_django.engines.sql.deadlines import NoReply, own_calls
-from vtrr_django.engines.sql.dialect import Dialect, dialect_of
-from vtrr_django.engines.sql.failover import discard, error_code, expire, is_read_only
-from vtrr_django.engines.sql.fields import from_microseconds
-from vtrr_django.engines.sql.timeouts import QUICK, Timeouts, begin, is_idle_timeout
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
 T = TypeVar("T")
@@ -106,12 +106,10 @@ class Store:
         connection = self.connection
         if connection.vendor != "sqlite" or not in_transaction(connection):
             return
-        from vtrr_django.engines.sql.models import QUEUE  # noqa: PLC0415 - it imports models
-
         try:
             # The driver's connection keeps this out of assertNumQueries().
             with connection.wrap_database_errors:
-                connection.connection.execute(f"DELETE FROM {QUEUE} WHERE 0")
+                connection.connection.execute("DELETE FROM vtrr_django_queuestate WHERE 0")
         except OperationalError as error:
             if not is_missing_table(error):  # The admin log's database may not have the table.
                 raise

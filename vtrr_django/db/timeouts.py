@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple
 
 from django.db import Error, transaction
 
-from vtrr_django.engines.sql.failover import error_code
-from vtrr_django.engines.sql.planner import execute_several
+from vtrr_django.db.failover import error_code
+from vtrr_django.db.planner import execute_several
 
 _POSTGRESQL_IDLE: Final = "25P03"
 _POSTGRESQL_LOCKED, _MYSQL_LOCKED = "55P03", 1205

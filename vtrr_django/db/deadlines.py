@@ -23,9 +23,9 @@ from typing import Any, Final
 
 from django.db.utils import DatabaseErrorWrapper, OperationalError
 
+from vtrr_django.db import failover, sessions
+from vtrr_django.db.sessions import Activity
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.engines.sql import failover, sessions
-from vtrr_django.engines.sql.sessions import Activity
 
 logger = logging.getLogger("vtrr_django.queue")
 

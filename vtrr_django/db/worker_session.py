@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from vtrr_django.engines.sql.cursor import Row
-from vtrr_django.engines.sql.store import Store
+from vtrr_django.db.cursor import Row
+from vtrr_django.db.store import Store
 
 _READ = "SELECT current_setting('role'), current_setting('search_path')"
 _WRITE = "SELECT set_config('role', %s, %s), set_config('search_path', %s, %s)"

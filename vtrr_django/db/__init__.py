@@ -1,0 +1,1 @@
+"""The database layer: statements, transactions and deadlines, on every supported database."""

@@ -1,0 +1,43 @@
+"""The app's models."""
+
+from vtrr_django.models.batches import Batch, BatchMember
+from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
+from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
+from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
+from vtrr_django.models.running import JobProgress, StopRequest
+from vtrr_django.models.schedules import ScheduleState
+from vtrr_django.models.statistics import (
+    FailedAttempt,
+    PartitionSample,
+    QueueSample,
+    QueueTotals,
+    TaskSample,
+    TaskTotals,
+    WorkerSighting,
+)
+
+__all__ = [
+    "Batch",
+    "BatchMember",
+    "BulkAction",
+    "CompletedJob",
+    "FailedAttempt",
+    "FailedJob",
+    "ImportedJob",
+    "Job",
+    "JobProgress",
+    "JobResult",
+    "Nonce",
+    "Partition",
+    "PartitionSample",
+    "QueueSample",
+    "QueueState",
+    "QueueTotals",
+    "RateBucket",
+    "RuntimeAverage",
+    "ScheduleState",
+    "StopRequest",
+    "TaskSample",
+    "TaskTotals",
+    "WorkerSighting",
+]

@@ -1,0 +1,46 @@
+"""The progress of running jobs, and requests to stop them."""
+
+from __future__ import annotations
+
+from django.db import models
+
+from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
+from vtrr_django.domain import values
+
+
+class RunningJobFields(models.Model):
+    """The fields that identify a job. See ``domain.progress``."""
+
+    seq = models.BigAutoField(primary_key=True)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    id = KeyField(max_length=values.MAX_ID_LENGTH)
+    partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
+    enqueued_at = InstantField()
+    updated_at = InstantField()
+
+    class Meta:
+        abstract = True
+
+    def __str__(self) -> str:
+        return f"{self.queue}: {self.id}"
+
+
+class JobProgress(RunningJobFields):
+    """What a job last passed to ``progress()``."""
+
+    done = models.FloatField()
+    total = models.FloatField(null=True)
+    text = ExactTextField()
+
+    class Meta:
+        default_permissions = ()
+        constraints = [models.UniqueConstraint(fields=["queue", "id"], name="vtrr_progress_id")]
+        indexes = [models.Index(fields=["updated_at"], name="vtrr_progress_at")]
+
+
+class StopRequest(RunningJobFields):
+    """A request to stop a running job. Workers poll this table."""
+
+    class Meta:
+        default_permissions = ()
+        constraints = [models.UniqueConstraint(fields=["queue", "id"], name="vtrr_stop_id")]

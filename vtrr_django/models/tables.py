@@ -1,0 +1,26 @@
+"""Table names and fragments for raw SQL."""
+
+from vtrr_django.domain.states import State
+from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
+from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
+
+JOB = Job._meta.db_table
+PARTITION = Partition._meta.db_table
+QUEUE = QueueState._meta.db_table
+COMPLETED = CompletedJob._meta.db_table
+FAILED = FailedJob._meta.db_table
+RESULT = JobResult._meta.db_table
+AVERAGE = RuntimeAverage._meta.db_table
+BUCKET = RateBucket._meta.db_table
+
+SCHEDULED, READY, LEASED = State.SCHEDULED.value, State.READY.value, State.LEASED.value
+
+NOT_ACTIVATED = 0
+"""Marks a new job whose partition may be inactive. Each lease already reads this column's index."""
+
+JOB_ORDER = "precedence, scheduled_at, seq"
+"""The order within a partition: by priority, then first in, first out."""
+
+CLEAR_LEASE = (
+    "token = NULL, claimed_by = NULL, claimed_at = NULL, lease_expires_at = NULL, charged = 0.0"
+)
