@@ -7,7 +7,7 @@ from tests.worker.fakes import PATIENCE, MemorySource, burst, tune
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.maintenance import MaintenanceThread
+from vtrr_django.execution.maintenance import MaintenanceThread
 
 
 def test_every_queue_is_reclaimed_before_history_is_written():

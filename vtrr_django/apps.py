@@ -42,9 +42,9 @@ class VTRRConfig(AppConfig):
         from vtrr_django import checks
         from vtrr_django.conf.task_backends import fair_backends
         from vtrr_django.connections import schemas
+        from vtrr_django.core import job_log
+        from vtrr_django.core.base import attach_all
         from vtrr_django.domain.current_tenant import follow
-        from vtrr_django.queues import job_log
-        from vtrr_django.queues.base import attach_all
 
         checks.register()
         if fair_backends():

@@ -13,7 +13,7 @@ from benchmarks.sites import jobs, vtrr
 from benchmarks.sites.stores import redis_client
 from benchmarks.sites.vtrr import clear, no_op, queue, send_timed
 from vtrr_django.models import Job, Partition
-from vtrr_django.queues.schedules.schedule import Schedule
+from vtrr_django.schedules.schedule import Schedule
 
 __all__ = ["clear", "send_timed"]
 

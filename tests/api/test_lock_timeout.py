@@ -145,7 +145,7 @@ def test_maintenance_runs_after_the_response_and_does_not_wait_for_locks(monkeyp
     queue, done = get_queue("default"), []
     queue.contact.assume()  # Like the reclaim, a grace period would need the lock.
     monkeypatch.setattr(queue, "reclaim_and_dispatch", lambda: done.append("reclaim"))
-    monkeypatch.setattr("vtrr_django.maintenance.FIRST_MEASURE", 0.0)
+    monkeypatch.setattr("vtrr_django.execution.maintenance.FIRST_MEASURE", 0.0)
     response: Any = HttpResponse()
     maintenance.maintain_after(response, queue)
     assert done == []

@@ -11,11 +11,11 @@ import pytest
 
 from tests.api.api_client import Api
 from tests.clock import Clock
-from vtrr_django import maintenance as schedule
 from vtrr_django.api import maintenance
 from vtrr_django.api.maintenance import RequestMaintenance
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution import logs
+from vtrr_django.execution import maintenance as schedule
 from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = pytest.mark.stores("sqlite")

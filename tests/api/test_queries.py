@@ -91,7 +91,7 @@ def test_partitions(api, queue):
 
 def test_minutes(api, queue, monkeypatch):
     # Not after a request, should this take long: the first in a minute notes how a queue stands.
-    monkeypatch.setattr("vtrr_django.maintenance.FIRST_MEASURE", 3600.0)
+    monkeypatch.setattr("vtrr_django.execution.maintenance.FIRST_MEASURE", 3600.0)
     api.publish({"partition_key": "a"}, {"partition_key": "a"}, {"partition_key": "b"})
     [job] = api.claim()
     api.ack(job)

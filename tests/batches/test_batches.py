@@ -50,7 +50,7 @@ def test_every_way_to_end_is_counted_without_any_history(store, make_queue):
 
 @both_engines
 def test_a_purge_is_noticed_behind_a_running_member(tasks, monkeypatch):
-    monkeypatch.setattr("vtrr_django.queues.batches.reading.PAGE_SIZE", 2)
+    monkeypatch.setattr("vtrr_django.batches.reading.PAGE_SIZE", 2)
     queue, (batch, _) = tasks.queue, tasks.batch(*"abcde")
     [running] = queue.lease(1)
     assert queue.purge("a") == 4
@@ -190,7 +190,7 @@ def test_a_requeued_member_changes_the_counts_but_does_not_call_back_again(tasks
 
 @every_store
 def test_cancelling_a_batch_stops_its_running_members_and_no_other_job(tasks, monkeypatch):
-    monkeypatch.setattr("vtrr_django.queues.batches.reading.PAGE_SIZE", 2)
+    monkeypatch.setattr("vtrr_django.batches.reading.PAGE_SIZE", 2)
     queue, (batch, ids) = tasks.queue, tasks.batch(*"abcde")
     other, _ = tasks.batch("other")
     [running] = queue.lease(1)

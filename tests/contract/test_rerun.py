@@ -5,8 +5,8 @@ from django.db import transaction
 
 from tests.contract.jobs import drain, end, job, take
 from vtrr_django import DuplicateJobError
+from vtrr_django.core.enqueue import store_once
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.queues.enqueue import store_once
 
 pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 

@@ -5,7 +5,7 @@ import pytest
 from tests.health.conftest import age, findings, status
 from tests.races.roles import Note
 from tests.races.waiting import until
-from vtrr_django import maintenance
+from vtrr_django.execution import maintenance
 
 
 def work(part):

@@ -13,9 +13,9 @@ from tests.contract.stores import STORES
 from tests.errors import invalid
 from vtrr_django import ConfigurationError, QuotaExceeded, ValidationError
 from vtrr_django.engines.base import Engine
+from vtrr_django.limits import backlog
+from vtrr_django.limits.pending import JobIndex
 from vtrr_django.models import FailedJob
-from vtrr_django.queues import backlog
-from vtrr_django.queues.pending import JobIndex
 
 pytestmark = pytest.mark.stores("sqlite")
 both_engines = pytest.mark.stores("sqlite", "redis")

@@ -16,7 +16,7 @@ from tests.races.roles import Note
 from vtrr_django.domain.progress import Report
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
-from vtrr_django.queues.schedules.run import Run
+from vtrr_django.schedules.run import Run
 
 pytestmark = pytest.mark.extended
 

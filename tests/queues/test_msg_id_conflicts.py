@@ -4,8 +4,8 @@ import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
+from vtrr_django.core.enqueue import store_once
 from vtrr_django.engines.sql.engine import SQLEngine
-from vtrr_django.queues.enqueue import store_once
 from vtrr_django.tasks.validation import new_jobs
 
 

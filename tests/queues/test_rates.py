@@ -15,9 +15,9 @@ from vtrr_django import ConfigurationError, Snooze, StoreUnavailable, get_queue
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.rates import SECOND
 from vtrr_django.domain.waits import wait_of
-from vtrr_django.engines.sql.buckets import BucketRow
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.limits.buckets import BucketRow
 from vtrr_django.testing import run_jobs
 
 pytestmark = one_sql_store

@@ -7,8 +7,8 @@ import pytest
 from tests.admin.helpers import add
 from tests.contract.jobs import put
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.queues import tenant_lookup
-from vtrr_django.queues.tenant_lookup import UnknownTenant, check_tenant
+from vtrr_django.reports import tenant_lookup
+from vtrr_django.reports.tenant_lookup import UnknownTenant, check_tenant
 
 pytestmark = pytest.mark.stores("sqlite")
 

@@ -2,7 +2,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from vtrr_django.queues.schedules.schedule import Schedule
+from vtrr_django.schedules.schedule import Schedule
 
 
 class Clock:

@@ -13,7 +13,7 @@ from tests.races.roles import Note
 from tests.races.waiting import until
 from tests.schedules.helpers import due_time
 from vtrr_django import Queue, current_job
-from vtrr_django.queues.schedules import run, scheduler
+from vtrr_django.schedules import run, scheduler
 
 pytestmark = pytest.mark.extended
 

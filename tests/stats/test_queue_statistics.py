@@ -13,7 +13,7 @@ from django.db import connections
 from tests.contract.jobs import put
 from tests.worker.fakes import Running, tune, wait_until
 from vtrr_django import Discard, Queue, Snooze, StoreUnavailable
-from vtrr_django.contrib.celery import reclaim as beat
+from vtrr_django.contrib.celery.triggers import reclaim as beat
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import QueueTotals, WorkerSighting
 

@@ -10,7 +10,7 @@ from django.utils.html import format_html
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
-from vtrr_django.queues.tenant_lookup import tenant_names
+from vtrr_django.reports.tenant_lookup import tenant_names
 
 _UUID = re.compile(r"[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}")
 

@@ -13,7 +13,7 @@ from django.http.response import HttpResponseBase
 
 from vtrr_django.db.store import SHORT_TIMEOUT, lock_timeout
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.maintenance import create_steps
+from vtrr_django.execution.maintenance import create_steps
 from vtrr_django.queues.queue import Queue
 
 SHUTDOWN_LOCK_TIMEOUT: Final = 3.0

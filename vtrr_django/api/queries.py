@@ -14,10 +14,10 @@ from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.payload import load_result
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
-from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.queues.tenant_lookup import tenant_names
 from vtrr_django.redact import redact_result
+from vtrr_django.reports.overview import Overview, overviews
+from vtrr_django.reports.tenant_lookup import tenant_names
 
 JOB_FIELDS: Final = (
     *("id", "queue", "status", "partition_key", "delivery_count", "timeouts", "worker_id"),

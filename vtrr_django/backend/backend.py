@@ -23,13 +23,13 @@ from vtrr_django.backend.metadata import dump_metadata, import_task, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
 from vtrr_django.backend.task import FairTask, call_signature, fair_class, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
+from vtrr_django.core.atomic import require_database
+from vtrr_django.core.enqueue import store
 from vtrr_django.domain.current_tenant import new_job_tenant
 from vtrr_django.domain.job_status import JobStatus
 from vtrr_django.domain.payload import add_metadata, check_arguments
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
-from vtrr_django.queues.atomic import require_database
-from vtrr_django.queues.backlog import check_backlog
-from vtrr_django.queues.enqueue import store
+from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.options import TaskOptions

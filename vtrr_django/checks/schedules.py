@@ -10,8 +10,8 @@ from django.core.checks import CheckMessage, Error
 from vtrr_django.checks.utils import configured_queues
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queues.registry import known_queues
-from vtrr_django.queues.schedules.schedule import Schedule
-from vtrr_django.queues.schedules.tenants import tenants_function
+from vtrr_django.schedules.schedule import Schedule
+from vtrr_django.schedules.tenants import tenants_function
 
 
 def check_schedules() -> Iterator[CheckMessage]:

@@ -29,7 +29,7 @@ from vtrr_django.domain.values import (
     describe,
 )
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
-from vtrr_django.queues.throttles import check_throttle
+from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
 from vtrr_django.tasks.validation import new_jobs

@@ -17,9 +17,9 @@ from vtrr_django.domain.stores import StoreKey
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule
-from vtrr_django.queues.overview import has_waiting_jobs, with_rate
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, depths, store_key
+from vtrr_django.reports.overview import has_waiting_jobs, with_rate
 from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals, busy_workers
 from vtrr_django.stats.unblocking import startable_seconds
 

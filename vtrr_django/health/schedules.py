@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.reclaim import overdue_after
 from vtrr_django.health.report import Finding, finding
-from vtrr_django.queues.discovery import load_schedules
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.schedules.schedule import Schedule, schedule_rows
+from vtrr_django.schedules.discovery import load_schedules
+from vtrr_django.schedules.schedule import Schedule, schedule_rows
 
 if TYPE_CHECKING:
     from vtrr_django.models import ScheduleState

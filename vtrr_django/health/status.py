@@ -19,8 +19,8 @@ from vtrr_django.health.workers import (
     is_recent,
     within_max_wait,
 )
-from vtrr_django.queues.overview import OUTAGE_ERRORS, Activity, Overview, has_waiting_jobs
 from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.overview import OUTAGE_ERRORS, Activity, Overview, has_waiting_jobs
 from vtrr_django.stats.reader import Reader, SeenWorker
 
 QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")

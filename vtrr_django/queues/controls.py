@@ -8,17 +8,17 @@ from functools import partial
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.core.base import logger
+from vtrr_django.core.enqueue import lock_for_writing
+from vtrr_django.core.inspect import InspectableQueue, checked_key
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.rates import check_rate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.queues.base import logger
-from vtrr_django.queues.enqueue import lock_for_writing
-from vtrr_django.queues.inspect import InspectableQueue, checked_key
-from vtrr_django.queues.plans import update_plans
-from vtrr_django.queues.throttles import check_throttle, throttle
+from vtrr_django.limits.plans import update_plans
+from vtrr_django.limits.throttles import check_throttle, throttle
 from vtrr_django.stats.unblocking import is_blocked, is_unblocked
 
 

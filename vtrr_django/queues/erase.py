@@ -14,6 +14,9 @@ from django.db.models import F
 from django.db.transaction import TransactionManagementError
 from django.http import QueryDict
 
+from vtrr_django.batches.finishing import Finisher
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.db.deleting import BATCH_SIZE
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
@@ -24,9 +27,6 @@ from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.models import BulkAction, ScheduleState
-from vtrr_django.queues.base import BaseQueue
-from vtrr_django.queues.batches.finishing import Finisher
-from vtrr_django.queues.running_jobs import RunningJobs
 from vtrr_django.stats.erase import erase_attempts, erase_samples
 
 _PASSES = 3

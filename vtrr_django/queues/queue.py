@@ -12,6 +12,11 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.core import events, lost_replies, scope
+from vtrr_django.core.atomic import Call
+from vtrr_django.core.enqueue import enqueue, lock_for_writing, store_each, store_once
+from vtrr_django.core.inspect import checked_key
+from vtrr_django.core.unique import start_unique
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.current_tenant import CURRENT
 from vtrr_django.domain.erasure import Erasure
@@ -30,18 +35,13 @@ from vtrr_django.exceptions import (
 )
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.worker_id import process_worker_id
-from vtrr_django.queues import events, lost_replies, scope
-from vtrr_django.queues.atomic import Call
+from vtrr_django.limits.plans import update_plans
+from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.controls import ControllableQueue
-from vtrr_django.queues.enqueue import enqueue, lock_for_writing, store_each, store_once
 from vtrr_django.queues.estimates import EstimatingQueue
-from vtrr_django.queues.inspect import checked_key
-from vtrr_django.queues.plans import update_plans
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
-from vtrr_django.queues.schedules.queue import SchedulingQueue
 from vtrr_django.queues.stopping import StoppingQueue, checked_ids
-from vtrr_django.queues.throttles import apply_deferred_throttles
-from vtrr_django.queues.unique import start_unique
+from vtrr_django.schedules.queue import SchedulingQueue
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
 from vtrr_django.tasks.messages import message_item
 from vtrr_django.tasks.task import Task

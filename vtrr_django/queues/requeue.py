@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
+from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import batched
@@ -14,7 +15,6 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payload import load_payload
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
-from vtrr_django.queues.base import BaseQueue
 from vtrr_django.tasks.validation import declared_shares
 
 _CHUNK: Final = 1000

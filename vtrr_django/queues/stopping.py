@@ -6,17 +6,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Literal
 
+from vtrr_django.batches.queue import BatchingQueue
+from vtrr_django.core.inspect import checked_key
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.batches import enumerate_limited
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.progress import Report
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.batches.queue import BatchingQueue
-from vtrr_django.queues.inspect import checked_key
 
 if TYPE_CHECKING:
-    from vtrr_django.queues.running_jobs import RunningJobs
+    from vtrr_django.core.running_jobs import RunningJobs
 
 
 class StoppingQueue(BatchingQueue):
@@ -61,7 +61,7 @@ class StoppingQueue(BatchingQueue):
         self._running_jobs().save_progress(reports)
 
     def _running_jobs(self) -> RunningJobs:
-        from vtrr_django.queues.running_jobs import RunningJobs  # noqa: PLC0415 - models
+        from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - models
 
         return RunningJobs(self.engine, self._database())
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from vtrr_django.core.inspect import MAX_PER_PAGE
 from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS, JOB_OPTIONS
 from vtrr_django.domain.messages import encode
@@ -21,7 +22,6 @@ from vtrr_django.domain.payload import (
 from vtrr_django.domain.sizes import json_contents
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.inspect import MAX_PER_PAGE
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.tasks.task import Handler, Task

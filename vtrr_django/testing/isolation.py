@@ -14,11 +14,11 @@ from django.db import connections
 from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 from django.test import TransactionTestCase
 
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.core.dispatch import Dispatcher
 from vtrr_django.domain.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.queues.base import BaseQueue
-from vtrr_django.queues.dispatch import Dispatcher
 from vtrr_django.queues.queue import Queue
 from vtrr_django.routers import queue_databases
 

@@ -118,6 +118,6 @@ def _runner(queue: Queue) -> Runner:
     dispatcher = getattr(queue, "dispatcher", None)
     if not isinstance(dispatcher, SilentDispatcher):
         return Runner()
-    from vtrr_django.contrib.celery.inline import InlineRunner  # noqa: PLC0415 - needs Celery
+    from vtrr_django.contrib.celery.triggers.inline import InlineRunner  # noqa: PLC0415 - needs Celery
 
     return InlineRunner(dispatcher.real)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.ids import new_job_id
-from vtrr_django.queues.discovery import load_schedules
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
-from vtrr_django.queues.schedules.run import Run
+from vtrr_django.schedules.discovery import load_schedules
+from vtrr_django.schedules.run import Run
 from vtrr_django.testing.isolation import warn_unless_isolated
 
 

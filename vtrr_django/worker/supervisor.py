@@ -15,11 +15,11 @@ from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.listening import ListenerThread, Watchable
 from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.maintenance import MAX_FIRING_SECONDS, MaintenanceThread, log_reclaimed
 from vtrr_django.execution.run import Runner
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.maintenance import MAX_FIRING_SECONDS, MaintenanceThread, log_reclaimed
 from vtrr_django.worker.executor import Executor, ParentLink
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread

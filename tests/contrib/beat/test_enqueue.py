@@ -269,7 +269,7 @@ def test_the_number_of_tenants_is_limited(queue, monkeypatch):
 
 
 def test_the_arguments_are_not_copied_for_each_tenant(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.queues.enqueue.store", lambda queue, jobs, on_commit: [])
+    monkeypatch.setattr("vtrr_django.core.enqueue.store", lambda queue, jobs, on_commit: [])
     set_tenants(monkeypatch, lambda: range(100))
     with little_memory():
         enqueue(said(queue, partitions=PATH, args=["x" * 100_000]), "m1")

@@ -1,6 +1,6 @@
 """Clean up after Celery tasks that ran in the test process."""
 
-from vtrr_django.contrib.celery import consumer
+from vtrr_django.contrib.celery.triggers import consumer
 
 
 def stop_consumers():

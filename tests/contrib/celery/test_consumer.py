@@ -18,8 +18,8 @@ from django.test import override_settings
 from tests.contrib.celery.consumers import stop_consumers
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue, get_queue
-from vtrr_django.contrib.celery import consumer, reclaim, trigger
 from vtrr_django.contrib.celery.pool import SoftLimit, SoftTimeLimitExceeded
+from vtrr_django.contrib.celery.triggers import consumer, reclaim, trigger
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

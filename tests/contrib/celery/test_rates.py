@@ -7,8 +7,8 @@ from celery.app.task import Context
 
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.broker import WAKEUP
-from vtrr_django.contrib.celery.runner import TASK
-from vtrr_django.contrib.celery.wakeups import Wakeups
+from vtrr_django.contrib.celery.triggers.runner import TASK
+from vtrr_django.contrib.celery.triggers.wakeups import Wakeups
 from vtrr_django.domain.waits import Wait
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")

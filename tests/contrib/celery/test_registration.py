@@ -25,9 +25,10 @@ from tests.contract.stores import STORES
 from tests.contrib.celery.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
 from vtrr_django import get_queue
-from vtrr_django.contrib.celery import VTRRQueue, registration
+from vtrr_django.contrib.celery import VTRRQueue
 from vtrr_django.contrib.celery.broker import visibility_timeout
-from vtrr_django.contrib.celery.registration import RetryKwargs, make_task_class
+from vtrr_django.contrib.celery.triggers import registration
+from vtrr_django.contrib.celery.triggers.registration import RetryKwargs, make_task_class
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.models import Partition
 from vtrr_django.testing import isolate_queues, run_jobs

@@ -28,7 +28,7 @@ from vtrr_django.admin.links import admin_url
 from vtrr_django.admin.rendering import AdminView, outage_page, render, report_unchanged
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import BulkAction
-from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 _AUTOSTART_KEY: Final = "vtrr_django.run"
 """The session key that makes the next progress page continue by itself, once.

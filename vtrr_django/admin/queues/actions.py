@@ -26,8 +26,8 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.rates import check_rate
 from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
 from vtrr_django.models import QueueState
-from vtrr_django.queues.overview import OUTAGE_ERRORS, count_history
 from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.overview import OUTAGE_ERRORS, count_history
 
 T = TypeVar("T")
 

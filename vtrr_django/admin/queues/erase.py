@@ -15,7 +15,7 @@ from vtrr_django.domain.erasure import Erasure
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import QueueState
-from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 ERASE_SECONDS: Final = 5.0
 

@@ -35,8 +35,8 @@ from vtrr_django.domain.progress import STOPPED
 from vtrr_django.domain.states import State
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult
-from vtrr_django.queues.overview import OUTAGE_ERRORS
 from vtrr_django.redact import arguments_for_people, context_for_people
+from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 MAX_TEXT_LENGTH: Final = 100_000
 

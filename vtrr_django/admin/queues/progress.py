@@ -12,10 +12,10 @@ from django.utils.translation import gettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.core.running_jobs import read_progress
 from vtrr_django.db.store import Store
 from vtrr_django.domain.progress import has_stop_option
-from vtrr_django.queues.overview import OUTAGE_ERRORS
-from vtrr_django.queues.running_jobs import read_progress
+from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 
 def progress_cells(view: QueueView, jobs: Mapping[str, datetime | None]) -> dict[str, str]:

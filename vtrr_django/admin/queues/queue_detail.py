@@ -30,7 +30,7 @@ from vtrr_django.health.schedules import schedule_statuses
 from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
-from vtrr_django.queues.overview import OUTAGE_ERRORS, Overview, count_history
+from vtrr_django.reports.overview import OUTAGE_ERRORS, Overview, count_history
 from vtrr_django.stats.reader import Minute, Reader, SeenWorker, Tenant
 
 MAX_WORKERS: Final = 50

@@ -17,9 +17,9 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.status import queue_notes, queue_state
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.queues import orphans
-from vtrr_django.queues.overview import Overview, overviews
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.reports import orphans
+from vtrr_django.reports.overview import Overview, overviews
 
 
 class Stat(NamedTuple):

@@ -13,8 +13,8 @@ from vtrr_django.admin.permissions import SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.actions import ButtonView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.health.schedules import ScheduleStatus
-from vtrr_django.queues.discovery import load_schedules
-from vtrr_django.queues.overview import OUTAGE_ERRORS
+from vtrr_django.reports.overview import OUTAGE_ERRORS
+from vtrr_django.schedules.discovery import load_schedules
 
 
 def schedule_row(request: HttpRequest, status: ScheduleStatus, now: datetime) -> dict[str, Any]:

@@ -20,8 +20,8 @@ from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.health.status import tenant_state
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.estimates import forecast
-from vtrr_django.queues.overview import OUTAGE_ERRORS
-from vtrr_django.queues.tenant_lookup import idle_tenants
+from vtrr_django.reports.overview import OUTAGE_ERRORS
+from vtrr_django.reports.tenant_lookup import idle_tenants
 from vtrr_django.stats.reader import Tenant
 
 

@@ -16,7 +16,7 @@ from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.domain.estimates import Forecast
 from vtrr_django.health.status import tenant_state
-from vtrr_django.queues.tenant_lookup import closest_key
+from vtrr_django.reports.tenant_lookup import closest_key
 
 PER_PAGE: Final = 50
 DEFAULT_ORDER: Final = "-ready"

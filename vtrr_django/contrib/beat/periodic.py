@@ -12,9 +12,9 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.conf import get_settings
 from vtrr_django.contrib.beat.enqueue import enqueue
-from vtrr_django.contrib.celery import reclaim
 from vtrr_django.contrib.celery.internals import on_every_app
-from vtrr_django.contrib.celery.registration import (
+from vtrr_django.contrib.celery.triggers import reclaim
+from vtrr_django.contrib.celery.triggers.registration import (
     register_django_tasks,
     register_in_spawned_process,
     register_polled_tasks,

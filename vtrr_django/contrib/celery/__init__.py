@@ -10,7 +10,7 @@ loses a job.
 from __future__ import annotations
 
 from vtrr_django.contrib.celery.fair import make_fair
-from vtrr_django.contrib.celery.registration import CeleryDispatcher
-from vtrr_django.contrib.celery.vtrr_queue import VTRRQueue
+from vtrr_django.contrib.celery.triggers.registration import CeleryDispatcher
+from vtrr_django.contrib.celery.triggers.vtrr_queue import VTRRQueue
 
 __all__ = ["CeleryDispatcher", "VTRRQueue", "make_fair"]

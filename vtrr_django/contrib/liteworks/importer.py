@@ -25,6 +25,7 @@ from django.utils import timezone
 from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, Report, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, Row
+from vtrr_django.core.enqueue import store
 from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
 from vtrr_django.db.limits import text_length
 from vtrr_django.db.store import Conflict, Store
@@ -32,7 +33,6 @@ from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.job import NewJob
 from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
-from vtrr_django.queues.enqueue import store
 from vtrr_django.queues.queue import Queue
 
 BATCH: Final = 100

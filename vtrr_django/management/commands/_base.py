@@ -24,7 +24,7 @@ from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRErr
 from vtrr_django.models import Job, JobResult
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, get_queue
-from vtrr_django.queues.tenant_lookup import check_tenant
+from vtrr_django.reports.tenant_lookup import check_tenant
 
 
 class QueueCommand(BaseCommand):

@@ -19,7 +19,7 @@ from vtrr_django.management.commands._base import (
     select_queues,
 )
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.tenant_lookup import check_tenant
+from vtrr_django.reports.tenant_lookup import check_tenant
 
 POLL_INTERVAL = 1.0
 

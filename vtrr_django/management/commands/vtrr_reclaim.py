@@ -9,7 +9,7 @@ from django.core.management.base import CommandParser
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import count_progress
-from vtrr_django.maintenance import MAX_FIRING_SECONDS, OPTIONAL_STEPS, STEPS
+from vtrr_django.execution.maintenance import MAX_FIRING_SECONDS, OPTIONAL_STEPS, STEPS
 from vtrr_django.management.commands._base import (
     PRUNE_PROGRESS,
     MultiQueueRunner,
@@ -18,8 +18,8 @@ from vtrr_django.management.commands._base import (
     prune_history,
     select_queues,
 )
-from vtrr_django.queues.discovery import load_schedules
 from vtrr_django.queues.queue import Queue
+from vtrr_django.schedules.discovery import load_schedules
 
 
 class Command(QueueCommand):

@@ -16,7 +16,7 @@ from vtrr_django.management.commands._base import (
     select_queue,
 )
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.tenant_lookup import idle_tenants
+from vtrr_django.reports.tenant_lookup import idle_tenants
 
 
 class Command(QueueCommand):

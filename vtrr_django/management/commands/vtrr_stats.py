@@ -28,8 +28,8 @@ from vtrr_django.management.commands._base import (
     select_queues,
 )
 from vtrr_django.management.commands._table import table
-from vtrr_django.queues import orphans
 from vtrr_django.queues.queue import Queue
+from vtrr_django.reports import orphans
 
 DEFAULT_WATCH, MAX_WATCH = 2.0, 86_400
 CLEAR = "\x1b[H\x1b[2J"

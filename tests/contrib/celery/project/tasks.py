@@ -596,4 +596,4 @@ if sys.argv[1:4] == ["-A", "tests.contrib.celery.project", "worker"]:
     task_postrun.connect(lambda task_id, state, **_: say("state", task_id, state), weak=False)
     worker_shutting_down.connect(lambda **_: say("shutting down"), weak=False)
     # No setting controls how often a worker saves its statistics.
-    mock.patch("vtrr_django.maintenance.MEASURE_INTERVAL", 2).start()
+    mock.patch("vtrr_django.execution.maintenance.MEASURE_INTERVAL", 2).start()

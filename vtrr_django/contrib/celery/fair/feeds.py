@@ -16,8 +16,8 @@ from vtrr_django.domain.job import Renewal
 from vtrr_django.domain.waits import Wait
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.listening import ListenerThread
+from vtrr_django.execution.maintenance import MaintenanceThread, Step
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
-from vtrr_django.maintenance import MaintenanceThread, Step
 from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
 
 POLL_SECONDS: Final = 0.25

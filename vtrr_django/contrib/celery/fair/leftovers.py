@@ -22,7 +22,7 @@ from vtrr_django.contrib.celery.fair.way_back import has_message_next, publish, 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage
-from vtrr_django.maintenance import Step
+from vtrr_django.execution.maintenance import Step
 from vtrr_django.queues.queue import Queue
 
 CHECK_SECONDS: Final = 2.0

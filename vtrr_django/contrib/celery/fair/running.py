@@ -18,15 +18,15 @@ from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.contrib.celery.pool import is_prefork
+from vtrr_django.core.scope import call_as_tenant
 from vtrr_django.db.deadlines import watch_jobs
 from vtrr_django.domain.current_job import CURRENT_JOB
 from vtrr_django.domain.current_tenant import tenant
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.domain.tracing import untraced
 from vtrr_django.execution.logs import job_extra, label, logger
+from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.registry import get_queue
-from vtrr_django.queues.scope import call_as_tenant
-from vtrr_django.queues.throttles import apply_deferred_throttles
 
 NOT_STARTED: Final = "not started"
 """The result that the main process gets instead of the tracer's."""

@@ -24,6 +24,8 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
+from vtrr_django.core import events
+from vtrr_django.core.enqueue import insert, lock_for_writing
 from vtrr_django.db.store import in_transaction
 from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
@@ -31,12 +33,10 @@ from vtrr_django.domain.current_job import current_job
 from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
-from vtrr_django.queues import events
-from vtrr_django.queues.backlog import compare_backlogs, read_limits
-from vtrr_django.queues.enqueue import insert, lock_for_writing
-from vtrr_django.queues.plans import Declared, read_declared
+from vtrr_django.limits.backlog import compare_backlogs, read_limits
+from vtrr_django.limits.plans import Declared, read_declared
+from vtrr_django.limits.throttles import apply_deferred_throttles, has_deferred_throttles
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.throttles import apply_deferred_throttles, has_deferred_throttles
 from vtrr_django.signals import job_enqueued
 
 T = TypeVar("T")

@@ -1,0 +1,117 @@
+"""The ``with`` block of a batch. It collects jobs, and stores them with the batch when it ends."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import Any, Self
+
+from asgiref.sync import sync_to_async
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from vtrr_django.batches.callback import check_supported
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.core.enqueue import lock_for_writing, must_wait, prepare
+from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.domain.job import NewJob
+from vtrr_django.limits.backlog import check_backlog
+from vtrr_django.limits.pending import OPEN_BATCH, JobIndex
+
+
+class _Commit:
+    """An ``on_commit`` callback that shows whether an inner ``atomic()`` block was rolled back."""
+
+    def __init__(self, connection: BaseDatabaseWrapper) -> None:
+        self.connection, self.has_run = connection, False
+        connection.on_commit(self)
+
+    def __call__(self) -> None:
+        self.has_run = True
+
+
+class BatchBlock:
+    """The context manager that ``Queue.batch()`` returns. ``async with`` works too.
+
+    Attributes:
+        id: The batch's id.
+    """
+
+    def __init__(self, queue: BaseQueue, batch_id: str, fields: dict[str, Any] | None) -> None:
+        self.id = batch_id
+        self.is_open = False
+        self._queue = queue
+        self._fields = fields  # None if the batch exists.
+        self._calls: list[tuple[BaseQueue, Sequence[NewJob], _Commit | None]] = []
+        self._indexes: dict[BaseQueue, JobIndex] = defaultdict(JobIndex)
+        self._depths: dict[str, int] | None = None
+        self._stack = ExitStack()
+
+    def __enter__(self) -> Self:
+        if self._depths is not None:
+            raise RuntimeError("A batch has one with block. Its members can call extend_batch().")
+        opened = connections.all(initialized_only=True)
+        self._depths = {connection.alias: len(connection.atomic_blocks) for connection in opened}
+        if self._fields is not None:
+            self._stack.enter_context(tenant(self._fields["partition_key"]))
+        self._stack.callback(OPEN_BATCH.reset, OPEN_BATCH.set(self))
+        self.is_open = True
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *details: object) -> None:
+        self._close()
+        if kind is None:
+            self._save()
+
+    async def __aenter__(self) -> Self:
+        return self.__enter__()
+
+    async def __aexit__(self, kind: type[BaseException] | None, *details: object) -> None:
+        self._close()
+        if kind is None:
+            await sync_to_async(self._save)()
+
+    def _close(self) -> None:
+        self.is_open = False  # An asyncio task may have copied the context.
+        self._stack.close()
+
+    def add(self, queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
+        """Collect jobs. Return their ids, or those of their duplicates."""
+        check_supported(self._queue, queue, "queue")
+        ids = [job.id for job in jobs]
+        if any(job.given_id or job.msg_id is not None for job in jobs):
+            lock_for_writing(queue.engine)
+            known = queue.engine.duplicates(jobs)
+            ids = list(map(str, map(self._indexes[queue].get_or_add, jobs, known)))
+        commit = None
+        for alias in (DEFAULT_DB_ALIAS, queue.config.database):
+            if len(connections[alias].atomic_blocks) > (self._depths or {}).get(alias, 0):
+                commit = _Commit(connections[alias])
+        self._calls.append((queue, jobs, commit))
+        return ids
+
+    def _kept_jobs(self) -> dict[BaseQueue, list[NewJob]]:
+        """Return each queue's jobs, except those whose savepoint or transaction was rolled back."""
+        opened = {commit.connection for *_, commit in self._calls if commit is not None}
+        waiting = {id(entry[1]) for connection in opened for entry in connection.run_on_commit}
+        kept: dict[BaseQueue, list[NewJob]] = defaultdict(list)
+        for queue, jobs, commit in self._calls:
+            if commit is None or commit.has_run or id(commit) in waiting:
+                kept[queue] += jobs
+        return kept
+
+    def _save(self) -> None:
+        from vtrr_django.batches.saving import save  # noqa: PLC0415 - it imports models
+
+        groups = []
+        for queue, jobs in self._kept_jobs().items():
+            check_backlog(queue.engine, jobs)
+            groups.append((queue, jobs, prepare(queue, jobs)))
+        self._calls.clear()
+        work = partial(save, self._queue, self.id, self._fields, groups)
+        if any(must_wait(queue.engine, True) for queue in {self._queue, *(g[0] for g in groups)}):
+            transaction.on_commit(work)
+        else:
+            work()

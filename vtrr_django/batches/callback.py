@@ -1,0 +1,80 @@
+"""Build a batch's callback when the batch is created, and add the counts when it has finished.
+
+The process that enqueues it therefore doesn't need to import the task.
+"""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any, cast
+
+from django.utils.module_loading import import_string
+
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.core.inspect import InspectableQueue
+from vtrr_django.core.targets import target_of
+from vtrr_django.domain.batch_status import BATCH_OPTION, COUNTS, BatchStatus
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.payload import add_option, with_arguments
+from vtrr_django.domain.values import MAX_PRIORITY, describe
+from vtrr_django.exceptions import UnknownQueueError, ValidationError
+from vtrr_django.tasks.validation import new_jobs
+
+
+def named_queue(queue: BaseQueue, name: str) -> InspectableQueue:
+    """Return this queue, or another one from the settings."""
+    get_queue = import_string("vtrr_django.queues.registry.get_queue")  # It imports this module.
+    return cast("InspectableQueue", queue if name == queue.name else get_queue(name))
+
+
+def check_supported(queue: BaseQueue, other: BaseQueue, path: str) -> None:
+    """Raise a ValidationError if a batch of ``queue`` cannot have jobs in ``other``."""
+    if other.holds_for or not other.engine.has_batches:
+        cause = "make_fair()" if other.holds_for else "a custom ENGINE"
+        raise ValidationError(path, f"Queue {other.name!r} uses {cause}, so it can't have batches.")
+    if other.config.database != queue.config.database:
+        raise ValidationError(
+            path,
+            f"Queue {other.name!r} has another DATABASE than queue {queue.name!r}, so its jobs "
+            "cannot be part of this batch.",
+        )
+
+
+def dump_callback(queue: BaseQueue, then: object, key: str) -> dict[str, Any]:
+    """Validate a callback, and return the batch's fields for it."""
+    try:
+        target = target_of(queue, then, [{}], {})
+    except ValidationError as error:
+        detail = f", not {describe(then)}." if error.path == "task" else f". {error.problem}"
+        problem = f"Must be a queue's task or a Django task that takes the counts as a dict{detail}"
+        raise ValidationError("then", problem) from None
+    other = named_queue(queue, target.queue)
+    check_supported(queue, other, "then")
+    item = {"partition_key": key, **target.item, "priority": MAX_PRIORITY}
+    with other.capture_context([item]) as context:
+        max_bytes, resolve = other.config.max_payload_bytes, lambda name: target.runnable
+        [job] = new_jobs([item], max_bytes=max_bytes, context=context, resolve=resolve)
+    job = target.prepare(job, datetime.now(UTC))
+    if job.due_at is not None:
+        raise ValidationError("then", "A callback can have a delay, but not a due time.")
+    kept = ("payload", "partition_key", "weight", "priority", "delay")
+    stored = {"queue": other.name} | {name: getattr(job, name) for name in kept}
+    return {"callback": job.task_name, "callback_job": json.dumps(stored)}
+
+
+def load_callback(queue: BaseQueue, stored: str, batch: BatchStatus) -> tuple[BaseQueue, NewJob]:
+    """Return the callback's queue and its job."""
+    fields = json.loads(stored)
+    summary = {name: getattr(batch, name) for name in ("id", *COUNTS)}
+    payload = add_option(with_arguments(fields.pop("payload"), [summary]), BATCH_OPTION, batch.id)
+    other = named_queue(queue, fields.pop("queue"))
+    return other, NewJob(batch.id, str(batch.callback), payload, given_id=True, **fields)
+
+
+def callback_is_live(queue: BaseQueue, stored: str, batch_id: str) -> bool:
+    """Return whether a batch's callback is waiting or running."""
+    try:
+        return bool(named_queue(queue, json.loads(stored)["queue"]).engine.live_ids([batch_id]))
+    except UnknownQueueError:
+        return False

@@ -1,0 +1,210 @@
+"""Finish the batches that have no pending members, and enqueue their callbacks.
+
+Engines record most members' states as their jobs end. This module finds the rest: jobs that were
+purged from Redis, or that an older release has ended.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+
+from django.db.models import OuterRef, QuerySet, Subquery
+from django.db.models.functions import Coalesce
+
+from vtrr_django.batches.callback import callback_is_live, load_callback, named_queue
+from vtrr_django.batches.reading import PAGE_SIZE, Reader
+from vtrr_django.core.base import BaseQueue, logger
+from vtrr_django.core.enqueue import announce, insert, prepare
+from vtrr_django.core.running_jobs import RunningJobs
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.deleting import delete_rows
+from vtrr_django.db.fields import InstantField, from_microseconds
+from vtrr_django.db.timeouts import slow
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.batches import batched
+from vtrr_django.domain.job import NewJob
+from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
+from vtrr_django.models import tables
+from vtrr_django.models.batches import (
+    CANCELLED,
+    COMPLETED,
+    FAILED,
+    MEMBER,
+    PENDING,
+    Batch,
+    BatchMember,
+)
+
+_HISTORY = {tables.RESULT: COMPLETED, tables.COMPLETED: COMPLETED, tables.FAILED: FAILED}
+
+
+class Finisher(Reader):
+    """Maintains batches. Any number of processes can do so at once.
+
+    After ``seconds``, it leaves the remaining batches in ``Engine.changed_batches``.
+    """
+
+    def __init__(self, queue: BaseQueue, seconds: float = math.inf) -> None:
+        super().__init__(queue)
+        self._deadline = time.monotonic() + seconds
+
+    def finish_after_commit(self, ids: Collection[str]) -> None:
+        """Call :meth:`finish` once the caller's changes are visible."""
+        after_commit(self.store.alias, lambda: self.finish(ids))
+
+    def finish(self, ids: Collection[str] | None = None) -> int:
+        """Check these batches, or all of the queue's. Return how many have finished now."""
+        if ids is None:
+            # Building the full query takes milliseconds, and most queues have no batches.
+            any_open = self.store.with_retries(self.own.filter(finished_at=None).exists)
+            return self._check(self.own) if any_open else 0
+        pages = batched(list(ids), PAGE_SIZE)
+        return sum(self._check(self.batches.filter(id__in=page)) for page in pages)
+
+    def _check(self, batches: QuerySet[Batch]) -> int:
+        """Look closer only at the batches whose first or last pending member is not live."""
+        pending = self.in_state(OuterRef("id"), PENDING).values("id")
+        ends = {"first": Subquery(pending[:1]), "last": Subquery(pending.reverse()[:1])}
+        unfinished = batches.filter(finished_at=None).annotate(**ends)
+        rows = self.read(unfinished.values_list("id", "cancel_requested_at", *ends))
+        pks = {pk for _, _, *found in rows for pk in found if pk is not None}
+        members = self.store.with_retries(lambda: self.members.in_bulk(pks)).values()
+        missing = {member.batch for member in self._missing(members)}
+        count = 0
+        for batch_id, cancelled, first, _ in rows:
+            if first is not None and not cancelled and batch_id not in missing:
+                continue
+            try:
+                if self._settle(batch_id, cancel=bool(cancelled)):
+                    count += self._close(batch_id)
+                else:
+                    self.queue.engine.changed_batches.add(batch_id)
+            except (ConfigurationError, ValidationError) as error:  # Other batches must go on.
+                extra = {"queue": self.queue.name}
+                logger.error("Could not finish batch %s: %s", batch_id, error, extra=extra)
+        return count
+
+    def _by_queue(self, members: Iterable[BatchMember]) -> dict[str, list[str]]:
+        ids = defaultdict(list)
+        for member in members:
+            ids[member.queue].append(member.job_id)
+        return ids
+
+    def _missing(self, members: Collection[BatchMember]) -> list[BatchMember]:
+        """Return the members whose jobs are not waiting or running."""
+        live = {}
+        for name, ids in self._by_queue(members).items():
+            try:
+                live[name] = named_queue(self.queue, name).engine.live_ids(ids)
+            except ConfigurationError:
+                live[name] = set(ids)  # Only a process that has this queue can check them.
+        return [member for member in members if member.job_id not in live[member.queue]]
+
+    def _settle(self, batch_id: str, *, cancel: bool) -> bool:
+        """Record the members that have ended unnoticed. Return False if time ran out."""
+        if time.monotonic() > self._deadline:
+            return False
+        for page in self.pages(batch_id, PENDING):
+            if cancel:
+                self._cancel(page)
+            missing = self._missing(page)
+            for name, ids in self._by_queue(missing).items():
+                named_queue(self.queue, name).engine.archive(sys.maxsize)
+                self.store.transact(partial(self._record, batch_id, name, ids))
+            if not (missing or cancel):
+                break
+            if missing and time.monotonic() > self._deadline:
+                return False
+        return True
+
+    def cancel(self, batch_id: str) -> None:
+        """Cancel a batch. If this is interrupted, maintenance does the rest."""
+        self.store.lock_for_writing()
+        batch = self.own.filter(id=batch_id, finished_at=None)
+        requested_at = Coalesce(
+            "cancel_requested_at", self.store.now(), output_field=InstantField()
+        )
+        if self.store.with_retries(lambda: batch.update(cancel_requested_at=requested_at)):
+            for page in self.pages(batch_id, PENDING):
+                self._cancel(page)
+            self.finish_after_commit([batch_id])
+
+    def _cancel(self, members: Iterable[BatchMember]) -> None:
+        """Delete these members' waiting jobs, and ask their running jobs to stop."""
+        for name, ids in self._by_queue(members).items():
+            engine = named_queue(self.queue, name).engine
+            for job_id in engine.live_ids(list(set(ids).difference(engine.cancel(ids)))):
+                RunningJobs(engine, self.store).stop(job_id)
+
+    def _record(self, batch_id: str, queue: str, ids: list[str], cursor: Cursor) -> None:
+        # A locked row is being changed by a transaction that may stay open for long.
+        where, lock = f" AND state + 0 = {PENDING}", cursor.dialect.lock_skip
+        rows = Lookup(MEMBER, "job_id", "id, job_id, batch", where, lock=lock)
+        pks = {job: pk for pk, job, batch in rows.rows(cursor, queue, ids) if batch == batch_id}
+        states = dict.fromkeys(pks, CANCELLED)
+        for table, state in _HISTORY.items():
+            states |= {job: state for (job,) in Lookup(table, "id", "id").rows(cursor, queue, pks)}
+        for state in set(states.values()):
+            changed = [pks[job] for job in states if states[job] == state]
+            self.members.filter(id__in=changed).update(state=state)
+
+    def _close(self, batch_id: str) -> bool:
+        """Finish a batch unless it has pending members or another process is finishing it."""
+        batch = self.batches.filter(id=batch_id, finished_at=None)
+        if self.read(self.in_state(batch_id, PENDING)[:1]) or not (found := self.read(batch)):
+            return False
+        jobs: list[NewJob] = []
+        other = self.queue
+        if found[0].callback_job is not None:
+            [status] = self.statuses(self.batches.filter(id=batch_id))
+            other, *jobs = load_callback(self.queue, found[0].callback_job, status)
+        declared, engine = prepare(other, jobs), other.engine
+
+        def write(cursor: Cursor) -> bool:
+            if not list(batch.select_for_update(skip_locked=True).values_list("id")):
+                return False
+            batch.update(finished_at=from_microseconds(cursor.now()))
+            # On Redis, the job exists if an earlier attempt failed to commit.
+            with suppress(DuplicateJobError):
+                if jobs and engine.known(jobs) == [None]:
+                    insert(engine, jobs, declared)
+            return True
+
+        if (closed := self.store.transact(write, timeouts=slow())) and jobs:
+            announce(other, engine, jobs, [batch_id], declared)
+        return closed
+
+    def prune(self) -> None:
+        """Delete the batches that are older than ``BATCH_TTL``, once their callbacks have run."""
+        if (ttl := self.queue.config.batch_ttl) is None:
+            return
+        expired = self.own.filter(finished_at__lt=self.store.now() - round(ttl * 1_000_000))
+        for batch_id, stored in self.read(expired.values_list("id", "callback_job")):
+            if not (stored and callback_is_live(self.queue, stored, batch_id)):
+                for _ in self.delete(batch_id):
+                    if time.monotonic() > self._deadline:
+                        return
+
+    def erase(self, key: str) -> Iterator[dict[str, int]]:
+        """Delete a tenant's batches without calling back, and yield after each step."""
+        batches = self.own.filter(partition_key=key)
+        if ids := self.read(batches.values_list("id", flat=True)):
+            self.store.with_retries(lambda: batches.update(finished_at=self.store.now()))
+        for batch_id in ids:
+            yield from self.delete(batch_id)
+
+    def delete(self, batch_id: str) -> Iterator[dict[str, int]]:
+        """Delete a finished batch, and yield after each step."""
+        page = self.members.filter(batch=batch_id).values_list("id", flat=True)[:PAGE_SIZE]
+        while pks := self.read(page):
+            delete_rows(self.store, MEMBER, "id", pks)
+            yield {}
+        self.store.with_retries(self.batches.filter(id=batch_id).delete)
+        yield {}

@@ -1,0 +1,69 @@
+"""Read batches and their members."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from typing import Any
+
+from django.db.models import Count, QuerySet
+
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.db.store import Store
+from vtrr_django.domain.batch_status import BatchStatus
+from vtrr_django.models import batches as states
+from vtrr_django.models.batches import Batch, BatchMember
+
+PAGE_SIZE = 500
+
+_FIELDS = ("id", "queue", "partition_key", "callback")
+_TIMES = ("created_at", "cancel_requested_at", "finished_at")
+
+
+class Reader:
+    """The batches in one queue's database. Their members may be in other queues."""
+
+    def __init__(self, queue: BaseQueue) -> None:
+        self.queue = queue
+        self.store = Store(queue.config.database)
+        self.batches = Batch.objects.using(self.store.alias)
+        self.own = self.batches.filter(queue=queue.name)
+        self.members = BatchMember.objects.using(self.store.alias)
+
+    def read(self, rows: QuerySet[Any, Any]) -> list[Any]:
+        """Run a query."""
+        return self.store.with_retries(lambda: list(rows.all()))
+
+    def statuses(self, batches: QuerySet[Batch]) -> list[BatchStatus]:
+        """Return batches with their counts. This takes two queries."""
+        rows = self.read(batches.values(*_FIELDS, *_TIMES))
+        members = self.members.filter(batch__in=[row["id"] for row in rows])
+        counts: dict[str, Counter[int]] = defaultdict(Counter)
+        for batch, state, n in self.read(
+            members.values_list("batch", "state").annotate(n=Count("*"))
+        ):
+            counts[batch][state] = n
+        return [
+            BatchStatus(
+                total=counts[row["id"]].total(),
+                completed=counts[row["id"]][states.COMPLETED],
+                failed=counts[row["id"]][states.FAILED],
+                cancelled=counts[row["id"]][states.CANCELLED],
+                pending=counts[row["id"]][states.PENDING],
+                **row,
+            )
+            for row in rows
+        ]
+
+    def in_state(self, batch_id: object, state: int) -> QuerySet[BatchMember]:
+        """Return a query for a batch's members in one state, in the order of its index."""
+        return self.members.filter(batch=batch_id, state=state).order_by("job_id")
+
+    def pages(self, batch_id: str, state: int) -> Iterator[list[BatchMember]]:
+        """Yield those members in pages. The caller may change or delete each page."""
+        members, after = self.in_state(batch_id, state), ""
+        while page := self.read(members.filter(job_id__gt=after)[:PAGE_SIZE]):
+            yield page
+            if len(page) < PAGE_SIZE:
+                return
+            after = page[-1].job_id

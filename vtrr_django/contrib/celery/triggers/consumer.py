@@ -1,0 +1,205 @@
+"""The leases and background threads that a Celery pool process keeps for each queue."""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import threading
+import time
+from collections.abc import Hashable
+from functools import partial
+from typing import Any, cast
+
+from celery import signals
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.hooks import prepare_thread
+from vtrr_django.connections.shared import SharedConnections
+from vtrr_django.contrib.celery.internals import current_app, warn_if_untested, widen_result_pipe
+from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
+from vtrr_django.contrib.celery.pool import (
+    SoftTimeLimitExceeded,
+    has_processes,
+    is_prefork,
+    is_shutting_down,
+)
+from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
+from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
+from vtrr_django.contrib.celery.triggers.shared import SharedRunner
+from vtrr_django.contrib.celery.triggers.wakeups import Wakeups
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.maintenance import STOP_SECONDS, MaintenanceThread
+from vtrr_django.execution.threads import RETRY_SECONDS
+from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.queues.queue import Queue
+
+
+class CeleryMaintenanceThread(MaintenanceThread):
+    """Maintains the queue, in case beat is not running, and resends triggers that failed.
+
+    The threads of one store take turns, so that a process doesn't need a connection per queue.
+    """
+
+    def __init__(self, queue: Queue, tracker: LeaseTracker) -> None:
+        super().__init__(tracker)
+        self._queue = queue
+        self._turn, self._connections = _shared.setdefault(
+            (queue.config.place, queue.config.database), (threading.Lock(), SharedConnections())
+        )
+        self._unsent = 0
+        self._resend_at = 0.0
+        steps = self.add_queue(tracker, queue.reclaim_and_dispatch)
+        # Pool processes can be short-lived, so these steps first wait for a full interval.
+        for name in ("reclaim", "archive", "stop", "finish", "measure"):
+            steps[name].due = time.monotonic() + steps[name].interval
+        self.archive, self.measure = steps["archive"], steps["measure"]
+
+    def resend_trigger(self) -> None:
+        """Send a trigger as soon as the broker is available."""
+        self._unsent += 1
+        self.wake()
+
+    def tick(self) -> float:
+        prepare_thread()
+        with self._turn, self._connections.installed():
+            return self._tick()
+
+    def finalize(self) -> None:
+        super().finalize()
+        with self._turn:
+            self._connections.close()  # The other queues' threads reconnect.
+
+    def _tick(self) -> float:
+        if self._unsent and self._resend_at <= time.monotonic():
+            self._resend_at = time.monotonic() + RETRY_SECONDS
+            while self._unsent and cast("TriggerSender", self._queue.dispatcher).send_next():
+                self._unsent -= 1
+        due = super().tick()
+        return min(due, self._resend_at) if self._unsent else due
+
+
+class _CeleryHooks(DjangoHooks):
+    def _keeps(self, connection: BaseDatabaseWrapper) -> bool:
+        return True  # The trigger saves the outcome with it, and Celery decides when to close it.
+
+
+class Consumer:
+    """The state that all triggers of one queue share in a process."""
+
+    def __init__(self, queue: Queue) -> None:
+        worker_id, hooks = new_worker_id(), _CeleryHooks()
+        self.tracker = LeaseTracker(queue, worker_id, hooks)
+        self.tracker.on_wait = Wakeups(queue).on_wait
+        watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
+        self.runner, self.shared_runner = CeleryRunner(watchdog()), SharedRunner(watchdog())
+        self.renewer = LeaseRenewer(self.tracker)
+        self.renewer.add_queue(self.tracker)
+        self.maintenance = CeleryMaintenanceThread(queue, self.tracker)
+
+    def start(self) -> None:
+        """Start the lease renewal and maintenance threads if they are not running."""
+        if self.renewer.ident is not None:
+            return
+        with _lock:
+            if self.renewer.ident is None:
+                self.tracker.monitor.enabled = self.tracker.grants_grace = True
+                self.renewer.start()
+                self.maintenance.start()
+
+    def stop(self) -> None:
+        """Save what is pending and stop the threads."""
+        self.flush()
+        self.renewer.stop()
+        self.tracker.monitor.stop()
+        self.maintenance.stop()
+
+    def flush(self) -> None:
+        """Save pending outcomes and statistics."""
+        self.tracker.flush()
+        if self.tracker.monitor.has_run_members:  # A callback may be due.
+            self.maintenance.archive.try_run()
+        self.maintenance.measure.try_run()
+
+
+def _on_overdue(lease: Lease) -> None:
+    """Enforce a hard time limit by killing the process, if it runs no other jobs."""
+    prefork = is_prefork()
+    logger.error(
+        "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. %s",
+        label(lease.job),
+        "Its process will be killed."
+        if prefork
+        else "Its thread cannot be stopped and is still running.",
+        extra=lease.log_extra,
+    )
+    if prefork:
+        for handler in logging.getLogger().handlers:
+            handler.flush()
+        os.kill(os.getpid(), signal.SIGKILL)
+
+
+_consumers: dict[Queue, Consumer] = {}
+_shared: dict[Hashable, tuple[threading.Lock, SharedConnections]] = {}
+_lock = threading.Lock()
+
+
+def get_consumer(queue: Queue) -> Consumer:
+    """Return this process's consumer for a queue. It is replaced when the settings change."""
+    consumer = _consumers.get(queue)
+    if consumer is None or consumer.tracker.config is not queue.config:
+        with _lock:
+            consumer = _consumers.get(queue)
+            if consumer is None or consumer.tracker.config is not queue.config:
+                if consumer is not None:
+                    consumer.stop()
+                consumer = _consumers[queue] = Consumer(queue)
+    return consumer
+
+
+def _reset_after_fork() -> None:
+    global _lock  # noqa: PLW0603 - another thread may have held it during the fork
+    _lock = threading.Lock()
+    _consumers.clear()
+    _shared.clear()
+
+
+def _on_process_init(**kwargs: object) -> None:
+    widen_result_pipe()
+    _start_consumed(current_app())
+
+
+def _on_ready(sender: Any, **kwargs: object) -> None:
+    if any(hasattr(task, "vtrr_queue") for task in sender.app.tasks.values()):
+        warn_if_untested()
+    # The main process of a prefork pool runs no tasks, and must not fork with connections.
+    if not has_processes(sender.pool):
+        _start_consumed(sender.app)
+
+
+def _start_consumed(app: Any) -> None:
+    """Start maintenance without waiting for a trigger, which only maintenance might send."""
+    for queue in {getattr(task, "vtrr_queue", None) for task in list(app.tasks.values())}:
+        if queue is not None and queue.config.celery_queue in app.amqp.queues.consume_from:
+            get_consumer(queue).start()
+
+
+def _on_shutdown(**kwargs: object) -> None:
+    for consumer in list(_consumers.values()):
+        consumer.flush()
+        # A process that is being replaced waits longer, because its successor may live no longer.
+        replaced = is_prefork() and not is_shutting_down()
+        consumer.maintenance.stop_firing(
+            consumer.tracker.config.lease_seconds if replaced else STOP_SECONDS
+        )
+
+
+at_fork(after_in_child=_reset_after_fork)
+signals.worker_process_init.connect(_on_process_init, weak=False)
+signals.worker_ready.connect(_on_ready, weak=False)
+signals.worker_process_shutdown.connect(_on_shutdown, weak=False)
+signals.worker_shutdown.connect(_on_shutdown, weak=False)

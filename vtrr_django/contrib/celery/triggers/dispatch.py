@@ -1,0 +1,252 @@
+"""Decide how many triggers to send to the broker, and when."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from abc import ABC, abstractmethod
+from typing import Any, Final
+from weakref import WeakSet
+
+from celery.exceptions import CeleryError
+
+from vtrr_django.contrib.celery.broker import (
+    KIND,
+    RETRY_POLICY,
+    TRIGGER,
+    UNRECORDED,
+    WAKEUP,
+    acquire_producer,
+    count_triggers,
+    logger,
+)
+from vtrr_django.contrib.celery.internals import current_app
+from vtrr_django.contrib.celery.pool import get_time_limits
+from vtrr_django.contrib.celery.triggers import redis_triggers
+from vtrr_django.core.dispatch import MAX_WAKE_DELAY
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.queues.queue import Queue
+
+COUNT_INTERVAL: Final = 1.0
+ERROR_LOG_INTERVAL: Final = 10.0
+
+_senders: WeakSet[TriggerSender] = WeakSet()
+
+
+def _reset_locks() -> None:
+    """Replace locks that another thread may have held during a fork."""
+    for sender in list(_senders):
+        sender._lock = threading.Lock()
+
+
+at_fork(after_in_child=_reset_locks)
+
+
+class TriggerSender(ABC):
+    """Sends one queue's triggers through ``app``, which defaults to the current Celery app.
+
+    A trigger that runs a job sends one successor, and a trigger that finds no job sends none. An
+    enqueue, resume or reclaim adds triggers until ``MAX_CONCURRENCY`` are waiting. If that many are
+    waiting already, they will find the new jobs.
+
+    Broker errors are logged, not raised. The next reclaim sends the missing triggers.
+    """
+
+    def __init__(self, queue: Queue, app: Any = None) -> None:
+        self._queue = queue
+        self._app = app
+        self._next_count = 0.0
+        self._wakeups: dict[int, None] = {}
+        self._next_error_log = 0.0
+        self._suppressed_errors = 0
+        self._lock = threading.Lock()
+        _senders.add(self)
+
+    @property
+    def app(self) -> Any:
+        """The Celery app that triggers go through."""
+        return current_app() if self._app is None else self._app
+
+    @abstractmethod
+    def task(self) -> Any:
+        """Return the Celery task that the queue's triggers name."""
+
+    @abstractmethod
+    def task_of(self, job: LeasedJob, app: Any) -> Any:
+        """Return a job's own Celery task, or None if this process doesn't have it."""
+
+    def dispatch(self, count: int) -> int:
+        """Send up to ``count`` triggers and return the number sent."""
+        return self._send(count)
+
+    def dispatch_waiting(self) -> int:
+        """Send triggers for all ready jobs and return the number sent."""
+        return self._send(None)
+
+    def wake(self, delay: float) -> None:
+        """Send a trigger for a job that is due in ``delay`` seconds.
+
+        Jobs that are due in the same second share one. Longer delays than a minute are left to
+        reclaim, because Celery workers hold delayed messages in memory.
+        """
+        if delay > MAX_WAKE_DELAY or self.app.conf.task_always_eager:
+            return
+        second = math.ceil(time.time() + delay)
+        with self._lock:
+            if second in self._wakeups:
+                return
+            self._wakeups[second] = None
+            while len(self._wakeups) > 2 * MAX_WAKE_DELAY:
+                del self._wakeups[next(iter(self._wakeups))]
+        if not self.send_later(max(0.0, second - time.time())):
+            with self._lock:
+                self._wakeups.pop(second, None)
+
+    def send_next(self) -> bool:
+        """Send a trigger's successor. Return False if that failed.
+
+        Once a second, this counts the waiting triggers and skips the successor if there are enough.
+        Otherwise, retries and redelivered messages would keep adding to them.
+        """
+        now = time.monotonic()
+        try:
+            task = self.task()
+            if now >= self._next_count:
+                self._next_count = now + COUNT_INTERVAL
+                with acquire_producer(task.app) as producer:
+                    if self._capacity(producer, task.app) > 0:
+                        self._apply(task, producer)
+                    else:
+                        self._next_count = now
+            elif not redis_triggers.send(
+                task, str(self._queue.config.celery_queue), **self._options(task)
+            ):
+                self._apply(task, None)
+                redis_triggers.prepare(task.app)
+        except Exception as error:  # noqa: BLE001 - the caller sends it again
+            self._log_error(error)
+            return False
+        return True
+
+    def send_later(self, pause: float, wakeup: int | None = None) -> bool:
+        """Send a trigger that arrives in ``pause`` seconds. Return False if that failed."""
+        try:
+            self._apply(self.task(), None, wakeup, countdown=pause)
+        except Exception as error:  # noqa: BLE001 - the caller sends it again
+            self._log_error(error)
+            return False
+        return True
+
+    def pass_on_wakeup(self) -> None:
+        """Send a trigger for other jobs that may start now, unless enough are waiting."""
+        try:
+            task = self.task()
+            with acquire_producer(task.app) as producer:
+                if self._capacity(producer, task.app) > 0:
+                    self._apply(task, producer, wakeup=UNRECORDED)
+        except Exception as error:  # noqa: BLE001 - the running trigger still sends its successor
+            self._log_error(error)
+
+    def send_after_crash(self) -> bool:
+        """Send a trigger that arrives when an abandoned lease has expired, and reclaims it."""
+        return self.send_later(self._queue.config.lease_seconds + 1)
+
+    def _send(self, count: int | None) -> int:
+        sent = 0
+        if self.app.conf.task_always_eager:
+            self._apply(self.task(), None)  # This may propagate the job's exception.
+            return 1
+        try:
+            task = self.task()
+            sent_directly = self._send_directly(task, count)
+            if sent_directly is not None:
+                return sent_directly
+            with acquire_producer(task.app) as producer:
+                capacity = self._capacity(producer, task.app)
+                if count is None:
+                    count = self._queue.engine.waiting() if capacity > 0 else 0
+                for _ in range(min(count, capacity)):
+                    self._apply(task, producer)
+                    sent += 1
+            redis_triggers.prepare(task.app)
+        except Exception as error:  # noqa: BLE001 - the jobs are already stored
+            self._log_error(error)
+        return sent
+
+    def _send_directly(self, task: Any, count: int | None) -> int | None:
+        """Use the Redis fast path. Return None if it is unavailable."""
+        config = self._queue.config
+        celery_queue = str(config.celery_queue)
+        found = redis_triggers.count_triggers(task.app, celery_queue)
+        if found is None:
+            return None
+        capacity = config.max_concurrency - found
+        if capacity > 0 and count is None:
+            count = self._queue.engine.waiting()
+        wanted = min(count or 0, capacity)
+        if wanted <= 0:
+            return 0
+        sent = redis_triggers.send(task, celery_queue, wanted, **self._options(task))
+        return wanted if sent else None
+
+    def _options(self, task: Any) -> dict[str, Any]:
+        drain = self._queue.config.options.get("DRAIN_SECONDS")
+        hard = get_time_limits(task)[0] if drain else None
+        # Celery applies one time limit to all the jobs that a trigger runs.
+        return {} if hard is None or not drain else {"time_limit": hard + drain + 1}
+
+    def _apply(self, task: Any, producer: Any, wakeup: int | None = None, **options: Any) -> None:
+        options |= self._options(task)
+        task.apply_async(
+            queue=self._queue.config.celery_queue,
+            headers={KIND: TRIGGER} if wakeup is None else {KIND: TRIGGER, WAKEUP: wakeup},
+            producer=producer,
+            retry=True,
+            retry_policy=RETRY_POLICY,
+            add_to_parent=False,
+            **options,
+        )
+
+    def _capacity(self, producer: Any, app: Any) -> int:
+        config = self._queue.config
+        try:
+            return config.max_concurrency - count_triggers(producer, app, str(config.celery_queue))
+        except Exception as error:  # noqa: BLE001 - extra triggers are harmless
+            if self._throttle_errors() is not None:
+                logger.warning(
+                    "Could not count the triggers for queue %s in the Celery broker (%s: %s). "
+                    "Sending up to %d.",
+                    self._queue.name,
+                    type(error).__name__,
+                    error,
+                    config.max_concurrency,
+                    extra={"queue": self._queue.name},
+                )
+            return config.max_concurrency
+
+    def _throttle_errors(self) -> int | None:
+        """Return None to suppress an error, or else the number suppressed since the last one."""
+        now = time.monotonic()
+        if now < self._next_error_log:
+            self._suppressed_errors += 1
+            return None
+        self._next_error_log = now + ERROR_LOG_INTERVAL
+        suppressed, self._suppressed_errors = self._suppressed_errors, 0
+        return suppressed
+
+    def _log_error(self, error: Exception) -> None:
+        suppressed = self._throttle_errors()
+        if suppressed is None:
+            return
+        logger.error(
+            "Could not send Celery triggers for queue %s (%s: %s). The jobs are saved. The next "
+            'enqueue or reclaim (Celery beat or "manage.py vtrr_reclaim") will try again.%s',
+            self._queue.name,
+            type(error).__name__,
+            error,
+            f" Similar errors since the last message: {suppressed}." if suppressed else "",
+            exc_info=None if isinstance(error, (CeleryError, OSError)) else error,
+            extra={"queue": self._queue.name},
+        )

@@ -1,0 +1,73 @@
+"""The Celery task ``vtrr_queue.reclaim.<name>``, and its entry in beat's schedule."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, cast
+
+from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY, logger
+from vtrr_django.domain.beat_tasks import reclaim_task
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.execution.maintenance import OPTIONAL_STEPS, Step, create_steps, log_reclaimed
+from vtrr_django.queues.queue import Queue
+
+_steps: dict[Queue, dict[str, Step]] = {}
+at_fork(after_in_child=_steps.clear)  # Each has a lock, which another thread may have held.
+
+
+def beat_schedule(queue: Queue) -> dict[str, dict[str, Any]]:
+    """Return a queue's ``beat_schedule`` entry. Each message expires when the next is sent."""
+    config = queue.config
+    interval = config.reclaim_interval
+    return {
+        reclaim_task(queue.name): {
+            "task": reclaim_task(queue.name),
+            "schedule": interval,
+            "options": {
+                "queue": config.reclaim_queue or config.celery_queue,
+                "expires": max(1.0, interval),
+                "expiration": max(1.0, interval),
+                "priority": RECLAIM_PRIORITY,
+                "ignore_result": True,
+            },
+        }
+    }
+
+
+def register(app: Any, queue: Queue, *, periodic: bool) -> None:
+    """Register the reclaim task on an app. With ``periodic``, also schedule it."""
+    name = reclaim_task(queue.name)
+    if name not in app.tasks:
+
+        def reclaim() -> int:
+            return run(queue)
+
+        reclaim.__doc__ = f"Reclaim expired leases and send triggers for queue {queue.name}."
+        app.task(
+            reclaim, name=name, shared=False, ignore_result=True, acks_late=False, max_retries=0
+        )
+    if periodic:
+        for key, entry in beat_schedule(queue).items():
+            app.add_periodic_task(
+                entry["schedule"], app.signature(entry["task"]), name=key, **entry["options"]
+            )
+
+
+def run(queue: Queue) -> int:
+    """Maintain a queue once for beat, and return the number of expired leases.
+
+    Beat's schedule decides how often this happens. Only pruning keeps its own interval.
+    """
+    steps = _steps.get(queue)
+    if steps is None:
+        measure = partial(queue.measure, beat=True)
+        steps = create_steps(queue, reclaim=queue.reclaim_and_dispatch, measure=measure)
+        steps["prune"].due = 0.0  # This process may never get another message.
+        _steps[queue] = steps
+    results = {}
+    for name, step in steps.items():
+        if name != "prune" or step.is_due:
+            results[name] = step.try_run() if name in OPTIONAL_STEPS else step.run()
+    reclaimed = cast("int", results["reclaim"])
+    log_reclaimed(logger, reclaimed, {"queue": queue.name})
+    return reclaimed

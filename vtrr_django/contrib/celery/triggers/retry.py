@@ -1,0 +1,299 @@
+"""``self.retry()`` and ``autoretry_for`` under Celery.
+
+The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
+queue instead if the tenant has a concurrency limit, the queue has several tasks, the delay
+approaches the broker's visibility timeout, the broker is unavailable, the job reports progress or
+is in a batch, or it is a suspect that shares its process.
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any, Final, cast
+
+from celery.exceptions import Ignore, Reject
+from celery.exceptions import Retry as CeleryRetry
+
+from vtrr_django.contrib.celery.broker import RETRIED, visibility_timeout
+from vtrr_django.contrib.celery.failures import short_exception
+from vtrr_django.contrib.celery.pool import get_time_limits, is_prefork
+from vtrr_django.contrib.celery.triggers.consumer import get_consumer
+from vtrr_django.contrib.celery.triggers.retry_message import dump_job, load_job
+from vtrr_django.contrib.celery.triggers.runner import RUNNING, Attempt
+from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.suspects import is_suspect
+from vtrr_django.domain.values import Duration, as_seconds
+from vtrr_django.exceptions import Retry, StoreUnavailable
+from vtrr_django.execution import error_text
+from vtrr_django.execution.context import check_same_arguments, retry_after, seconds_until
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.logs import job_extra, label, logger
+from vtrr_django.execution.run import log_retry
+
+GRACE_LEASES: Final = 5
+"""A retry message may wait this many times ``LEASE_SECONDS`` for a free process.
+
+More would delay a job whose message was lost. Less would expire leases when the pool is busy.
+"""
+
+VISIBILITY_MARGIN: Final = 60.0
+
+_MESSAGE_OPTIONS = ("headers", "time_limit", "soft_time_limit", "link", "link_error")
+"""Options of ``retry()`` that only a Celery message can carry to the next attempt."""
+
+
+class _Ignored:
+    """An attribute that ignores assignment and deletion."""
+
+    def __get__(self, task: object, kind: type | None = None) -> Any:
+        raise AttributeError("This attribute is not stored because all jobs share the task object.")
+
+    def __set__(self, task: object, value: object) -> None:
+        pass
+
+    def __delete__(self, task: object) -> None:
+        pass
+
+
+class RetryMixin:
+    """Overrides ``celery.Task.retry()``."""
+
+    # Celery stores one job's limit here, on the shared task. Attempt.retry_limit replaces it.
+    override_max_retries = _Ignored()
+
+    def retry(  # noqa: PLR0917 - Celery's signature
+        self,
+        args: Any = None,
+        kwargs: Any = None,
+        exc: BaseException | None = None,
+        throw: bool = True,
+        eta: datetime | None = None,
+        countdown: Duration | None = None,
+        max_retries: int | None = None,
+        **options: Any,
+    ) -> Any:
+        """Run this job again later, as in Celery, but always with the same arguments.
+
+        The retry is sent after the task's function has returned. Until then, the ``Retry``
+        exception has no ``sig``.
+
+        Raises:
+            Retry: The job will run again. This is Celery's class or ours.
+            MaxRetriesExceededError: No retries are left and ``exc`` was not given.
+            ValidationError: The arguments differ from the job's.
+        """
+        celery_retry = super().retry  # type: ignore[misc]
+        countdown = as_seconds(countdown)
+        attempt = RUNNING.get()
+        if attempt is None:
+            return celery_retry(args, kwargs, exc, throw, eta, countdown, max_retries, **options)
+        check_same_arguments(attempt.job, args, kwargs)
+        if attempt.pending_retry is None:
+            _check_retries_left(attempt, exc, max_retries)
+            if countdown is None:
+                countdown = float(attempt.task.default_retry_delay or 0)
+            options |= {
+                "eta": eta,
+                "countdown": countdown if eta is None else None,
+                "max_retries": max_retries,
+                "queue": attempt.task.vtrr_queue.config.celery_queue,
+                **_hide_arguments(attempt.job),
+            }
+            attempt.pending_retry = _prepare(attempt, exc, celery_retry, options)
+        if throw:
+            raise attempt.pending_retry
+        return attempt.pending_retry
+
+
+def _check_retries_left(
+    attempt: Attempt, exc: BaseException | None, max_retries: int | None
+) -> None:
+    # The first limit also applies when autoretry_for catches the exception and calls retry() again.
+    if attempt.retry_limit is None:
+        attempt.retry_limit = max_retries
+    task = attempt.task
+    limit = task.max_retries if attempt.retry_limit is None else attempt.retry_limit
+    if limit is not None and task.request.retries >= limit:
+        attempt.given_up = exc or task.MaxRetriesExceededError(
+            f"Job {attempt.job.id} of task {task.name} has no retries left (max_retries is "
+            f"{limit})."
+        )
+        raise attempt.given_up
+
+
+def _prepare(
+    attempt: Attempt,
+    exc: BaseException | None,
+    celery_retry: Callable[..., Any],
+    options: dict[str, Any],
+) -> BaseException:
+    """Return our ``Retry`` to schedule the job in the queue, or Celery's to send a message."""
+    when = options["eta"] or options["countdown"]
+    delay = seconds_until(when)
+    if attempt.task.request.is_eager:  # Celery also retries eager tasks immediately.
+        return retry_after(0.0, exc)
+    timeout = visibility_timeout(attempt.task.app) or math.inf
+    if delay > max(timeout - VISIBILITY_MARGIN, timeout / 2):
+        return retry_after(delay, exc)
+    retry = CeleryRetry(exc=None if exc is None else short_exception(exc), when=when)
+    attempt.retry_cause = exc or sys.exception()
+    attempt.send_retry = partial(_send, attempt, retry, delay, celery_retry, options)
+    return cast("BaseException", retry)
+
+
+def _send(
+    attempt: Attempt,
+    retry: Any,
+    delay: float,
+    celery_retry: Callable[..., Any],
+    options: dict[str, Any],
+) -> BaseException:
+    """Extend the lease and send the retry message, or fall back to our ``Retry``."""
+    attempt.retry_in_queue = not any(map(options.get, _MESSAGE_OPTIONS)) and (
+        # The worker holds a delayed message in memory, so another job's crash would lose it.
+        (is_suspect(attempt.job, attempt.lease.tracker.config) and not is_prefork())
+        # During a deployment, a worker without this task would discard the message.
+        or attempt.task.shares_queue
+        # A job that waits in the queue can be cancelled.
+        or attempt.job.token in attempt.lease.tracker.monitor.watches
+        or _has_limit(attempt)
+    )
+    if not attempt.retry_in_queue:
+        _extend_lease(attempt, delay)
+    message = {RETRIED: dump_job(attempt.original_job())}
+    try:
+        sent = celery_retry((), message, exc=retry.exc, throw=False, **options)
+    except Reject as reject:
+        logger.warning(
+            "Could not send the retry of job %s to the Celery broker (%s). Scheduling it in "
+            "the queue instead.",
+            label(attempt.job),
+            reject.reason,
+            extra=attempt.lease.log_extra,
+        )
+        return Retry(delay, retry.exc)
+    sent = sent or retry  # A base class may change the delay, or return nothing.
+    if attempt.retry_in_queue:
+        return Retry(seconds_until(sent.when), sent.exc)
+    attempt.retry_sent = True
+    retry.sig = sent.sig
+    log_retry(attempt.lease, retry.exc, delay, error_text.reason(retry.exc))
+    return cast("BaseException", retry)
+
+
+def _has_limit(attempt: Attempt) -> bool:
+    """Return whether a message would bypass a rate or pause, or use up a concurrency limit."""
+    queue = attempt.task.vtrr_queue
+    config = queue.config
+    if config.effective_limit(None) is not None or config.rate is not None:
+        return True
+    try:
+        attempt.lease.tracker.hooks.before_store()
+        return bool(queue.engine.is_limited(attempt.job.partition_key))
+    except StoreUnavailable:
+        return False  # A retry message doesn't need the store. _extend_lease() logs the outage.
+
+
+def _grace(task: Any) -> float:
+    """Return how long a lease outlasts the delay of its retry message."""
+    lease_seconds: float = task.vtrr_queue.config.lease_seconds
+    return max(GRACE_LEASES * lease_seconds, lease_seconds + (get_time_limits(task)[0] or 0.0))
+
+
+def _extend_lease(attempt: Attempt, delay: float) -> None:
+    """Stop renewing the lease and make it outlast the delay. Raise ``Ignore`` if it was lost."""
+    queue, lease, job = attempt.task.vtrr_queue, attempt.lease, attempt.job
+    grace = _grace(attempt.task)
+    lease.tracker.drop(lease, "retried")
+    try:
+        lease.tracker.hooks.before_store()
+        with get_consumer(queue).renewer.lock:  # A concurrent renewal would shorten the lease.
+            [extended] = queue.renew_many([Renewal(job_id=job.id, token=job.token)], delay + grace)
+    except StoreUnavailable:
+        logger.warning(
+            "Could not extend the lease of job %s for its retry. If the lease expires first, the "
+            "job will be reclaimed instead.",
+            label(job),
+            extra=lease.log_extra,
+        )
+        return
+    outcome = Outcome(
+        kind=OutcomeKind.RETRY,
+        job_id=job.id,
+        token=job.token,
+        reason=error_text.reason(attempt.retry_cause),
+        error_class=error_text.error_class(attempt.retry_cause),
+    )
+    queue.recorder.finished([outcome], [extended])
+    if not extended:
+        attempt.reclaimed = True
+        logger.warning(
+            "Job %s requested a retry after it was reclaimed. The request was ignored.",
+            label(job),
+            extra=lease.log_extra,
+        )
+        raise Ignore
+
+
+def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -> Lease | None:
+    """Take the lease of a retry message and count the retry. Return None if it cannot run now.
+
+    The lease gets a new token, so only one delivery of the message can run the job.
+    """
+    queue, retries = task.vtrr_queue, task.request.retries
+    job, token = load_job(message), secrets.token_hex(16)
+    renewal = Renewal(job_id=job.id, token=job.token, delivery_count=retries, new_token=token)
+    try:
+        tracker.hooks.before_store()
+        [renewed] = queue.renew_many([renewal])
+    except Exception as error:  # noqa: BLE001 - the message is sent again
+        # If the token did change, the new message is ignored and the lease expires.
+        task.apply_async(
+            kwargs={RETRIED: message},
+            countdown=tracker.outage.failed(error),
+            retries=retries,
+            task_id=task.request.id,
+            **_hide_arguments(job),
+        )
+        return None
+    if not renewed:
+        logger.warning(
+            "Ignored a retry message for job %s because it is a duplicate or the job was "
+            "already reclaimed.",
+            label(job),
+            extra=job_extra(job, tracker.worker_id),
+        )
+        return None
+    expires_at = datetime.now(UTC) + timedelta(seconds=tracker.config.lease_seconds)
+    job = replace(job, token=token, delivery_count=retries, lease_expires_at=expires_at)
+    queue.recorder.adopt_lease(job, tracker.worker_id, tracker.config.lease_seconds)
+    return tracker.adopt(job)
+
+
+def postpone_message(
+    task: Any, tracker: LeaseTracker, message: Mapping[str, Any], delay: float
+) -> None:
+    """Send a retry message again with all of its options, and extend its lease."""
+    job = load_job(message)
+    try:
+        tracker.hooks.before_store()
+        task.vtrr_queue.renew_many([Renewal(job_id=job.id, token=job.token)], delay + _grace(task))
+    except StoreUnavailable as error:
+        tracker.outage.failed(error)
+    task.signature_from_request(
+        kwargs={RETRIED: message},
+        countdown=delay,
+        retries=task.request.retries,
+        **_hide_arguments(job),
+    ).apply_async()
+
+
+def _hide_arguments(job: LeasedJob) -> dict[str, str]:
+    """Return the message options that keep a tenant's data out of Celery's logs and events."""
+    return {"argsrepr": "()", "kwargsrepr": repr({RETRIED: job.id})}

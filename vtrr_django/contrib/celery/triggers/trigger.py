@@ -1,0 +1,250 @@
+"""Handle a trigger: lease a job, run it, save its outcome and send the next trigger."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any, Final, NoReturn
+
+from celery.exceptions import Ignore
+from celery.exceptions import Retry as CeleryRetry
+
+from vtrr_django.connections import borrowed_connections
+from vtrr_django.contrib.celery import pool
+from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
+from vtrr_django.contrib.celery.gate import Slot, gate, longest_wait
+from vtrr_django.contrib.celery.internals import is_terminating
+from vtrr_django.contrib.celery.triggers.consumer import Consumer, get_consumer
+from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
+from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_lease
+from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, Attempt
+from vtrr_django.contrib.celery.triggers.shared import call_hooks, switch_task
+from vtrr_django.contrib.celery.triggers.wakeups import wakeup_of
+from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.exceptions import Retry
+from vtrr_django.execution import error_text
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.shutdown_marks import ShutdownMarks
+
+GATE_SECONDS: Final = 1.0
+"""How long a message waits for a suspect before it goes back to the broker."""
+
+
+def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
+    """Run the job from a retry message, or the next job. With ``DRAIN_SECONDS``, run several."""
+    eager = bool(task.request.is_eager)
+    consumer = get_consumer(task.vtrr_queue)
+    if not eager:  # An eager trigger runs in its caller's thread and leaves no threads behind.
+        consumer.start()
+    if prefork := pool.is_prefork():
+        pool.soft_limit.install()
+    slot = None if eager or prefork else Slot()
+    signal_state = pool.soft_limit.enter()
+    tokens = TASK.set(task), RUNNING.set(None)
+    try:
+        with borrowed_connections() if eager else nullcontext():
+            _Trigger(consumer, task, eager, slot).run(retried)
+    finally:
+        if slot is not None:
+            gate.leave(slot)
+        TASK.reset(tokens[0])
+        RUNNING.reset(tokens[1])
+        pool.soft_limit.leave(signal_state)
+
+
+class _Trigger:
+    def __init__(self, consumer: Consumer, task: Any, eager: bool, slot: Slot | None) -> None:
+        self._consumer = consumer
+        self._tracker = consumer.tracker
+        self._sender: TriggerSender = task.vtrr_queue.dispatcher
+        self._task = task
+        self._shared: bool = task.is_shared_trigger
+        self._runner = consumer.shared_runner if self._shared else consumer.runner
+        self._eager = eager
+        self._slot = slot  # None unless jobs share this process.
+        drain = self._tracker.config.options.get("DRAIN_SECONDS") or 0.0
+        self._clean_request = _copy_request(vars(task.request)) if eager or drain else None
+        self._drain_until = time.monotonic() + drain
+
+    def run(self, retried: Mapping[str, Any] | None) -> None:
+        lease = self._first_lease(retried)
+        if lease is None:
+            raise Ignore
+        queue_is_empty = False
+        try:
+            while lease is not None:
+                RUNNING.set(None)
+                task = self._sender.task_of(lease.job, self._task.app) or self._task
+                if task.name != self._task.name and not self._shared and retried is None:
+                    foreign, lease = lease, None
+                    self._release(foreign)
+                with self._switch_to(task, lease):
+                    if self._slot is None or gate.admit(self._slot, lease, self._max_wait):
+                        self._runner.run(lease)
+                    attempt, outcome = RUNNING.get(), lease.outcome
+                    wants_more = self._can_continue(outcome)
+                    finished, lease = lease, None
+                    lease = self._finish(finished, attempt, 1 if wants_more else 0)
+                    outcome = finished.outcome  # It failed if the store rejected its result.
+                    if self._shared and attempt is not None:
+                        call_hooks(attempt, outcome, _report_to_celery)
+                if lease is None and wants_more and self._eager:
+                    lease = self._lease()  # An immediate retry has only just become ready.
+            queue_is_empty = wants_more
+        except BaseException:
+            if lease is not None:  # Otherwise it would be renewed until the process exits.
+                self._abandon(lease)
+            raise
+        finally:
+            # Other jobs may be waiting, whatever happened to this one.
+            if not (queue_is_empty or self._eager):
+                self._send_next()
+        _report_to_celery(attempt, outcome)
+
+    def _abandon(self, lease: Lease) -> None:
+        if lease.outcome is None:
+            self._tracker.drop(lease, "died")
+        self._finish(lease, None, 0)
+
+    def _switch_to(self, task: Any, lease: Lease) -> AbstractContextManager[None]:
+        switches = self._shared and task is not self._task
+        return switch_task(self._task, task, lease.job) if switches else nullcontext()
+
+    def _release(self, lease: Lease) -> NoReturn:
+        """Leave another task's job to the next trigger, which will be able to run it.
+
+        Celery would apply the hooks and time limits of this trigger's task to it.
+        """
+        lease.outcome = lease.release_outcome()
+        self._finish(lease, None, 0)
+        if self._eager:
+            self._sender.dispatch(1)
+        raise Ignore
+
+    def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
+        if self._slot is not None and not gate.enter(self._slot):
+            self._pass_on(retried)
+            return None
+        if retried is None:
+            is_wakeup, lease = wakeup_of(self._task.request) is not None, self._lease()
+            if is_wakeup and lease is not None:  # This job may take long.
+                self._sender.pass_on_wakeup()
+            return lease
+        self._drain_until = 0.0  # Other jobs must not see this message's headers.
+        return resume_lease(self._task, self._tracker, retried)
+
+    def _send_next(self) -> None:
+        if not self._sender.send_next():
+            self._consumer.maintenance.resend_trigger()
+
+    def _pass_on(self, retried: Mapping[str, Any] | None) -> None:
+        """Return this message to the broker, because a suspect has the process to itself.
+
+        Waiting until it ends would keep the trigger from other workers, and this thread from other
+        Celery tasks. In a greenlet pool, it would also use up the next job's time limit.
+        """
+        if retried is not None:
+            postpone_message(self._task, self._tracker, retried, GATE_SECONDS)
+            return
+        try:
+            gate.wait_until_open(GATE_SECONDS)
+        finally:
+            self._send_next()
+
+    def _max_wait(self) -> float:
+        return longest_wait(pool.get_time_limits(self._task)[0])
+
+    def _lease(self) -> Lease | None:
+        try:
+            leases = self._tracker.finish_and_lease([], 1, stale=True)
+        except Exception as error:  # noqa: BLE001 - a later trigger tries again
+            pause = self._tracker.outage.failed(error)
+            # An eager trigger would ignore the pause and loop forever.
+            if not (self._eager or self._sender.send_later(pause)):
+                self._consumer.maintenance.resend_trigger()
+            return None
+        self._tracker.outage.recovered()
+        return self._prepare_request(leases)
+
+    def _prepare_request(self, leases: list[Lease]) -> Lease | None:
+        """Return the new lease, if any, and remove the previous job's data from the request."""
+        if not leases:
+            return None
+        request = self._task.request
+        if self._clean_request is not None:
+            vars(request).clear()
+            vars(request).update(_copy_request(self._clean_request))
+        request.retries = leases[0].job.delivery_count
+        return leases[0]
+
+    def _can_continue(self, outcome: Outcome | None) -> bool:
+        """Return whether this trigger may run another job.
+
+        It stops after anything but a success, because Celery only sees the last job's result.
+        An eager trigger has no successor, so it runs all ready jobs.
+        """
+        if outcome is None:
+            return False
+        return self._eager or (
+            outcome.kind is OutcomeKind.ACK
+            and time.monotonic() < self._drain_until
+            and not pool.is_shutting_down()
+            and not gate.is_closed
+        )
+
+    def _finish(self, lease: Lease, attempt: Attempt | None, count: int) -> Lease | None:
+        """Save a job's outcome, and lease the next job if ``count`` is 1."""
+        outcome = lease.outcome
+        if outcome is None:
+            if lease.dropped_as == "died":
+                runtime = time.monotonic() - lease.received_at
+                if is_terminating() and pool.was_signaled_with_worker(self._task, runtime):
+                    ShutdownMarks(self._tracker).update(lease)
+                self._sender.send_after_crash()
+            return None
+        try:
+            leases = self._tracker.finish_and_lease([lease], count)
+        except Exception as error:  # noqa: BLE001 - the renewer saves the outcome later
+            self._tracker.outage.failed(error)
+            self._consumer.renewer.wake()
+            leases = []
+        if outcome.kind is OutcomeKind.RETRY and attempt is not None and attempt.retry_in_queue:
+            # Unlike wake(), this also covers long delays, so the retry doesn't depend on beat.
+            self._sender.send_later(outcome.delay + 0.01)  # The store may round the due time up.
+        elif outcome.kind in (OutcomeKind.SNOOZE, OutcomeKind.RETRY):
+            self._sender.wake(outcome.delay)
+        return self._prepare_request(leases)
+
+
+def _copy_request(attributes: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        name: value.copy() if isinstance(value, (list, dict)) else value
+        for name, value in attributes.items()
+    }
+
+
+def _report_to_celery(attempt: Attempt | None, outcome: Outcome | None) -> None:
+    """Raise the last job's exception, or ``Retry``. Raise ``Ignore`` if there is no result."""
+    raised = None if attempt is None else attempt.raised
+    if outcome is None:
+        if raised is None or attempt is None or attempt.reclaimed:
+            raise Ignore  # The job finished after its hard time limit, or was reclaimed.
+        if isinstance(raised, CeleryRetry):
+            if error_text.is_huge(raised):
+                raise raised from None  # Celery would send the whole chain to its main process.
+            raise raised
+        if pool.is_prefork():
+            raise short_exception(raised) if isinstance(raised, Exception) else raised
+        # In other pools, SystemExit and the like would stop the whole worker.
+        raise substitute(raised)
+    match outcome.kind:
+        case OutcomeKind.ACK:
+            return
+        case OutcomeKind.RETRY:
+            raised = raised.exc if isinstance(raised, Retry) else raised
+            cause = None if raised is None else safe_exception(raised)
+            raise CeleryRetry(exc=cause, when=outcome.delay)
+        case OutcomeKind.FAIL if raised is not None:
+            raise safe_exception(raised)
+    raise Ignore

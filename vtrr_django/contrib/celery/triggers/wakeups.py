@@ -1,0 +1,74 @@
+"""Send a trigger for the time at which a rate limit or throttle lets the next job start.
+
+Every process that leases learns that time. The database records the trigger that has been sent, so
+that a queue has one such trigger instead of one for each process. Reclaim replaces a lost one.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import Any, Final, cast
+
+from django.db import Error
+
+from vtrr_django.contrib.celery.broker import UNRECORDED, WAKEUP
+from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
+from vtrr_django.contrib.celery.triggers.runner import TASK
+from vtrr_django.db.store import Store
+from vtrr_django.domain.rates import SECOND
+from vtrr_django.domain.shared_bucket import SharedBucket
+from vtrr_django.domain.waits import Wait
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.queues.queue import Queue
+
+_PRECISION: Final = 0.01
+"""The shortest delay in seconds. A trigger that is this much too late is still good enough."""
+
+
+def wakeup_of(request: Any) -> int | None:
+    """Return a trigger's ``WAKEUP`` header, if it has one."""
+    stamp: int | None = request.get(WAKEUP) or (request.headers or {}).get(WAKEUP)
+    return stamp
+
+
+class Wakeups:
+    """One process's wake-up triggers for one queue."""
+
+    def __init__(self, queue: Queue) -> None:
+        self._queue = queue
+        self._known_until = 0.0  # A trigger is known to arrive by then.
+
+    def on_wait(self, wait: Wait) -> None:
+        """Handle ``LeaseTracker.on_wait``. An exception would keep the leased job from running."""
+        from vtrr_django.limits.buckets import BucketRow  # noqa: PLC0415 - it imports models
+
+        request, now = TASK.get().request, time.monotonic()
+        delay, own = max(wait.seconds, _PRECISION), wakeup_of(request)
+        if request.is_eager or (
+            own is None and now < self._known_until <= now + delay + _PRECISION
+        ):
+            return
+        row = BucketRow(f"queue:{self._queue.name}", Store(self._queue.config.database))
+        try:
+            stamp, delay = row.change(partial(_claim, delay=delay, own=own))
+        except (StoreUnavailable, Error):
+            stamp = UNRECORDED  # An extra trigger is harmless, and maintenance reports the outage.
+        sender = cast("TriggerSender", self._queue.dispatcher)
+        due = now + delay
+        if stamp is None or sender.send_later(max(0.0, due - time.monotonic()), wakeup=stamp):
+            self._known_until = due
+
+
+def _claim(
+    bucket: SharedBucket, now: int, delay: float, own: int | None
+) -> tuple[int | None, float]:
+    """Return the header of a new trigger, or None if another arrives in time, and the delay.
+
+    The running trigger doesn't count, although a host's clock can make it arrive early.
+    """
+    at, sent = now + round(delay * SECOND), bucket.wakeup_at
+    if sent != own and now < sent <= at + _PRECISION * SECOND:
+        return None, (sent - now) / SECOND
+    bucket.wakeup_at = at
+    return at, delay

@@ -1,0 +1,114 @@
+"""Commit the writes of an atomic task together with its job's completion, or not at all."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, cast
+
+from django.db import OperationalError, transaction
+
+from vtrr_django.core import events
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.db.deadlines import own_calls
+from vtrr_django.db.store import is_contention
+from vtrr_django.db.timeouts import QUICK, Timeouts, limit_rest
+from vtrr_django.db.worker_session import WorkerSession
+from vtrr_django.domain.job import Outcome
+from vtrr_django.exceptions import Snooze, ValidationError
+from vtrr_django.execution.leases import Lease
+
+if TYPE_CHECKING:
+    from vtrr_django.engines.sql.engine import SQLEngine
+    from vtrr_django.engines.sql.history import EndedJob
+
+Call = Callable[[], Outcome | None]
+
+
+def require_database(queue: BaseQueue) -> SQLEngine:
+    """Return the queue's engine, or raise ValidationError if it cannot run atomic tasks."""
+    # In tests, a Redis queue has a database engine, but it must still be rejected.
+    if queue.config.engine == "redis" or not hasattr(queue.engine, "finish_in_transaction"):
+        raise ValidationError(
+            "atomic",
+            f"Queue {queue.name!r} is not stored in a database, so a job's writes and its "
+            "completion cannot share a transaction. Use a queue whose ENGINE is 'orm'.",
+        )
+    return cast("SQLEngine", queue.engine)
+
+
+class AtomicJob:
+    """One attempt of an atomic task.
+
+    ``lease.outcome`` is only set after the commit. Otherwise, a worker that is shutting down could
+    save it from another thread, without the writes.
+
+    Create it outside ``TENANT_SCOPE``. ``scoped`` specifies whether it will run inside.
+    """
+
+    def __init__(self, queue: BaseQueue, lease: Lease, call: Call, *, scoped: bool) -> None:
+        self._queue, self._lease, self._call = queue, lease, call
+        self._engine = require_database(queue)
+        self._in_callers_transaction = self._engine.store.in_transaction  # As in eager mode.
+        self._session = WorkerSession(self._engine.store, scoped=scoped)
+        self._outcome: Outcome | None = None
+        self._ended: EndedJob | None = None
+
+    def run(self) -> Outcome | None:
+        """Run the job and complete it in one transaction."""
+        store, started = self._engine.store, False
+        try:
+            with ExitStack() as deadline, transaction.atomic(using=store.alias):
+                store.lock_for_writing()
+                started = True
+                transaction.on_commit(deadline.close, using=store.alias)
+                # This precedes the job's own callbacks, because one of them may raise an exception.
+                transaction.on_commit(lambda: self._settle(True), using=store.alias, robust=True)
+                # This isn't robust, so the job's callbacks never run with the worker's role.
+                transaction.on_commit(self._session.switch_back, using=store.alias)
+                self._outcome = outcome = self._call()
+                self._lease.committing = True
+                deadline.enter_context(own_calls(store.connection))
+                if outcome is None or not self._finish(outcome):
+                    transaction.set_rollback(True, using=store.alias)
+                    self._settle(False)
+        except OperationalError as error:
+            if started or not is_contention(error):
+                raise
+            raise Snooze from error  # Waiting for SQLite's lock must not use up a retry.
+        return outcome
+
+    def _finish(self, outcome: Outcome) -> bool:
+        if not self._in_callers_transaction:
+            # The task has returned. Once its row is locked, the job could never be reclaimed.
+            idle = max(QUICK.idle, math.ceil(self._queue.config.lease_seconds))
+            limit_rest(self._engine.store.connection, Timeouts(idle=idle, lock=None))
+        self._session.switch_to_worker()
+        self._ended = self._engine.finish_in_transaction(outcome)
+        self._session.switch_back()  # Deferred triggers run with the role that commits.
+        return self._ended is not None
+
+    def confirm(self) -> None:
+        """Raise an exception unless the transaction has ended. Call this outside all scopes."""
+        if self._in_callers_transaction:
+            self._settle(True)
+            self._session.switch_back()
+        elif self._outcome is not None and not self._lease.saved:
+            raise transaction.TransactionManagementError(
+                "The job's transaction was not committed. The task left an atomic() block open, "
+                "or TENANT_SCOPE rolled it back."
+            )
+
+    def _settle(self, accepted: bool) -> None:
+        queue, lease, tracker = self._queue, self._lease, self._lease.tracker
+        if self._outcome is None or lease.saved:
+            return
+        outcomes = [self._outcome]
+        lease.outcome, lease.saved = self._outcome, True
+        tracker.settle([lease], outcomes, [accepted])
+        ended = queue.recorder.finished(outcomes, [accepted])
+        if accepted and self._ended is not None:
+            self._session.switch_to_worker()
+            self._engine.after_commit(self._outcome, self._ended)
+            events.finished(queue, outcomes, [True], ended, {}, worker_id=tracker.worker_id)

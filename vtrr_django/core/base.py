@@ -1,0 +1,252 @@
+"""Connect a queue to its settings, its engine and Celery."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import cast
+from weakref import WeakSet
+
+from django.apps import apps
+from django.utils.module_loading import import_string
+
+from vtrr_django import conf
+from vtrr_django.core import events
+from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
+from vtrr_django.db.store import Store
+from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.contact import Contact
+from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.job import (
+    LeasedJob,
+    Reclaimed,
+)
+from vtrr_django.domain.listener import Listener
+from vtrr_django.engines.base import Engine
+from vtrr_django.exceptions import (
+    ConfigurationError,
+    UnknownQueueError,
+    ValidationError,
+)
+from vtrr_django.limits.limiter import Limiter
+from vtrr_django.limits.plans import look_up_plans
+from vtrr_django.stats.recorder import Recorder
+from vtrr_django.tasks.registry import TaskRegistry
+from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.validation import declared_shares
+
+logger = logging.getLogger("vtrr_django.queue")
+
+_unattached: dict[BaseQueue, None] = {}
+"""Queues whose tasks were registered before the apps were ready."""
+
+_queues: WeakSet[BaseQueue] = WeakSet()
+
+
+def _reset_locks() -> None:
+    """Replace locks that another thread may have held during a fork."""
+    for queue in list(_queues):
+        queue._lock = threading.Lock()
+
+
+at_fork(after_in_child=_reset_locks)
+
+
+class BaseQueue(TaskRegistry):
+    """The part of ``Queue`` that creates its engine and dispatcher on first use."""
+
+    def __init__(self, name: str, config: QueueConfig | None = None) -> None:
+        super().__init__(name)
+        self._fixed_config = config
+        self._engine: Engine | None = None
+        self._limiter: Limiter | None = None
+        self._others: dict[str, BaseQueue] = {}
+        self._dispatcher: Dispatcher | None = None
+        self._lock = threading.Lock()
+        self.has_django_tasks = False  # Set when this process enqueues one, or a trigger finds one.
+        self.recorder = Recorder()
+        self.contact = Contact(self._grant_grace)
+        self._holds_for: Callable[[], str] | None = None
+        self._held_config: tuple[QueueConfig, QueueConfig] | None = None
+        _queues.add(self)
+
+    def __repr__(self) -> str:
+        return f"<Queue {self.name!r}>"
+
+    @property
+    def config(self) -> QueueConfig:
+        """The queue's current settings.
+
+        Raises:
+            UnknownQueueError: The queue is not configured.
+            ConfigurationError: ``settings.VTRR`` is invalid.
+        """
+        config = self._fixed_config or conf.get_config(self.name)
+        if self._holds_for is None:
+            return config
+        # A Celery worker counts a task's starts instead, so one that hasn't started never fails.
+        if (held := self._held_config) is None or held[0] is not config:
+            held = self._held_config = config, replace(config, max_timeouts=None, heartbeat=True)
+        return held[1]
+
+    @property
+    def engine(self) -> Engine:
+        """The storage engine. It is recreated when the settings change."""
+        config = self.config
+        engine = self._engine
+        if engine is None or engine.config is not config:
+            with self._lock:
+                engine = self._engine
+                if engine is None or engine.config is not config:
+                    engine = self._set_engine(_engine_class(config.engine)(self.name, config))
+        return engine
+
+    @property
+    def limiter(self) -> Limiter | None:
+        """What applies the queue's ``RATE``, if it has one."""
+        engine, limiter = self.engine, self._limiter
+        if engine.config.rate is None:
+            return None
+        if limiter is None or limiter.engine is not engine:
+            limiter = self._limiter = Limiter(engine, engine.config.rate)
+        return limiter
+
+    def _engine_of(self, name: str) -> Engine:
+        """Return the engine of this queue, or of another one in the settings."""
+        if name == self.name:
+            return self.engine
+        if name not in self._others:
+            self._others[name] = type(self)(name)
+        return self._others[name].engine
+
+    def open_listener(self, queues: Sequence[BaseQueue]) -> Listener | None:
+        """Watch queues in this queue's store for new jobs, if possible. Workers call this."""
+        engines = [queue.engine for queue in queues if queue.config.notify]
+        return engines[0].open_listener(engines) if engines else None
+
+    def _database(self) -> Store:
+        """Return the database that holds the queue's statistics."""
+        return Store(self.config.database)
+
+    def _set_engine(self, engine: Engine) -> Engine:
+        """Set an engine's callbacks before making it visible to other threads."""
+        engine.on_reclaimed = self._on_reclaimed
+        engine.on_left_undone = self._on_cleanup_failed
+        engine.shares_of = self._declared_shares
+        engine.on_unknown_plans = partial(look_up_plans, engine)
+        self._engine = engine
+        return engine
+
+    def _grant_grace(self, seconds: float, gap: float) -> None:
+        self.engine.grant_grace(seconds, gap)
+
+    def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
+        self.recorder.reclaimed(jobs)
+        events.reclaimed(self, jobs)
+        for job in jobs:
+            if job.dead and conf.get_settings().django_tasks:
+                import_string("vtrr_django.backend.timeouts.report")(self.engine, job.job_id)
+
+    def _on_cleanup_failed(self, error: Exception) -> None:
+        logger.warning(
+            "Cleanup failed on queue %s after jobs were leased or finished. The next reclaim "
+            "will complete it. Error: %s",
+            self.name,
+            error,
+            exc_info=error,
+        )
+
+    @property
+    def dispatcher(self) -> Dispatcher | None:
+        """The object that sends Celery triggers, or None if ``vtrr_worker`` runs the queue.
+
+        Raises:
+            ConfigurationError: The queue needs Celery, which is not installed.
+        """
+        if self.config.celery_queue is None:
+            return None
+        if self._dispatcher is None:
+            with self._lock:
+                if self._dispatcher is None:
+                    self._dispatcher = load_dispatcher(self)
+        return self._dispatcher
+
+    @property
+    def holds_for(self) -> str | None:
+        """The Celery queue whose messages this queue holds, if ``make_fair()`` has named it."""
+        return None if self._holds_for is None else self._holds_for()
+
+    def hold_for(self, celery_queue: Callable[[], str] | None) -> None:
+        """Set :attr:`holds_for`. It is a function because settings may not be loaded yet."""
+        self._holds_for = celery_queue
+
+    def attach(self) -> None:
+        """Register the queue's tasks with Celery, if Celery runs the queue.
+
+        This happens automatically once the apps are ready. It is safe to call again.
+
+        Raises:
+            ValueError: Another Celery task has one of their names or aliases.
+        """
+        dispatcher = None if self._celery_queue() is None else self.dispatcher
+        if dispatcher is not None and self._runnables:
+            dispatcher.attach()
+
+    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+        """Return what runs a job, or None. Django's tasks are imported instead of registered."""
+        if job.metadata is None:
+            return self.resolve(job.task_name)
+        return cast("Runnable", import_string("vtrr_django.backend.running.TaskRun")(self, job))
+
+    def _register(self, runnable: Runnable) -> None:
+        super()._register(runnable)
+        if apps.ready:
+            self.attach()
+        else:  # Parsing the settings now could import the module that is defining this task.
+            _unattached[self] = None
+
+    def _celery_queue(self) -> str | None:
+        try:
+            return self.config.celery_queue
+        except UnknownQueueError:
+            # The queue's first use reports this. Importing a task must not fail.
+            return None
+
+    def _declared_shares(self, partition_keys: Collection[str]) -> dict[str, float]:
+        """Read ``SHARES``, logging any error. The next enqueue will raise it."""
+        try:
+            return declared_shares(self.config.shares, partition_keys)
+        except (ConfigurationError, ValidationError) as error:
+            logger.error(
+                "Could not read SHARES for queue %s. Tenants keep their previous share, or 1, "
+                "until their next enqueue. Error: %s",
+                self.name,
+                error,
+                exc_info=error,
+            )
+            return {}
+
+
+def attach_all() -> None:
+    """Register with Celery the tasks that were defined before the apps were ready."""
+    while _unattached:
+        queue, _ = _unattached.popitem()
+        # The system checks and the queue's first use report invalid settings.
+        with suppress(ConfigurationError):
+            queue.attach()
+
+
+def _engine_class(name: str) -> type[Engine]:
+    try:
+        found = import_string(conf.ENGINES.get(name, name))
+    except ImportError as error:
+        raise ConfigurationError(
+            f"Could not import ENGINE {name!r}. Check its name and dependencies. Error: {error}"
+        ) from error
+    if not (isinstance(found, type) and issubclass(found, Engine)):
+        raise ConfigurationError(f"ENGINE {name!r} must be an Engine subclass, not {found!r}.")
+    return found

@@ -1,0 +1,153 @@
+"""The methods of ``Queue`` that read its jobs, tenants and statistics."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from asgiref.sync import sync_to_async
+
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.db.store import Store
+from vtrr_django.domain import values as checks
+from vtrr_django.domain.job import JobInfo, JobPage, PartitionStats, QueueStats
+from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.progress import Progress
+from vtrr_django.domain.states import State
+from vtrr_django.domain.values import Key
+from vtrr_django.exceptions import ValidationError
+
+if TYPE_CHECKING:
+    from vtrr_django.stats.reader import Reader
+
+
+MAX_PER_PAGE = 1000
+
+_LIVE_STATES = {state.name.lower(): state for state in (State.READY, State.SCHEDULED, State.LEASED)}
+
+
+@dataclass
+class _LazyProgress:
+    """Reads a job's progress on first use, so that other callers of ``find()`` save the query."""
+
+    alias: str
+    job: JobStatus
+
+    @cached_property
+    def progress(self) -> Progress | None:
+        from vtrr_django.core.running_jobs import read_progress  # noqa: PLC0415 - models
+
+        job = self.job
+        return read_progress(Store(self.alias), job.queue, {job.id: job.enqueued_at}).get(job.id)
+
+
+class InspectableQueue(BaseQueue):
+    """The read-only part of ``Queue``."""
+
+    def jobs(
+        self,
+        state: str = "ready",
+        *,
+        partition_key: Key | None = None,
+        after: str | None = None,
+        limit: int = 50,
+    ) -> JobPage:
+        """Return a page of ready, scheduled or running jobs.
+
+        Ready jobs are grouped by tenant, in the order they will run. Scheduled jobs are ordered
+        by due time, and running jobs by lease expiry. A page takes bounded time in a queue of
+        any size. Jobs that change state between pages may be missed or repeated. A page of one
+        tenant's scheduled or running jobs can be short or empty and still have a next page.
+
+        Args:
+            state: "ready", "scheduled" or "leased" (running).
+            partition_key: Return only this tenant's jobs.
+            after: The ``next`` value of the previous page. Omit it for the first page.
+            limit: The maximum page size, 1 to 1,000.
+
+        Raises:
+            ValidationError: An argument is invalid.
+        """
+        if not isinstance(state, str) or state not in _LIVE_STATES:
+            raise ValidationError(
+                "state", f"Must be one of {', '.join(_LIVE_STATES)}, not {checks.describe(state)}."
+            )
+        checks.check_integer(limit, "limit", 1, MAX_PER_PAGE)
+        key = checked_key(partition_key)
+        return self.engine.jobs(_LIVE_STATES[state], partition_key=key, after=after, limit=limit)
+
+    def job(self, job_id: Key) -> JobInfo | None:
+        """Return the ready, scheduled or running job with this id, or None."""
+        return self.engine.job(checks.check_lookup_id(job_id, "job_id"))
+
+    def find(self, job_id: Key) -> JobStatus | None:
+        """Return whether a job is waiting, running, completed or failed, with its result.
+
+        Return None if the job is unknown, was cancelled or discarded, or has been pruned.
+        """
+        job = self.engine.find(checks.check_lookup_id(job_id, "job_id"))
+        return job and replace(job, progress_source=_LazyProgress(self.config.database, job))
+
+    async def afind(self, job_id: Key) -> JobStatus | None:
+        """Asynchronous version of :meth:`find`. It also reads the job's ``progress``."""
+        if job := await sync_to_async(self.find)(job_id):
+            await sync_to_async(getattr)(job, "progress")
+        return job
+
+    def depth(self) -> QueueStats:
+        """Count ready, scheduled and running jobs, and the tenants that are waiting.
+
+        This doesn't query the history, so the fields for finished jobs are zero or empty.
+        """
+        stats, limiter = self.engine.depth(), self.limiter
+        return stats if limiter is None else limiter.add_status(stats)
+
+    def stats(self) -> dict[str, Any]:
+        """Return the queue's counts and most recent runs and failures.
+
+        Keys: ``queue engine paused ready claimed scheduled failed completed
+        partitions_waiting oldest_ready_at oldest_wait_seconds recent_failures recent_runs``.
+        """
+        stats = self.engine.stats()
+        return {
+            "queue": self.name,
+            "engine": self.config.engine,
+            "paused": stats.paused,
+            "ready": stats.ready,
+            "claimed": stats.leased,
+            "scheduled": stats.scheduled,
+            "failed": stats.failed,
+            "completed": stats.completed,
+            "partitions_waiting": stats.partitions_waiting,
+            "oldest_ready_at": stats.oldest_ready_at,
+            "oldest_wait_seconds": stats.oldest_wait_seconds,
+            "recent_failures": stats.recent_failures,
+            "recent_runs": stats.recent_runs,
+        }
+
+    @property
+    def figures(self) -> Reader:
+        """A reader for the statistics that :meth:`measure` has saved."""
+        from vtrr_django.stats.reader import Reader  # noqa: PLC0415 - it imports models
+
+        return Reader(self.name, self._database())
+
+    def partitions(
+        self, partition_key: Key | None = None, *, limit: int = 1000
+    ) -> list[PartitionStats]:
+        """Return tenants with unfinished jobs or their own settings, most ready jobs first."""
+        checks.check_integer(limit, "limit", 0, sys.maxsize)
+        return self.engine.partitions(partition_key=checked_key(partition_key), limit=limit)
+
+    async def astats(self) -> dict[str, Any]:
+        """Asynchronous version of :meth:`stats`."""
+        return await sync_to_async(self.stats)()
+
+
+def checked_key(partition_key: Key | None) -> str | None:
+    """Validate an optional tenant key."""
+    if partition_key is None:
+        return None
+    return checks.check_partition_key(partition_key, "partition_key", required=False)

@@ -1,0 +1,109 @@
+"""Apply a queue's ``RATE`` to its leases, whatever its engine."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from uuid import uuid4
+
+from django.db import Error
+
+from vtrr_django.db.store import Store
+from vtrr_django.domain.config import QueueRate
+from vtrr_django.domain.job import LeasedJob, Outcome, QueueStats
+from vtrr_django.domain.limits import availability
+from vtrr_django.domain.rates import MAX_REFILL, SECOND
+from vtrr_django.domain.shared_bucket import Reservation, SharedBucket
+from vtrr_django.domain.waits import Wait, with_wait
+from vtrr_django.engines.base import Engine
+from vtrr_django.exceptions import StoreUnavailable
+
+_SHARE_SECONDS = 1.0
+"""How long a process keeps the sum of the waiting tenants' shares."""
+
+_SETTLE_SECONDS = 0.05
+"""An allowance for the time between spending a token and recording its lease."""
+
+
+class Limiter:
+    """Leases from an engine as many jobs as the rate allows."""
+
+    def __init__(self, engine: Engine, rate: QueueRate) -> None:
+        from vtrr_django.limits.buckets import BucketRow  # noqa: PLC0415 - it imports models
+
+        self.engine = engine
+        self._rate = rate
+        self._row = BucketRow(rate.bucket, Store(rate.database))
+        self._share, self._share_expires = 1.0, 0.0
+
+    def finish_and_lease(
+        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
+    ) -> tuple[list[bool], list[LeasedJob]]:
+        """See :meth:`Engine.finish_and_lease`."""
+        if not n:
+            return self.engine.finish(outcomes), []
+        try:
+            request = self._request(n)
+            count, wait = self._row.change(request.reserve)
+        except StoreUnavailable:
+            if not outcomes:
+                raise
+            count, wait = 0, 0  # Redis can still save the outcomes. The next call reports it.
+        if not count:
+            done = self.engine.finish(outcomes) if outcomes else []
+            return done, with_wait([], Wait(wait / SECOND, whole_queue=True))
+        try:
+            done, jobs = self.engine.finish_and_lease(
+                outcomes, count, worker_id=worker_id, lease_seconds=lease_seconds
+            )
+        except Exception:
+            self._settle(request, 0)  # Even if jobs were leased, they will not start.
+            raise
+        return done, with_wait(jobs, self._settle(request, len(jobs)))
+
+    def _request(self, n: int) -> Reservation:
+        share = None
+        if len(self._rate.queues) > 1:
+            if (now := time.monotonic()) >= self._share_expires:
+                self._share = self.engine.waiting_share() or 1.0
+                self._share_expires = now + _SHARE_SECONDS
+            share = self._share
+        return Reservation(
+            id=uuid4().hex, queue=self.engine.name, rate=self._rate.rate, wanted=n, share=share
+        )
+
+    def _settle(self, request: Reservation, used: int) -> Wait | None:
+        try:
+            wait = self._row.change(partial(request.settle, used=used))
+        except (StoreUnavailable, Error) as error:
+            self.engine.on_left_undone(error)  # The tokens are spent when the reservation expires.
+            return None
+        return None if wait is None else Wait(wait / SECOND, whole_queue=True)
+
+    def refund(self, ages: Sequence[float]) -> None:
+        """Return the tokens of unstarted jobs, given the seconds since their leases."""
+
+        def refund(bucket: SharedBucket, now: int) -> None:
+            for age in ages:
+                held = round(min((age + _SETTLE_SECONDS) * SECOND, MAX_REFILL))
+                bucket.empty_at = bucket.empty_at and self._rate.rate.refund(bucket.empty_at, held)
+
+        try:
+            self._row.change(refund)
+        except (StoreUnavailable, Error) as error:
+            self.engine.on_left_undone(error)
+
+    def add_status(self, stats: QueueStats) -> QueueStats:
+        """Add the rate's effect to an engine's statistics, which only cover the throttle."""
+        bucket, now = self._row.read()
+        own = availability(self._rate.rate.available_at(bucket.empty_at), None, now)
+        is_later = own and (stats.available_at is None or stats.available_at < own["available_at"])
+        return replace(stats, **own) if is_later else stats
+
+    def skip_wait(self) -> None:
+        """Fill the bucket. Tests use this instead of waiting."""
+        self._row.change(
+            lambda bucket, now: vars(bucket).update(empty_at=None, waiting={}, active={})
+        )

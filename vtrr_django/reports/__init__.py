@@ -1,0 +1,1 @@
+"""What the admin, the API, commands and checks read about several queues or tenants."""
