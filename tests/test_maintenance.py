@@ -4,7 +4,7 @@ import time
 from unittest import mock
 
 from tests.worker.fakes import PATIENCE, MemorySource, burst, tune
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.maintenance import MaintenanceThread

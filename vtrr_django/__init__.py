@@ -12,10 +12,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from vtrr_django.domain.current_job import JobLogFilter, current_job
-    from vtrr_django.domain.current_tenant import current_tenant, tenant
-    from vtrr_django.domain.propagation import Propagator
-    from vtrr_django.domain.retry import RetryPolicy
+    from vtrr_django.domain.context.current_job import JobLogFilter, current_job
+    from vtrr_django.domain.context.current_tenant import current_tenant, tenant
+    from vtrr_django.domain.context.propagation import Propagator
+    from vtrr_django.domain.settings.retry import RetryPolicy
     from vtrr_django.exceptions import (
         ConfigurationError,
         Discard,

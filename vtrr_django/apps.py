@@ -11,7 +11,7 @@ from importlib import import_module
 from django.apps import AppConfig, apps
 from django.utils.translation import gettext_lazy
 
-from vtrr_django.domain.environment import original_environment
+from vtrr_django.domain.context.environment import original_environment
 
 
 def _exit_on_signals() -> None:
@@ -44,7 +44,7 @@ class VTRRConfig(AppConfig):
         from vtrr_django.connections import schemas
         from vtrr_django.core import job_log
         from vtrr_django.core.base import attach_all
-        from vtrr_django.domain.current_tenant import follow
+        from vtrr_django.domain.context.current_tenant import follow
 
         checks.register()
         if fair_backends():

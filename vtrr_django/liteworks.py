@@ -11,9 +11,9 @@ from functools import wraps
 from typing import Any, ParamSpec, TypeVar
 
 from vtrr_django import client
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.http_protocol import with_unix_times
-from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.http.protocol import with_unix_times
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import MAX_DELAY, check_seconds
 from vtrr_django.exceptions import ConfigurationError, Discard, Snooze
 from vtrr_django.standalone.files import check_data_dir

@@ -13,7 +13,7 @@ from django.utils.decorators import sync_and_async_middleware
 
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import schemas
-from vtrr_django.domain.current_tenant import restart_block, tenant
+from vtrr_django.domain.context.current_tenant import restart_block, tenant
 
 _Handler = Callable[[HttpRequest], Any]
 

@@ -7,7 +7,7 @@ import logging
 from typing import Any, Final
 
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.payload import load_options, load_result
+from vtrr_django.domain.payloads.payload import load_options, load_result
 
 logger = logging.getLogger("vtrr_django.redact")
 

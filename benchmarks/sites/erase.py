@@ -11,7 +11,7 @@ from benchmarks.sites import jobs
 from benchmarks.sites.vtrr import clear, no_op, queue, work
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.store import Store
-from vtrr_django.domain.ids import new_job_ids
+from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 
 __all__ = ["clear", "work"]

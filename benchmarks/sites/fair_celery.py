@@ -7,9 +7,9 @@ import uuid
 from benchmarks.sites import celery as plain
 from vtrr_django import get_queue, tenant
 from vtrr_django.contrib.celery import make_fair
-from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.domain.job.states import State
 
 TENANTS = 10
 BATCH = 5000

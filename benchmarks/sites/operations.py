@@ -10,9 +10,9 @@ from typing import Any
 
 from benchmarks.sites.stores import empty_tables
 from vtrr_django import get_queue
-from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.domain.job.states import State
 from vtrr_django.models import Job
 from vtrr_django.queues.queue import Queue
 

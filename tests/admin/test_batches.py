@@ -4,7 +4,7 @@ import pytest
 
 from tests.admin.helpers import get_page, job_url, logged, post_forms, queue_url, submit
 from tests.batches.helpers import Tasks
-from vtrr_django.domain.progress import Report
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")

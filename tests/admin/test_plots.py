@@ -11,8 +11,8 @@ from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.stats.reader import OTHER_TENANTS, Minute, Tenant
 from vtrr_django.stats.writer import TOP_BACKLOGS
 

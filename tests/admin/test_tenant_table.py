@@ -10,8 +10,8 @@ import pytest
 from vtrr_django.admin import markup
 from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_rows
 from vtrr_django.admin.queues.tenant_table import sort_rows
-from vtrr_django.domain.histogram import Histogram
 from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.health.status import tenant_state
 from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
 

@@ -14,7 +14,7 @@ from tests.races.waiting import until
 
 # Limits that have no setting. Modules that import a limit are listed after the one that defines it.
 LIMITS = {
-    "max_wait": "vtrr_django.domain.http_protocol.MAX_WAIT",
+    "max_wait": "vtrr_django.domain.http.protocol.MAX_WAIT",
     "lock_timeout": "vtrr_django.api.endpoint.LOCK_TIMEOUT",
     "read_timeout": "vtrr_django.api.request_buffer.READ_TIMEOUT",
     "idle_timeout": "vtrr_django.api.gunicorn_worker.IDLE_TIMEOUT",

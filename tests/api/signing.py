@@ -11,7 +11,7 @@ from urllib.parse import quote
 from django.contrib.auth.models import Permission, User
 from django.test import Client
 
-from vtrr_django.domain import signature
+from vtrr_django.domain.http import signature
 
 SECRET = "of the tests: 7f3a 9c1e b4d8 62f0 5a7b"
 

@@ -11,7 +11,7 @@ import pytest
 from django.test import Client
 
 from tests.api.signing import SECRET, SignedClient, basic, encoded, headers, send, staff
-from vtrr_django.domain import signature
+from vtrr_django.domain.http import signature
 from vtrr_django.models import Nonce
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]

@@ -10,7 +10,7 @@ from typing import Any
 from tests import launcher, services
 from tests.docs.pages import blocks, read
 from vtrr_django.api.routes import ENDPOINTS
-from vtrr_django.domain.signature import canonical, sign
+from vtrr_django.domain.http.signature import canonical, sign
 
 HTTP = read("http")
 [SECRET] = re.findall(r"For the secret\s`(.+?)`", HTTP)

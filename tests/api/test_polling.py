@@ -17,7 +17,7 @@ from tests.races.waiting import until
 from vtrr_django import ConfigurationError, Queue, get_queue
 from vtrr_django.api import polling
 from vtrr_django.api.wakeups import Wakeups
-from vtrr_django.domain.waits import Wait, with_wait
+from vtrr_django.domain.leasing.waits import Wait, with_wait
 
 CLAIM = {"worker_id": "w", "wait": 3}
 RETRY = {"jobs": [], "retry_after": 2}

@@ -10,7 +10,7 @@ from django.test import Client
 
 from tests.api.signing import staff
 from vtrr_django import get_queue
-from vtrr_django.domain.progress import Report
+from vtrr_django.domain.job.progress import Report
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

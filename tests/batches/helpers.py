@@ -1,6 +1,6 @@
 """Tasks and shortcuts for the tests of batches, progress and stopping."""
 
-from vtrr_django.domain.batch_status import COUNTS
+from vtrr_django.domain.job.batch_status import COUNTS
 
 
 class Tasks:

@@ -18,7 +18,7 @@ from tests.errors import invalid
 from tests.races.waiting import PATIENCE, until
 from tests.worker.fakes import Running
 from vtrr_django import JobStopped, RetryPolicy, Snooze, StoreUnavailable, current_job
-from vtrr_django.domain.progress import Report
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.execution.monitor import MAX_AGE
 from vtrr_django.models import JobProgress, QueueTotals, StopRequest
 from vtrr_django.testing import run_jobs

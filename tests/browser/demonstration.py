@@ -12,9 +12,9 @@ from django.utils import timezone
 from tests.browser.data import fail, payload, put, take
 from tests.browser.demonstration_settings import SETTINGS
 from vtrr_django import get_queue
-from vtrr_django.domain.histogram import Histogram
-from vtrr_django.domain.ids import new_job_id
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.ids import new_job_id
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,

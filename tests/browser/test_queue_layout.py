@@ -6,7 +6,7 @@ from tests.admin.helpers import all_urls, fill
 from tests.browser import urls
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import put
-from vtrr_django.domain.histogram import Histogram
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import PartitionSample, WorkerSighting
 
 _BOXES = """

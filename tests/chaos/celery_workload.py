@@ -6,7 +6,7 @@ import time
 
 from tests.chaos.workload import LIMITS
 from vtrr_django import current_job, tenant
-from vtrr_django.domain.payload import load_payload
+from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.models import FailedJob
 
 BACKLOG = 200

@@ -12,7 +12,7 @@ from urllib.parse import unquote
 import httpx
 
 from vtrr_django.client import RemoteQueue
-from vtrr_django.domain import signature
+from vtrr_django.domain.http import signature
 
 SECRET = "open sesame"
 MOMENT = "2026-11-30T12:00:00.000000Z"

@@ -33,7 +33,7 @@ from vtrr_django import (
 from vtrr_django.client import Liteworks, RemoteQueue
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.job import Outcome, OutcomeKind
-from vtrr_django.domain.waits import wait_of
+from vtrr_django.domain.leasing.waits import wait_of
 from vtrr_django.models import Nonce
 from vtrr_django.signals import job_finished
 from vtrr_django.stats.recorder import Recorder

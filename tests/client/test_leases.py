@@ -17,7 +17,7 @@ from tests.clock import Clock as Still
 from tests.errors import invalid
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue, leases, transport
-from vtrr_django.domain.waits import Wait, wait_of
+from vtrr_django.domain.leasing.waits import Wait, wait_of
 
 # -- leases ----------------------------------------------------------------------------
 

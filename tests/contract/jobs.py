@@ -7,9 +7,9 @@ from datetime import timedelta
 from typing import Any
 
 from tests.contract.stores import Store
-from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import JobInfo, LeasedJob, NewJob, Outcome, OutcomeKind
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.ids import new_job_id
+from vtrr_django.domain.job.states import State
 from vtrr_django.engines.base import Engine
 from vtrr_django.models import FailedJob
 

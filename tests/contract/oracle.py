@@ -6,7 +6,8 @@ import heapq
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
-from vtrr_django.domain.fairness import (
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.leasing.fairness import (
     FIRST_TAG,
     after_charge,
     after_lease,
@@ -14,7 +15,6 @@ from vtrr_django.domain.fairness import (
     initial_charge,
     new_average,
 )
-from vtrr_django.domain.states import State
 
 TRANSITIONS: dict[State, frozenset[State]] = {
     State.SCHEDULED: frozenset({State.READY, State.CANCELLED}),

@@ -13,7 +13,7 @@ from tests import services
 from tests.contract.stores import Store
 from tests.own_redis import OwnRedis
 from tests.races.faults import RedisServer, Server
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import key_names

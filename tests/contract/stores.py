@@ -19,7 +19,7 @@ from tests.aging import age_history, bigint
 from tests.own_redis import OwnRedis
 from tests.races.faults import Server, database_server
 from vtrr_django.db.store import Store as Database
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.models import (

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.contract.jobs import end, put, take
-from vtrr_django.domain.fairness import INITIAL_ESTIMATE
 from vtrr_django.domain.job import Renewal
+from vtrr_django.domain.leasing.fairness import INITIAL_ESTIMATE
 from vtrr_django.engines.base import Engine
 
 

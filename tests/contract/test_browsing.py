@@ -14,7 +14,7 @@ from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from tests.errors import invalid
 from tests.races.threads import Background
 from vtrr_django.domain.job import JobInfo, OutcomeKind
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 from vtrr_django.engines.base import Engine
 
 pytestmark = one_sql_store

@@ -6,7 +6,7 @@ import pytest
 
 from tests.contract.jobs import drain, end, put, take
 from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry
-from vtrr_django.domain.tokens import PREFIX, new_prefix, new_token
+from vtrr_django.domain.leasing.tokens import PREFIX, new_prefix, new_token
 
 
 def take_with(prefix, engine, n=1):

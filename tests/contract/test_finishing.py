@@ -22,7 +22,7 @@ from tests.contract.jobs import (
 )
 from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 
 pytestmark = one_sql_store
 

@@ -4,8 +4,8 @@ import time
 from contextvars import copy_context
 
 from tests.contract.jobs import put, take
-from vtrr_django.domain.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.job import Expiry, Renewal
+from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
 
 
 def test_a_stopping_workers_job_keeps_its_position_and_counts_no_timeout(store):

@@ -23,8 +23,8 @@ from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome
 from tests.contract.oracle import TRANSITIONS, FairQueue
 from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
-from vtrr_django.domain.rates import check_rate
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.settings.rates import check_rate
 
 pytestmark = pytest.mark.extended
 

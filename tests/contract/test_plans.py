@@ -15,7 +15,7 @@ from django.db import connections
 from tests.contract.jobs import ack_all, job, put, take
 from tests.contract.stores import SQL_STORES, OrmStore
 from vtrr_django.db.store import Store as Database
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 from vtrr_django.engines.sql.orphans import find_orphans
 from vtrr_django.models.tables import JOB, PARTITION, QUEUE
 

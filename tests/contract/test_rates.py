@@ -9,9 +9,9 @@ from django.test.utils import CaptureQueriesContext
 from tests.contract.jobs import drain, end, put, take
 from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from vtrr_django.domain.job import Due, OutcomeKind
-from vtrr_django.domain.per_tenant import Plan
-from vtrr_django.domain.rates import check_rate
-from vtrr_django.domain.waits import wait_of
+from vtrr_django.domain.leasing.waits import wait_of
+from vtrr_django.domain.settings.per_tenant import Plan
+from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.exceptions import ConfigurationError

@@ -10,7 +10,7 @@ from tests.contract.jobs import end, put, take
 from tests.contract.oracle import TRANSITIONS
 from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 from vtrr_django.engines.base import Engine
 
 Verb = Callable[[Store, Engine, LeasedJob], bool]

@@ -12,11 +12,11 @@ from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
-from vtrr_django.domain.payload import add_option
-from vtrr_django.domain.per_tenant import Plan
-from vtrr_django.domain.rates import check_rate
+from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.payloads.payload import add_option
+from vtrr_django.domain.settings.per_tenant import Plan
+from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.models import BatchMember, CompletedJob, Partition, RuntimeAverage
 from vtrr_django.models.batches import MEMBER
 from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT

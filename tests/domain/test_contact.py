@@ -2,8 +2,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.contact import Contact
+from vtrr_django.domain.leasing.contact import Contact
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import StoreUnavailable
 
 

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.errors import invalid
-from vtrr_django.domain.cursor import read_cursor, write_cursor
+from vtrr_django.domain.job.cursor import read_cursor, write_cursor
 from vtrr_django.exceptions import ValidationError
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"))

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from vtrr_django.domain.estimates import SLOT, Finishes, Forecast, add_finishes
 from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.domain.statistics.estimates import SLOT, Finishes, Forecast, add_finishes
 
 NOW = datetime(2026, 11, 30, 12, 0, 14, tzinfo=UTC)
 

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.contract.oracle import FairQueue
-from vtrr_django.domain.fairness import after_charge, initial_charge, new_average
+from vtrr_django.domain.leasing.fairness import after_charge, initial_charge, new_average
 
 
 def test_a_refund_never_takes_a_partition_below_the_current_virtual_time():

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vtrr_django.domain.histogram import BOUNDS, Histogram, bucket_of
+from vtrr_django.domain.statistics.histogram import BOUNDS, Histogram, bucket_of
 
 durations = st.one_of(
     st.floats(min_value=0.0, max_value=BOUNDS[-1]),

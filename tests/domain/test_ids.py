@@ -10,7 +10,7 @@ from itertools import pairwise
 import pytest
 
 from tests import launcher
-from vtrr_django.domain.ids import IdGenerator, new_job_id, new_job_ids
+from vtrr_django.domain.job.ids import IdGenerator, new_job_id, new_job_ids
 
 MS = 1_000_000
 EARLY, LATE = 1_700_000_000_000 * MS, 1_700_000_000_005 * MS

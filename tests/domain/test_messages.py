@@ -16,13 +16,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.errors import invalid
-from vtrr_django.domain.messages import (
+from vtrr_django.domain.calls.messages import (
     check_message,
     decode,
     encode,
     message_name,
 )
-from vtrr_django.domain.payload import dump_payload, load_payload
+from vtrr_django.domain.payloads.payload import dump_payload, load_payload
 from vtrr_django.exceptions import ValidationError
 
 Address = NewType("Address", str)
@@ -571,7 +571,7 @@ def test_an_unresolvable_annotation_is_rejected():
 
 ALIASES = """
 from dataclasses import dataclass
-from vtrr_django.domain.messages import check_message, decode, encode
+from vtrr_django.domain.calls.messages import check_message, decode, encode
 from vtrr_django.exceptions import ValidationError
 
 type Payment = Card | Transfer

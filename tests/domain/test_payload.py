@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.errors import invalid
-from vtrr_django.domain import payload
-from vtrr_django.domain.payload import dump_payload, dump_result, load_payload
+from vtrr_django.domain.payloads import payload
+from vtrr_django.domain.payloads.payload import dump_payload, dump_result, load_payload
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ValidationError
 

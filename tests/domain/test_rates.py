@@ -6,8 +6,8 @@ from collections import Counter
 import pytest
 
 from tests.errors import invalid
-from vtrr_django.domain.rates import SECOND, check_rate, stored_rate
-from vtrr_django.domain.shared_bucket import RESERVATION, Reservation, SharedBucket
+from vtrr_django.domain.leasing.shared_bucket import RESERVATION, Reservation, SharedBucket
+from vtrr_django.domain.settings.rates import SECOND, check_rate, stored_rate
 
 START = 1_800_000_000 * SECOND
 

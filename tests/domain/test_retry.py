@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.errors import invalid
-from vtrr_django.domain.retry import BACKOFFS, RetryPolicy
+from vtrr_django.domain.settings.retry import BACKOFFS, RetryPolicy
 from vtrr_django.domain.values import MAX_DELAY
 from vtrr_django.exceptions import ConfigurationError
 

@@ -1,7 +1,7 @@
 from collections import deque
 
 from tests.oversized import doubled
-from vtrr_django.domain.sizes import Meter
+from vtrr_django.domain.payloads.sizes import Meter
 
 
 def test_a_shared_object_is_read_once_and_counted_each_time():

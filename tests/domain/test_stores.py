@@ -6,7 +6,7 @@ import ssl
 
 import pytest
 
-from vtrr_django.domain.stores import StoreKey, server_of
+from vtrr_django.domain.settings.stores import StoreKey, server_of
 
 
 @pytest.mark.parametrize(

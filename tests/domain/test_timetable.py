@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.errors import invalid
-from vtrr_django.domain.timetable import Timetable
+from vtrr_django.domain.periodic.timetable import Timetable
 
 
 def utc(text):

@@ -13,7 +13,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.errors import invalid
-from vtrr_django.domain.payload import (
+from vtrr_django.domain.payloads.payload import (
     dump_payload,
     dump_result,
     load_options,
@@ -22,7 +22,7 @@ from vtrr_django.domain.payload import (
     payload_size,
     restore_arguments,
 )
-from vtrr_django.domain.typed_values import unpack, with_types
+from vtrr_django.domain.payloads.typed_values import unpack, with_types
 
 PARIS = ZoneInfo("Europe/Paris")
 zones = st.sampled_from([None, UTC, PARIS, timezone(-timedelta(hours=3, seconds=1))])

@@ -16,7 +16,7 @@ from tests.management.manage import call_worker, is_running, start_worker
 from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django.domain.job import LEASE_TIMEOUT
-from vtrr_django.domain.tokens import PREFIX
+from vtrr_django.domain.leasing.tokens import PREFIX
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues import recovery

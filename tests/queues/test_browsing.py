@@ -9,7 +9,7 @@ from django.db import transaction
 
 from tests.errors import invalid
 from vtrr_django import Queue, ValidationError, signals
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 from vtrr_django.models import FailedJob
 
 pytestmark = pytest.mark.stores("sqlite", "redis")

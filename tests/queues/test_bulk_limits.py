@@ -9,7 +9,7 @@ from tests.client.fakes import FakeApi
 from tests.errors import invalid
 from tests.oversized import endless
 from vtrr_django.client import Liteworks
-from vtrr_django.domain import batches
+from vtrr_django.domain import chunks as batches
 
 pytestmark = pytest.mark.stores("sqlite")
 

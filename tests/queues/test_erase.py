@@ -13,7 +13,7 @@ from tests.contract.jobs import ack_all, drain, end, put, take
 from tests.contract.stores import SQL_STORES, one_sql_store
 from tests.errors import invalid
 from vtrr_django import StoreUnavailable, get_queue
-from vtrr_django.domain.erasure import Erasure
+from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.engines.base import Engine
 from vtrr_django.models import FailedAttempt, JobResult, QueueSample
 

@@ -13,7 +13,7 @@ from django.contrib.auth.models import User
 from tests.admin.helpers import log_in, run
 from tests.contract.jobs import end, job, put
 from tests.races.roles import Note
-from vtrr_django.domain.progress import Report
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.schedules.run import Run

@@ -13,8 +13,8 @@ from tests.errors import invalid
 from tests.races.roles import Note, enqueue_notes
 from vtrr_django import ConfigurationError, Snooze, StoreUnavailable, get_queue
 from vtrr_django.domain.job import Outcome, OutcomeKind
-from vtrr_django.domain.rates import SECOND
-from vtrr_django.domain.waits import wait_of
+from vtrr_django.domain.leasing.waits import wait_of
+from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.limits.buckets import BucketRow

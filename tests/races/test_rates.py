@@ -10,7 +10,7 @@ import pytest
 from tests.races.roles import Note, enqueue_notes
 from tests.races.waiting import until
 from vtrr_django import signals
-from vtrr_django.domain.rates import check_rate
+from vtrr_django.domain.settings.rates import check_rate
 
 LEASE_SECONDS = 1
 TENANT_RATE, QUEUE_RATE = "20/s burst 3", "50/s burst 10"

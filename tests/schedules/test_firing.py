@@ -17,7 +17,7 @@ from tests.races.roles import Note
 from tests.schedules.helpers import fired, tick
 from vtrr_django import Queue
 from vtrr_django.backend import using
-from vtrr_django.domain.payload import load_options
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.health import check_health
 from vtrr_django.schedules import run
 from vtrr_django.testing import fire_schedule, run_jobs

@@ -13,8 +13,8 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from vtrr_django.client.leases import RemoteLeases
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.worker import TaskContext, Worker, WorkerSummary
 
 PATIENCE = 120.0

@@ -15,7 +15,7 @@ from tests.clock import Clock
 from tests.worker.fakes import MemorySource, logged, running, wait_until
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.domain.waits import Wait
+from vtrr_django.domain.leasing.waits import Wait
 from vtrr_django.engines.redis.listener import subscribe
 from vtrr_django.engines.sql import notify
 from vtrr_django.execution import listening

@@ -15,8 +15,8 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from vtrr_django.domain import durations
-from vtrr_django.domain.estimates import Estimate
+from vtrr_django.domain.statistics import durations
+from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.reports.overview import MAX_HISTORY_COUNT
 
 MAX_NAME_LENGTH: Final = 48

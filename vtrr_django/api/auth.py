@@ -24,7 +24,7 @@ from django.middleware.csrf import CsrfViewMiddleware
 from vtrr_django.api import nonces
 from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
-from vtrr_django.domain import signature
+from vtrr_django.domain.http import signature
 
 _COMPARISON_KEY = secrets.token_hex(32)
 _LOCAL_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)

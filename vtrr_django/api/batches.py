@@ -8,9 +8,9 @@ from typing import Any
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.responses import ApiError
 from vtrr_django.api.tokens import decode_token
-from vtrr_django.domain.batch_status import BatchStatus
-from vtrr_django.domain.payload import load_options
-from vtrr_django.domain.progress import UNKNOWN_TIME, Report, check_progress, has_stop_option
+from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.domain.job.progress import UNKNOWN_TIME, Report, check_progress, has_stop_option
+from vtrr_django.domain.payloads.payload import load_options
 
 
 def batches(call: ApiCall) -> dict[str, Any]:

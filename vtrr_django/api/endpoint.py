@@ -33,7 +33,7 @@ from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
 from vtrr_django.db.store import lock_timeout
-from vtrr_django.domain.http_protocol import QUOTA_FIELDS, QUOTA_STATUS
+from vtrr_django.domain.http.protocol import QUOTA_FIELDS, QUOTA_STATUS
 from vtrr_django.domain.values import check_job_id, check_queue_name
 from vtrr_django.exceptions import (
     ConfigurationError,

@@ -17,13 +17,13 @@ from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import decode_token, encode_token
-from vtrr_django.domain.contact import with_grace
-from vtrr_django.domain.http_protocol import MAX_CLAIMED_BYTES, job_to_json
+from vtrr_django.domain.http.protocol import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.payload import dump_result
-from vtrr_django.domain.typed_values import unpack
+from vtrr_django.domain.leasing.contact import with_grace
+from vtrr_django.domain.leasing.waits import wait_of
+from vtrr_django.domain.payloads.payload import dump_result
+from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import MAX_DELAY
-from vtrr_django.domain.waits import wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import (
     MAX_ERROR_CLASS,

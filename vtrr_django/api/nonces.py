@@ -11,8 +11,8 @@ from django.db import DEFAULT_DB_ALIAS
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.store import SHORT_TIMEOUT, Store, lock_timeout
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.signature import WINDOW
+from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.http.signature import WINDOW
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Nonce
 

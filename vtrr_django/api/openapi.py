@@ -16,7 +16,7 @@ from vtrr_django.api.responses import JSON
 from vtrr_django.api.routes import ENDPOINTS
 from vtrr_django.api.schema import JOB_ID, QUEUE_NAME, Schema, nullable, ref
 from vtrr_django.conf import get_settings
-from vtrr_django.domain import signature
+from vtrr_django.domain.http import signature
 
 _HEADERS: Final[dict[int, dict[str, Any]]] = {
     401: {"WWW-Authenticate": {"required": True, "schema": {"const": "VTRR"}}},

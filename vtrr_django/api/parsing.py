@@ -13,7 +13,7 @@ from django.http import HttpRequest
 
 from vtrr_django.api.fields import Object
 from vtrr_django.api.responses import JSON, ApiError
-from vtrr_django.domain.payload import MAX_INT_DIGITS
+from vtrr_django.domain.payloads.payload import MAX_INT_DIGITS
 from vtrr_django.domain.values import child_path
 from vtrr_django.exceptions import ValidationError
 

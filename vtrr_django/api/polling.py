@@ -16,10 +16,10 @@ from vtrr_django.api.wakeups import Wakeups
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.pools import return_pooled_connections
+from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.tracing import untraced
-from vtrr_django.domain.waits import Wait, wait_of
+from vtrr_django.domain.leasing.waits import Wait, wait_of
 from vtrr_django.queues.queue import Queue
 
 DEFAULT_LIMIT: Final = 8

@@ -9,9 +9,9 @@ from typing import Any, Final
 from vtrr_django.api.endpoint import ApiCall, logger
 from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.http_protocol import with_unix_times
-from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.domain.payload import load_result
+from vtrr_django.domain.http.protocol import with_unix_times
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.payloads.payload import load_result
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.registry import all_queues

@@ -7,8 +7,8 @@ from typing import Any
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.api.endpoint import ApiCall
-from vtrr_django.domain.payload import restore_arguments
-from vtrr_django.domain.typed_values import unpack
+from vtrr_django.domain.payloads.payload import restore_arguments
+from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue

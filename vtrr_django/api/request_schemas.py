@@ -9,11 +9,12 @@ from vtrr_django.api import fields, schema
 from vtrr_django.api.fields import Cleaner, Field, Object, array, choice, integer, seconds, text
 from vtrr_django.api.schema import Schema, ref
 from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
-from vtrr_django.domain import http_protocol, values
+from vtrr_django.domain import values
+from vtrr_django.domain.calls.job_options import ITEM_KEYS
+from vtrr_django.domain.calls.unique import PREFIXES
+from vtrr_django.domain.http import protocol as http_protocol
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.job_options import ITEM_KEYS
-from vtrr_django.domain.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
-from vtrr_django.domain.unique import PREFIXES
+from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
 from vtrr_django.queues.queue import BATCH

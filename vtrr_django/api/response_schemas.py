@@ -16,7 +16,7 @@ from vtrr_django.api.schema import (
     nullable,
     ref,
 )
-from vtrr_django.domain.job_status import Status
+from vtrr_django.domain.job.status import Status
 from vtrr_django.health import STATUSES
 from vtrr_django.health.status import QUEUE_STATES, TENANT_STATES
 from vtrr_django.reports.overview import MAX_HISTORY_COUNT

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from django.http import HttpResponse
 
-from vtrr_django.domain.http_protocol import time_to_text
+from vtrr_django.domain.http.protocol import time_to_text
 
 JSON: Final = "application/json"
 

@@ -10,8 +10,8 @@ from vtrr_django.api import batches, leases, queries, queue_actions, request_sch
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import ApiCall, Endpoint
 from vtrr_django.api.responses import ApiError
-from vtrr_django.domain.http_protocol import QUOTA_STATUS
-from vtrr_django.domain.progress import STOPPED
+from vtrr_django.domain.http.protocol import QUOTA_STATUS
+from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.health.views import health_response
 
 METRICS: Final = "vtrr_django.contrib.prometheus.metrics"

@@ -25,9 +25,9 @@ from vtrr_django.backend.task import FairTask, call_signature, fair_class, with_
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
 from vtrr_django.core.atomic import require_database
 from vtrr_django.core.enqueue import store
-from vtrr_django.domain.current_tenant import new_job_tenant
-from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.domain.payload import add_metadata, check_arguments
+from vtrr_django.domain.context.current_tenant import new_job_tenant
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.payloads.payload import add_metadata, check_arguments
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.queues.queue import Queue

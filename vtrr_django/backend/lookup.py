@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from vtrr_django.conf import get_settings
 from vtrr_django.db.store import Store
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.ids import new_job_id
-from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.job.ids import new_job_id
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 

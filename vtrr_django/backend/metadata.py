@@ -11,9 +11,9 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.backend.compat import task_package
 from vtrr_django.backend.task import FairMixin, with_options
+from vtrr_django.domain.calls.unique import is_unique
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.domain.unique import is_unique
+from vtrr_django.domain.job.status import JobStatus
 
 
 def import_task(path: str) -> Any:

@@ -13,7 +13,7 @@ from django.utils import timezone
 
 from vtrr_django.backend.compat import framework_of
 from vtrr_django.domain.job import LEASE_TIMEOUT, LeasedJob
-from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.job.status import JobStatus
 
 _STATUSES: Final = {
     "waiting": "READY",

@@ -14,7 +14,7 @@ from vtrr_django.backend.backend import FairBackend
 from vtrr_django.backend.compat import framework_of
 from vtrr_django.backend.metadata import load_task
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.domain.payload import check_result
+from vtrr_django.domain.payloads.payload import check_result
 from vtrr_django.execution import context as execution
 from vtrr_django.execution.error_text import shortened
 from vtrr_django.execution.leases import Lease

@@ -12,9 +12,9 @@ from vtrr_django.backend.metadata import dump_metadata
 from vtrr_django.backend.results import new_result, project_time
 from vtrr_django.backend.task import call_signature, with_options
 from vtrr_django.core.targets import Target
+from vtrr_django.domain.calls.parameters import Parameters
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.parameters import Parameters
-from vtrr_django.domain.payload import add_metadata
+from vtrr_django.domain.payloads.payload import add_metadata
 from vtrr_django.queues.queue import Queue
 
 

@@ -14,9 +14,9 @@ from django.utils import timezone
 
 from vtrr_django.backend.compat import DEFAULT, framework_of
 from vtrr_django.domain import values
-from vtrr_django.domain.current_tenant import tenant
-from vtrr_django.domain.parameters import task_signature
-from vtrr_django.domain.unique import Unique, check_unique, check_unique_on
+from vtrr_django.domain.calls.parameters import task_signature
+from vtrr_django.domain.calls.unique import Unique, check_unique, check_unique_on
+from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 

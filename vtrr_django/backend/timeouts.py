@@ -9,7 +9,7 @@ from vtrr_django.backend.compat import framework_of
 from vtrr_django.backend.metadata import load_task
 from vtrr_django.backend.results import stored_result
 from vtrr_django.backend.running import sender_of
-from vtrr_django.domain.tracing import traced
+from vtrr_django.domain.context.tracing import traced
 from vtrr_django.engines.base import Engine
 from vtrr_django.execution.logs import logger
 

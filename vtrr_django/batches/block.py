@@ -15,7 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from vtrr_django.batches.callback import check_supported
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.enqueue import lock_for_writing, must_wait, prepare
-from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import NewJob
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.pending import OPEN_BATCH, JobIndex

@@ -14,9 +14,9 @@ from django.utils.module_loading import import_string
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.inspect import InspectableQueue
 from vtrr_django.core.targets import target_of
-from vtrr_django.domain.batch_status import BATCH_OPTION, COUNTS, BatchStatus
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.payload import add_option, with_arguments
+from vtrr_django.domain.job.batch_status import BATCH_OPTION, COUNTS, BatchStatus
+from vtrr_django.domain.payloads.payload import add_option, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
 from vtrr_django.exceptions import UnknownQueueError, ValidationError
 from vtrr_django.tasks.validation import new_jobs

@@ -27,7 +27,7 @@ from vtrr_django.db.deleting import delete_rows
 from vtrr_django.db.fields import InstantField, from_microseconds
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError

@@ -14,11 +14,11 @@ from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.inspect import MAX_PER_PAGE, checked_key
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batch_status import BatchStatus
-from vtrr_django.domain.current_job import current_job
-from vtrr_django.domain.current_tenant import CURRENT, task_tenant
-from vtrr_django.domain.ids import new_job_id
-from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.context.current_job import current_job
+from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
+from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.domain.job.ids import new_job_id
+from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import Key
 from vtrr_django.execution.maintenance import BATCH_SECONDS
 

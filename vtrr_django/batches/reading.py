@@ -10,7 +10,7 @@ from django.db.models import Count, QuerySet
 
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batch_status import BatchStatus
+from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.models import batches as states
 from vtrr_django.models.batches import Batch, BatchMember
 

@@ -13,10 +13,10 @@ from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
-from vtrr_django.domain.batch_status import BATCH_OPTION
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.payload import add_option
+from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.payloads.payload import add_option
 from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.limits.plans import Declared
 from vtrr_django.models.batches import CANCELLED, MEMBER, PENDING, Batch, BatchMember

@@ -12,7 +12,7 @@ from django.utils.module_loading import import_string
 
 from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 
 

@@ -9,7 +9,7 @@ from django.core.checks import CheckMessage, Error
 from vtrr_django.checks.utils import configured_queues
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import known_queues
 

@@ -12,7 +12,7 @@ from django.core.checks import CheckMessage, Error
 from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.conf import errors, parsers
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.registry import get_queue
 

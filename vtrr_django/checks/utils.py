@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from vtrr_django import conf
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
 
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 import httpx
 
 from vtrr_django.client.environment import Environment
-from vtrr_django.domain.http_protocol import QUOTA_FIELDS, QUOTA_STATUS
-from vtrr_django.domain.signature import WINDOW
+from vtrr_django.domain.http.protocol import QUOTA_FIELDS, QUOTA_STATUS
+from vtrr_django.domain.http.signature import WINDOW
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,

@@ -11,12 +11,12 @@ from typing import Any
 
 from vtrr_django.client.serialization import batches, dump, dump_list
 from vtrr_django.client.transport import Flow, Transport
-from vtrr_django.domain import http_protocol as limits
-from vtrr_django.domain.http_protocol import outcome_to_json
+from vtrr_django.domain.http import protocol as limits
+from vtrr_django.domain.http.protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
-from vtrr_django.domain.progress import MAX_TEXT_LENGTH, Report
+from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, Report
+from vtrr_django.domain.leasing.waits import wait_of
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
-from vtrr_django.domain.waits import wait_of
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import storable
 from vtrr_django.execution.logs import logger

@@ -13,13 +13,13 @@ from vtrr_django.client.options import check_base_url, check_http_options, check
 from vtrr_django.client.serialization import batches, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.current_tenant import CURRENT
-from vtrr_django.domain.http_protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
+from vtrr_django.domain.calls.job_options import JobOptions
+from vtrr_django.domain.context.current_tenant import CURRENT
+from vtrr_django.domain.context.propagation import Propagator, check_propagators
+from vtrr_django.domain.http.protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job_options import JobOptions
-from vtrr_django.domain.propagation import Propagator, check_propagators
-from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
     Duration,
     Key,

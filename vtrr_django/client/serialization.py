@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final, TypeVar
 
-from vtrr_django.domain.batches import batched_by_size
-from vtrr_django.domain.http_protocol import job_from_json, time_from_text, time_to_text
+from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS
+from vtrr_django.domain.chunks import batched_by_size
+from vtrr_django.domain.http.protocol import job_from_json, time_from_text, time_to_text
 from vtrr_django.domain.job import LeasedJob, NewJob
-from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS
-from vtrr_django.domain.waits import Wait, with_wait
+from vtrr_django.domain.leasing.waits import Wait, with_wait
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")

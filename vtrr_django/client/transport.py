@@ -19,7 +19,7 @@ import httpx
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.errors import parse_response
 from vtrr_django.client.serialization import ResponseBody
-from vtrr_django.domain.signature import signed_headers
+from vtrr_django.domain.http.signature import signed_headers
 from vtrr_django.exceptions import StoreUnavailable
 
 MIN_BACKOFF, MAX_BACKOFF = 0.25, 5.0

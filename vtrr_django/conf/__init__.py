@@ -13,8 +13,8 @@ from vtrr_django.conf import parsers, rates
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.parsers import Parser
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.propagation import Propagator, check_propagators
+from vtrr_django.domain.context.propagation import Propagator, check_propagators
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
 

@@ -15,9 +15,9 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
-from vtrr_django.domain.per_tenant import varies
-from vtrr_django.domain.rates import Rate, check_rate
-from vtrr_django.domain.retry import BACKOFFS, RetryPolicy
+from vtrr_django.domain.settings.per_tenant import varies
+from vtrr_django.domain.settings.rates import Rate, check_rate
+from vtrr_django.domain.settings.retry import BACKOFFS, RetryPolicy
 from vtrr_django.domain.values import (
     MAX_INT32,
     as_seconds,

@@ -8,8 +8,8 @@ from typing import Any
 
 from vtrr_django.conf import parsers
 from vtrr_django.conf.errors import Errors, did_you_mean
-from vtrr_django.domain.config import QueueConfig, QueueRate
-from vtrr_django.domain.rates import Rate
+from vtrr_django.domain.settings.config import QueueConfig, QueueRate
+from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.exceptions import ConfigurationError
 

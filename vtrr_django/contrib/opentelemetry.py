@@ -8,8 +8,8 @@ from typing import Any
 
 from opentelemetry import context, propagate, trace
 
-from vtrr_django.domain.current_job import current_job
-from vtrr_django.domain.propagation import Propagator
+from vtrr_django.domain.context.current_job import current_job
+from vtrr_django.domain.context.propagation import Propagator
 
 
 class OpenTelemetryPropagator(Propagator):

@@ -29,8 +29,8 @@ from prometheus_client.utils import floatToGoString
 
 from vtrr_django.conf import MAX_METRICS_TENANTS, get_settings
 from vtrr_django.connections import outside_transactions
-from vtrr_django.domain.histogram import BOUNDS, Histogram
 from vtrr_django.domain.job import QueueStats
+from vtrr_django.domain.statistics.histogram import BOUNDS, Histogram
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import QUEUE_STATES, queue_state
 from vtrr_django.queues.queue import Queue

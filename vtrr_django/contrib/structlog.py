@@ -10,8 +10,8 @@ from typing import Any
 from django.utils.functional import LazyObject
 from structlog.contextvars import bound_contextvars, clear_contextvars, get_contextvars
 
-from vtrr_django.domain.payload import dump_result
-from vtrr_django.domain.propagation import Propagator
+from vtrr_django.domain.context.propagation import Propagator
+from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.exceptions import ValidationError
 
 MAX_BYTES = 4096

@@ -18,14 +18,14 @@ from vtrr_django import conf
 from vtrr_django.core import events
 from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
 from vtrr_django.db.store import Store
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.contact import Contact
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import (
     LeasedJob,
     Reclaimed,
 )
-from vtrr_django.domain.listener import Listener
+from vtrr_django.domain.leasing.contact import Contact
+from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import (
     ConfigurationError,

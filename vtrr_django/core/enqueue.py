@@ -14,9 +14,9 @@ from vtrr_django.core.dispatch import dispatch_on_commit
 from vtrr_django.core.unique import Commit, repeat_after_commit
 from vtrr_django.db.store import Store, in_transaction, is_manual
 from vtrr_django.db.transactions import after_commit, allow_on_commit
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.calls.unique import is_unique
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import MatchedId, NewJob
-from vtrr_django.domain.unique import is_unique
 from vtrr_django.domain.values import Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError

@@ -11,6 +11,7 @@ from django.dispatch import Signal
 from vtrr_django import signals
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.context.tracing import traced
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     JobInfo,
@@ -20,7 +21,6 @@ from vtrr_django.domain.job import (
     OutcomeKind,
     Reclaimed,
 )
-from vtrr_django.domain.tracing import traced
 from vtrr_django.engines.base import Engine
 from vtrr_django.stats.recorder import EndedLeases, Recorder
 from vtrr_django.tasks.registry import TaskRegistry

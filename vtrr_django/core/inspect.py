@@ -13,9 +13,9 @@ from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import JobInfo, JobPage, PartitionStats, QueueStats
-from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.domain.progress import Progress
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.progress import Progress
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 

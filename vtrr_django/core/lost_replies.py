@@ -8,7 +8,7 @@ from django.db import Error
 
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.domain.job_status import JobStatus
+from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.execution.logs import job_extra, label, logger
 

@@ -14,10 +14,9 @@ from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.payload import add_option
-from vtrr_django.domain.progress import (
+from vtrr_django.domain.job.progress import (
     LISTENERS,
     MAX_TEXT_LENGTH,
     STOP_OPTION,
@@ -25,7 +24,8 @@ from vtrr_django.domain.progress import (
     Progress,
     Report,
 )
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.payloads.payload import add_option
 from vtrr_django.engines.base import Engine
 from vtrr_django.execution.error_text import storable
 from vtrr_django.models import JobProgress, StopRequest

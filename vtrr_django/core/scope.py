@@ -14,7 +14,7 @@ from vtrr_django.connections import schemas
 from vtrr_django.core.atomic import AtomicJob, Call
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.lost_replies import confirm
-from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import ConfigurationError, Discard
 from vtrr_django.execution.leases import Lease

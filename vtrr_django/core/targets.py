@@ -10,8 +10,8 @@ from typing import Any, cast
 from django.utils.module_loading import import_string
 
 from vtrr_django.core.base import BaseQueue
+from vtrr_django.domain.calls.messages import decode, encode, message_name, refuse_unknown
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.messages import decode, encode, message_name, refuse_unknown
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.task import Handler, Runnable, Task

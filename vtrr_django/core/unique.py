@@ -12,8 +12,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.db.store import in_transaction
 from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.calls.unique import WAITING, is_unique, start_keys
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
-from vtrr_django.domain.unique import WAITING, is_unique, start_keys
 from vtrr_django.engines.base import Engine
 
 MIN_WAIT, MAX_WAIT = 0.5, 30.0

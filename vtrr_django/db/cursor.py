@@ -15,7 +15,7 @@ from vtrr_django.db import planner
 from vtrr_django.db.deadlines import allow_for
 from vtrr_django.db.dialect import MYSQL, Dialect
 from vtrr_django.db.limits import check_packet, raise_if_rejected, text_length
-from vtrr_django.domain.batches import batched, batched_by_size
+from vtrr_django.domain.chunks import batched, batched_by_size
 from vtrr_django.exceptions import DataRejected
 
 T = TypeVar("T")

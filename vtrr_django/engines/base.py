@@ -10,8 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, NoReturn
 
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import (
     Due,
     Expiry,
@@ -26,11 +25,12 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
-from vtrr_django.domain.job_status import JobStatus, unfinished_status
-from vtrr_django.domain.listener import Listener
-from vtrr_django.domain.per_tenant import Plan
-from vtrr_django.domain.rates import Rate
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.status import JobStatus, unfinished_status
+from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.per_tenant import Plan
+from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.exceptions import ConfigurationError
 
 

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Any, Protocol, cast
 
 from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.domain.progress import LISTENERS, check_progress
+from vtrr_django.domain.job.progress import LISTENERS, check_progress
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, ValidationError, VTRRError
 from vtrr_django.execution.celery_exceptions import catchable

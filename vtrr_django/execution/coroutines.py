@@ -22,7 +22,7 @@ from typing import Any, cast
 
 from asgiref.sync import async_to_sync
 
-from vtrr_django.domain.current_job import CURRENT_JOB
+from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import JobStopped

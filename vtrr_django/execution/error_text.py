@@ -9,7 +9,7 @@ from itertools import islice
 from types import TracebackType
 from typing import Any
 
-from vtrr_django.domain.sizes import Meter, json_contents
+from vtrr_django.domain.payloads.sizes import Meter, json_contents
 from vtrr_django.domain.values import describe
 
 MAX_REASON = 1_000

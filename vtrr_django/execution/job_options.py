@@ -6,9 +6,9 @@ import time
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 
-from vtrr_django.domain import propagation
+from vtrr_django.domain.context import propagation
 from vtrr_django.domain.job import expiry_time
-from vtrr_django.domain.typed_values import unpack
+from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.exceptions import JobExpired, Retry, Snooze
 from vtrr_django.execution.celery_exceptions import is_celery
 from vtrr_django.execution.error_text import shortened

@@ -12,12 +12,12 @@ from functools import partial
 from itertools import islice
 from typing import TypeVar
 
-from vtrr_django.domain.contact import with_grace
+from vtrr_django.domain.context.propagation import Propagator
+from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.propagation import Propagator
-from vtrr_django.domain.tokens import PREFIX
-from vtrr_django.domain.tracing import untraced
-from vtrr_django.domain.waits import Wait, wait_of
+from vtrr_django.domain.leasing.contact import with_grace
+from vtrr_django.domain.leasing.tokens import PREFIX
+from vtrr_django.domain.leasing.waits import Wait, wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger

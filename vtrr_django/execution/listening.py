@@ -12,8 +12,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol, runtime_checkable
 
-from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
-from vtrr_django.domain.tracing import untraced
+from vtrr_django.domain.context.tracing import untraced
+from vtrr_django.domain.leasing.listener import NOTIFY_INTERVAL, Listener
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.logs import Outage, logger
 

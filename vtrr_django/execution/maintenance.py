@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
 
-from vtrr_django.domain.contact import with_grace
-from vtrr_django.domain.tracing import untraced
+from vtrr_django.domain.context.tracing import untraced
+from vtrr_django.domain.leasing.contact import with_grace
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker

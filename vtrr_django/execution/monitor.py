@@ -12,7 +12,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.progress import LISTENERS, Report, Values, has_stop_option
+from vtrr_django.domain.job.progress import LISTENERS, Report, Values, has_stop_option
 from vtrr_django.exceptions import JobStopped
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.hooks import WorkerHooks

@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Sequence
 
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import Renewal
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import Outage, label, logger

@@ -9,12 +9,12 @@ from contextvars import copy_context
 from dataclasses import replace
 from typing import Any
 
-from vtrr_django.domain.current_job import CURRENT_JOB
-from vtrr_django.domain.current_tenant import set_job_tenant
+from vtrr_django.domain.calls.unique import WAITING
+from vtrr_django.domain.context.current_job import CURRENT_JOB
+from vtrr_django.domain.context.current_tenant import set_job_tenant
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Outcome, OutcomeKind
-from vtrr_django.domain.payload import dump_result
-from vtrr_django.domain.progress import LISTENERS
-from vtrr_django.domain.unique import WAITING
+from vtrr_django.domain.job.progress import LISTENERS
+from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import (
     Discard,

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Protocol
 
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
-from vtrr_django.domain.progress import Report
+from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable
 
 

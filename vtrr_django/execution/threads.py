@@ -8,7 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext
 
-from vtrr_django.domain.tracing import untraced
+from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.logs import logger
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK, reclaim_task
-from vtrr_django.domain.durations import duration
+from vtrr_django.domain.periodic.beat_tasks import MAINTENANCE_TASK, reclaim_task
+from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.reclaim import MAX_MISSED_RUNS, overdue_after
 from vtrr_django.health.report import Finding, Status, finding

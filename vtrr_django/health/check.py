@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
-from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import QueueStats
+from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.beat import beat_finding
 from vtrr_django.health.probe import Probe, ProbeSession

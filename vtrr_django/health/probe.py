@@ -13,7 +13,7 @@ from django.db import InterfaceError, OperationalError
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats
-from vtrr_django.domain.stores import StoreKey
+from vtrr_django.domain.settings.stores import StoreKey
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final, Literal, TypeAlias
 
-from vtrr_django.domain.http_protocol import time_to_text
+from vtrr_django.domain.http.protocol import time_to_text
 
 Status = Literal["ok", "warning", "critical"]
 

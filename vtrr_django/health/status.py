@@ -8,8 +8,8 @@ from typing import Final
 
 from django.utils.translation import gettext, ngettext
 
-from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.domain.values import pluralize
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.workers import (

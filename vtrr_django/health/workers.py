@@ -8,8 +8,8 @@ from typing import Final
 
 from django.utils.translation import gettext
 
-from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.report import Finding, Status, finding
 from vtrr_django.queues.queue import Queue

@@ -10,9 +10,9 @@ from typing import Final
 from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.per_tenant import read_setting
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.per_tenant import read_setting
 from vtrr_django.domain.values import MAX_INT32, check_integer
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import QuotaExceeded

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Conflict, Store
-from vtrr_django.domain.shared_bucket import SharedBucket
+from vtrr_django.domain.leasing.shared_bucket import SharedBucket
 from vtrr_django.models.tables import BUCKET
 
 T = TypeVar("T")

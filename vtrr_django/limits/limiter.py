@@ -11,12 +11,12 @@ from uuid import uuid4
 from django.db import Error
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.config import QueueRate
 from vtrr_django.domain.job import LeasedJob, Outcome, QueueStats
-from vtrr_django.domain.limits import availability
-from vtrr_django.domain.rates import MAX_REFILL, SECOND
-from vtrr_django.domain.shared_bucket import Reservation, SharedBucket
-from vtrr_django.domain.waits import Wait, with_wait
+from vtrr_django.domain.leasing.limits import availability
+from vtrr_django.domain.leasing.shared_bucket import Reservation, SharedBucket
+from vtrr_django.domain.leasing.waits import Wait, with_wait
+from vtrr_django.domain.settings.config import QueueRate
+from vtrr_django.domain.settings.rates import MAX_REFILL, SECOND
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import StoreUnavailable
 

@@ -10,9 +10,9 @@ import logging
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.per_tenant import Plan, read_setting
-from vtrr_django.domain.rates import Rate, check_rate
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.per_tenant import Plan, read_setting
+from vtrr_django.domain.settings.rates import Rate, check_rate
 from vtrr_django.domain.values import check_limit, pluralize
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, ValidationError

@@ -14,7 +14,7 @@ from django.db import Error, connections
 
 from vtrr_django.db.store import in_transaction
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.current_job import current_job
+from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import check_delay, describe
 from vtrr_django.engines.base import Engine

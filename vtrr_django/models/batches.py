@@ -8,7 +8,7 @@ from django.db import models
 
 from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
-from vtrr_django.domain.batch_status import BATCH_ID_LENGTH
+from vtrr_django.domain.job.batch_status import BATCH_ID_LENGTH
 
 PENDING, COMPLETED, FAILED, CANCELLED = range(4)
 

@@ -8,7 +8,7 @@ from django.db import models
 
 from vtrr_django.db.fields import InstantField, KeyField
 from vtrr_django.domain import values
-from vtrr_django.domain.signature import NONCE_LENGTH
+from vtrr_django.domain.http.signature import NONCE_LENGTH
 
 
 class BulkAction(models.Model):

@@ -9,7 +9,7 @@ from django.utils.translation import gettext_lazy
 
 from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 
 
 class JobFields(models.Model):

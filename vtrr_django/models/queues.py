@@ -9,7 +9,7 @@ from django.utils.translation import gettext_lazy
 
 from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
-from vtrr_django.domain.rates import MAX_RATE_LENGTH
+from vtrr_django.domain.settings.rates import MAX_RATE_LENGTH
 
 
 class QueueState(models.Model):

@@ -1,6 +1,6 @@
 """Table names and fragments for raw SQL."""
 
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
 

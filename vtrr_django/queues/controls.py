@@ -13,7 +13,7 @@ from vtrr_django.core.enqueue import lock_for_writing
 from vtrr_django.core.inspect import InspectableQueue, checked_key
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.rates import check_rate
+from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.exceptions import StoreUnavailable

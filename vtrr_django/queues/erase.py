@@ -20,9 +20,9 @@ from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.db.deleting import BATCH_SIZE
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.current_job import current_job
-from vtrr_django.domain.erasure import Erasure
-from vtrr_django.domain.states import State
+from vtrr_django.domain.context.current_job import current_job
+from vtrr_django.domain.job.erasure import Erasure
+from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress

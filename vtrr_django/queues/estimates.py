@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from vtrr_django.batches.queue import BatchingQueue
 from vtrr_django.core.inspect import InspectableQueue
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batch_status import BatchStatus
-from vtrr_django.domain.estimates import MAX_COMPARED, Estimate, Forecast
 from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.domain.statistics.estimates import MAX_COMPARED, Estimate, Forecast
 from vtrr_django.domain.values import Key
 from vtrr_django.stats.counts import MAX_PARTITIONS
 

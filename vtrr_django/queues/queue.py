@@ -18,18 +18,18 @@ from vtrr_django.core.enqueue import enqueue, lock_for_writing, store_each, stor
 from vtrr_django.core.inspect import checked_key
 from vtrr_django.core.unique import start_unique
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.current_tenant import CURRENT
-from vtrr_django.domain.erasure import Erasure
-from vtrr_django.domain.ids import new_job_ids
+from vtrr_django.domain.calls.unique import Unique
+from vtrr_django.domain.context.current_tenant import CURRENT
+from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import (
     LeasedJob,
     Outcome,
     Renewal,
 )
-from vtrr_django.domain.propagation import Propagator
-from vtrr_django.domain.unique import Unique
+from vtrr_django.domain.job.erasure import Erasure
+from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.domain.leasing.waits import wait_of, with_wait
 from vtrr_django.domain.values import Duration, Key, Timestamp
-from vtrr_django.domain.waits import wait_of, with_wait
 from vtrr_django.exceptions import (
     ValidationError,
 )

@@ -9,9 +9,9 @@ from typing import TypeVar
 from django.conf import settings
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import Due, JobInfo, QueueStats
-from vtrr_django.domain.stores import StoreKey, server_of
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.stores import StoreKey, server_of
 from vtrr_django.domain.values import Key, check_lookup_id, check_queue_name
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError

@@ -10,9 +10,9 @@ from typing import Final
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.payload import load_payload
+from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.tasks.validation import declared_shares

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Literal
 from vtrr_django.batches.queue import BatchingQueue
 from vtrr_django.core.inspect import checked_key
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import enumerate_limited
+from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.progress import Report
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 

@@ -13,9 +13,9 @@ from vtrr_django.core.atomic import require_database
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.targets import Target
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.ids import derived_job_id
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.timetable import Timetable, check_zone
+from vtrr_django.domain.job.ids import derived_job_id
+from vtrr_django.domain.periodic.timetable import Timetable, check_zone
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.schedules.tenants import Tenant, tenants_function
 from vtrr_django.tasks.task import Runnable

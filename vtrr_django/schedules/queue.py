@@ -9,7 +9,7 @@ from typing import Any
 
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.targets import target_of
-from vtrr_django.domain.timetable import Timetable
+from vtrr_django.domain.periodic.timetable import Timetable
 from vtrr_django.domain.values import Duration, check_task_name
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.schedules.schedule import Schedule

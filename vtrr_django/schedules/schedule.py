@@ -11,7 +11,7 @@ from django.db.models import QuerySet
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
-from vtrr_django.domain.timetable import is_zone
+from vtrr_django.domain.periodic.timetable import is_zone
 from vtrr_django.schedules.definition import Definition
 
 if TYPE_CHECKING:

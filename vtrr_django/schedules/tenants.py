@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 from django.utils.module_loading import import_string
 
-from vtrr_django.domain.batches import enumerate_limited
-from vtrr_django.domain.timetable import check_zone
+from vtrr_django.domain.chunks import enumerate_limited
+from vtrr_django.domain.periodic.timetable import check_zone
 from vtrr_django.domain.values import check_partition_key, describe
 from vtrr_django.exceptions import ValidationError
 

@@ -13,8 +13,8 @@ from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError, VTRRError

@@ -19,7 +19,7 @@ from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django import conf
 from vtrr_django.conf import parsers
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError, VTRRError
 from vtrr_django.standalone import files

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.domain.estimates import SLOT, add_finishes
-from vtrr_django.domain.histogram import Histogram
+from vtrr_django.domain.statistics.estimates import SLOT, add_finishes
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.stats.counts import (
     MAX_PARTITIONS,
     MAX_TASKS,

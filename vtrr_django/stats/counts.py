@@ -6,7 +6,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from vtrr_django.domain.histogram import Histogram
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
 
 OTHER_TENANTS: Final = "\x1f"

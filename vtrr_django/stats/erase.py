@@ -9,7 +9,7 @@ from functools import partial
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models import PartitionSample

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Final
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.stats.counts import MAX_WORKERS
 from vtrr_django.stats.statements import (
     ATTEMPTS,

@@ -15,9 +15,9 @@ from django.db.models import BigIntegerField, Case, ExpressionWrapper, F, Sum, W
 from vtrr_django.db.cursor import MAX_KEYS
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.estimates import Finishes
-from vtrr_django.domain.histogram import Histogram
+from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.statistics.estimates import Finishes
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import (
     FailedAttempt,
     PartitionSample,

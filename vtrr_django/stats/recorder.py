@@ -11,7 +11,6 @@ from itertools import islice
 from weakref import WeakSet
 
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.domain.histogram import bucket_of
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     UNKNOWN_TASK,
@@ -21,6 +20,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.statistics.histogram import bucket_of
 from vtrr_django.stats.counts import Attempt, Counts, Tenant
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]

@@ -8,7 +8,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from vtrr_django.db.cursor import Cursor, placeholders
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.models import (
     FailedAttempt,
     PartitionSample,

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any
 
-from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.unique import check_unique, check_unique_on
+from vtrr_django.domain.calls.unique import check_unique, check_unique_on
+from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
     MAX_INT32,
     as_seconds,

@@ -9,11 +9,11 @@ from typing import Any, Concatenate, Literal, overload
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.calls.parameters import warn_unless_self
+from vtrr_django.domain.context.propagation import Propagator, capturing
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.parameters import warn_unless_self
-from vtrr_django.domain.propagation import Propagator, capturing
-from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Key, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.messages import message_items

@@ -10,15 +10,15 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast, get_type_hints
 
 from vtrr_django.connections.async_jobs import closing_connections
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.current_tenant import CURRENT, task_tenant
-from vtrr_django.domain.ids import new_job_id
+from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, UsingOptions
+from vtrr_django.domain.calls.messages import check_message, decode
+from vtrr_django.domain.calls.parameters import Parameters, task_signature
+from vtrr_django.domain.calls.unique import check_unique_on
+from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS, UsingOptions
-from vtrr_django.domain.messages import check_message, decode
-from vtrr_django.domain.parameters import Parameters, task_signature
-from vtrr_django.domain.retry import RetryPolicy
-from vtrr_django.domain.unique import check_unique_on
+from vtrr_django.domain.job.ids import new_job_id
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution import coroutines

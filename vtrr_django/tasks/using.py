@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Generic, Unpack
 
-from vtrr_django.domain.current_tenant import CURRENT, task_tenant
-from vtrr_django.domain.job_options import UsingOptions
-from vtrr_django.domain.parameters import celery_hint
+from vtrr_django.domain.calls.job_options import UsingOptions
+from vtrr_django.domain.calls.parameters import celery_hint
+from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.tasks.items import achecked_items, atask_tenant, checked_items
 
 if TYPE_CHECKING:  # The defaults keep a plain "Task" valid as an annotation. They need Python 3.13.

@@ -10,12 +10,12 @@ from django.conf import settings
 from django.utils import timezone
 
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import check_total_size
-from vtrr_django.domain.config import Shares
-from vtrr_django.domain.ids import new_job_ids
+from vtrr_django.domain.chunks import check_total_size
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.payload import dump_payload, pack_context
-from vtrr_django.domain.per_tenant import read_setting
+from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.domain.payloads.payload import dump_payload, pack_context
+from vtrr_django.domain.settings.config import Shares
+from vtrr_django.domain.settings.per_tenant import read_setting
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.task import Runnable, Task

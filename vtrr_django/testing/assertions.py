@@ -9,17 +9,17 @@ from functools import partial
 from typing import Any
 
 from vtrr_django.core.inspect import MAX_PER_PAGE
+from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, JOB_OPTIONS
+from vtrr_django.domain.calls.messages import encode
 from vtrr_django.domain.job import JobInfo, NewJob
-from vtrr_django.domain.job_options import ENQUEUE_KEYWORDS, JOB_OPTIONS
-from vtrr_django.domain.messages import encode
-from vtrr_django.domain.payload import (
+from vtrr_django.domain.payloads.payload import (
     check_arguments,
     dump_payload,
     load_options,
     load_payload,
     restore_arguments,
 )
-from vtrr_django.domain.sizes import json_contents
+from vtrr_django.domain.payloads.sizes import json_contents
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue

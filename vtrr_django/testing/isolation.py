@@ -16,7 +16,7 @@ from django.test import TransactionTestCase
 
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.dispatch import Dispatcher
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import Queue

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from vtrr_django.conf import DEFAULT_QUEUE
-from vtrr_django.domain.ids import new_job_id
+from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue
 from vtrr_django.schedules.discovery import load_schedules

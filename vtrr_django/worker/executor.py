@@ -9,9 +9,9 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.suspects import is_suspect
+from vtrr_django.domain.leasing.suspects import is_suspect
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker, count_released, drain
 from vtrr_django.execution.logs import label, logger

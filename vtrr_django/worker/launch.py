@@ -16,7 +16,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import NoReturn
 
-from vtrr_django.domain.environment import original_environment
+from vtrr_django.domain.context.environment import original_environment
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.summary import format_summary

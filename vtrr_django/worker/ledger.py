@@ -11,7 +11,7 @@ import time
 from typing import NamedTuple
 
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.suspects import group_of
+from vtrr_django.domain.leasing.suspects import group_of
 from vtrr_django.execution.leases import Lease
 
 _RUNNING = struct.Struct("64s256sIQ")

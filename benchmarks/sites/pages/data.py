@@ -18,8 +18,8 @@ from django.db import connection, transaction
 from django.utils import timezone
 
 from vtrr_django import get_queue
-from vtrr_django.domain.ids import IdGenerator, new_job_ids
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.ids import IdGenerator, new_job_ids
 from vtrr_django.models import CompletedJob, FailedJob
 
 COMPLETED, FAILED, PARTITIONS = 1_000_000, 50_000, 10_000

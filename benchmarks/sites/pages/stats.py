@@ -13,7 +13,7 @@ from django.contrib.contenttypes.models import ContentType
 from django.utils import timezone
 
 from benchmarks.sites.pages.data import ALIVE, COMPLETED, QUEUES, Sampler, worker
-from vtrr_django.domain.histogram import Histogram
+from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import (
     FailedJob,
     PartitionSample,

@@ -11,7 +11,7 @@ from tests.contrib.beat.tenants import PATH, set_tenants
 from tests.errors import invalid
 from tests.oversized import endless, little_memory
 from vtrr_django.contrib.beat.enqueue import enqueue
-from vtrr_django.domain import batches
+from vtrr_django.domain import chunks as batches
 from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError, ValidationError
 from vtrr_django.queues.queue import BATCH, Queue
 from vtrr_django.testing import run_jobs

@@ -7,7 +7,7 @@ import pytest
 from celery import Celery
 from celery.beat import ScheduleEntry, Scheduler
 
-from vtrr_django.domain.payload import load_options
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")

@@ -9,7 +9,7 @@ from tests.backend.helpers import on
 from tests.contrib.celery.test_workers import END, FAIL, OK, RETRIED, SOFT, store_without_trigger
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job
-from vtrr_django.domain.beat_tasks import django_tasks_trigger
+from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger
 from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]

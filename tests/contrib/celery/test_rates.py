@@ -9,7 +9,7 @@ from tests.races.waiting import until
 from vtrr_django.contrib.celery.broker import WAKEUP
 from vtrr_django.contrib.celery.triggers.runner import TASK
 from vtrr_django.contrib.celery.triggers.wakeups import Wakeups
-from vtrr_django.domain.waits import Wait
+from vtrr_django.domain.leasing.waits import Wait
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 

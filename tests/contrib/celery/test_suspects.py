@@ -10,7 +10,7 @@ from tests.races.waiting import PATIENCE, until
 from tests.worker.fakes import MemorySource
 from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Gate, Slot
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.suspects import ALONE
+from vtrr_django.domain.leasing.suspects import ALONE
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.worker import NoHooks
 

@@ -13,7 +13,7 @@ import vtrr_django.contrib.prometheus
 from tests.contract.jobs import put
 from tests.contrib.prometheus.conftest import OPENMETRICS, scrape
 from vtrr_django.contrib.prometheus import VTRRCollector
-from vtrr_django.domain.histogram import BOUNDS
+from vtrr_django.domain.statistics.histogram import BOUNDS
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")

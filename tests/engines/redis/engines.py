@@ -10,7 +10,7 @@ from typing import Any
 import redis
 
 from tests.own_redis import OwnRedis
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 
 _numbers = itertools.count(1)

@@ -9,9 +9,9 @@ import redis
 
 from tests.contract.jobs import drain, end, job, put, take
 from tests.own_redis import OwnRedis
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import OutcomeKind, Reclaimed, Renewal
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import key_names
 

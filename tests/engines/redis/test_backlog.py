@@ -13,8 +13,8 @@ from hypothesis.stateful import precondition, rule, run_state_machine_as_test
 from tests.contract.jobs import drain, end, job, put, take
 from tests.contract.test_oracle import CONFIGS, PARTITIONS, Machine
 from tests.engines.redis.engines import once
-from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob, OutcomeKind
+from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]

@@ -12,8 +12,8 @@ import pytest
 
 from tests.contract.jobs import ack_all, job, take
 from tests.engines.redis.engines import engine_on, intercept, once
-from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob, Renewal
+from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]

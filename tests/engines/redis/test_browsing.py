@@ -13,7 +13,7 @@ from tests.engines.redis.test_backlog import in_blocks, singles
 from tests.engines.redis.test_corrupt_data import SPOILT
 from tests.engines.redis.test_vtrr_queue import Old
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]

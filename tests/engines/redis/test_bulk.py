@@ -9,8 +9,8 @@ import pytest
 
 from tests.contract.jobs import drain, job, take
 from tests.engines.redis.engines import content, intercept, let_go, once
-from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable

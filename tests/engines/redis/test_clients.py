@@ -11,9 +11,9 @@ from redis._parsers import _HiredisParser, _RESP2Parser, _RESP3Parser
 from tests import services
 from tests.contract.jobs import all_pages, drain, end, job, put, take
 from tests.engines.redis.engines import once
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import OutcomeKind, Renewal
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 
 pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]

@@ -18,8 +18,8 @@ from tests.races.waiting import until
 from tests.redis_setups import ClusterSetup, send
 from vtrr_django import ConfigurationError, StoreUnavailable
 from vtrr_django.contrib.celery import VTRRQueue
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import codec, routing
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.scripts import load

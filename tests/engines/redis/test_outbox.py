@@ -17,9 +17,9 @@ from tests.contract.redis_store import RedisStore
 from tests.engines.redis.engines import intercept, once
 from tests.races.threads import Background, together
 from vtrr_django.db.store import Conflict
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.ids import new_job_id
 from vtrr_django.domain.job import NewJob, OutcomeKind
+from vtrr_django.domain.job.ids import new_job_id
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import commands, outbox
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.sql.history import History

@@ -7,7 +7,7 @@ from tests.engines.redis.test_client import DJANGO, DJANGO_REDIS, given
 from tests.races.threads import together
 from tests.races.waiting import until
 from tests.redis_setups import send
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 
 

@@ -15,8 +15,8 @@ from redis.retry import Retry
 
 from tests.contract.jobs import ack_all, drain, job, put, take
 from tests.engines.redis.engines import intercept, let_go, once
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 

@@ -12,8 +12,8 @@ from tests.races.waiting import until
 from tests.redis_setups import FAST_SYNC, SentinelSetup, send, wait_for_replica
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.contrib.celery import VTRRQueue
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import codec, commands
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.health import check_health

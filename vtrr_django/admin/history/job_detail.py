@@ -27,8 +27,8 @@ from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expiry_time
-from vtrr_django.domain.payload import load_options
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.registry import get_queue

@@ -23,7 +23,7 @@ from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
-from vtrr_django.domain.rates import check_rate
+from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
 from vtrr_django.models import QueueState
 from vtrr_django.queues.queue import Queue

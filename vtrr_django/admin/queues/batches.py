@@ -12,8 +12,8 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.batches.reading import Reader
-from vtrr_django.domain.batch_status import BatchStatus
-from vtrr_django.domain.estimates import Estimate
+from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import FailedJob, QueueState
 from vtrr_django.models.batches import FAILED, PENDING

@@ -11,7 +11,7 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.admin.markup import number
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.actions import BaseActionView
-from vtrr_django.domain.erasure import Erasure
+from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import QueueState

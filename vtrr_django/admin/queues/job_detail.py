@@ -28,11 +28,11 @@ from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.payload import load_options
-from vtrr_django.domain.progress import STOPPED
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.job.progress import STOPPED
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult
 from vtrr_django.redact import arguments_for_people, context_for_people

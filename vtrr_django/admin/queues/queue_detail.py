@@ -22,8 +22,8 @@ from vtrr_django.admin.queues.tenant_rows import tenant_rows
 from vtrr_django.admin.queues.tenant_table import TenantTable
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.estimates import Forecast
 from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.statistics.estimates import Forecast
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, is_active
 from vtrr_django.health.schedules import schedule_statuses

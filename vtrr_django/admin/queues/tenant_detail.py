@@ -13,8 +13,8 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.queue_list import Stat, job_counts, throttle_notes
-from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.health.status import tenant_state

@@ -13,9 +13,9 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from vtrr_django.conf import get_config
 from vtrr_django.conf.errors import did_you_mean
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.batches import enumerate_limited
-from vtrr_django.domain.job_options import ITEM_KEYS
-from vtrr_django.domain.messages import decode, encode, refuse_unknown
+from vtrr_django.domain.calls.job_options import ITEM_KEYS
+from vtrr_django.domain.calls.messages import decode, encode, refuse_unknown
+from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue

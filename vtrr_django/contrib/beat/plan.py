@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
-from vtrr_django.domain.beat_tasks import MAINTENANCE_TASK, reclaim_task
+from vtrr_django.domain.periodic.beat_tasks import MAINTENANCE_TASK, reclaim_task
 from vtrr_django.execution.maintenance import BEAT_INTERVAL
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues

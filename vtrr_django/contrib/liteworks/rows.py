@@ -15,7 +15,7 @@ from vtrr_django.contrib.liteworks.task_resolver import Target, TaskResolver
 from vtrr_django.contrib.liteworks.timestamps import parse_timestamp
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.payload import dump_payload
+from vtrr_django.domain.payloads.payload import dump_payload
 from vtrr_django.domain.values import MAX_WORKER_ID_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_REASON, MAX_TRACEBACK, storable

@@ -12,9 +12,9 @@ import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job import JobInfo, JobPage
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
+from vtrr_django.domain.job.states import State
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.job_info import JobRef, as_text, read_jobs
 

@@ -13,7 +13,7 @@ from django.conf import settings
 from django.core import checks
 from django.core.checks import CheckMessage, Error
 
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client, connect
 from vtrr_django.engines.redis.commands import explain, missing_replicas, server_info
 from vtrr_django.engines.redis.keys import key_names

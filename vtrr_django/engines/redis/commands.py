@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from redis import exceptions as errors
 
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.per_tenant import varies
-from vtrr_django.domain.rates import Rate
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.per_tenant import varies
+from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
 from vtrr_django.engines.redis.codec import text

@@ -13,9 +13,7 @@ from typing import Any
 
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.contact import RECLAIM_DEADLINE
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     Due,
@@ -31,13 +29,15 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
-from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.domain.listener import Listener
-from vtrr_django.domain.per_tenant import Plan
-from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate
-from vtrr_django.domain.states import State
-from vtrr_django.domain.tokens import new_token
-from vtrr_django.domain.waits import Wait, wait_of, with_wait
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
+from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.leasing.tokens import new_token
+from vtrr_django.domain.leasing.waits import Wait, wait_of, with_wait
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.per_tenant import Plan
+from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.redis import codec, inspect
 from vtrr_django.engines.redis.browse import Browser

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob, check_same_job
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.bulk import MAX_ATTEMPTS, BulkEnqueuer

@@ -8,10 +8,10 @@ from dataclasses import replace
 from datetime import datetime
 
 from vtrr_django.db.fields import from_microseconds, to_microseconds
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
-from vtrr_django.domain.limits import SLACK, availability
+from vtrr_django.domain.leasing.limits import SLACK, availability
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.rates import decode_limits

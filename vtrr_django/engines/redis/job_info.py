@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
 

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import OrphanedJobs
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import inspect
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands

@@ -14,7 +14,7 @@ from typing import Any
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands

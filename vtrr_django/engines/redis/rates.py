@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from vtrr_django.domain.limits import Limits
-from vtrr_django.domain.rates import Rate
+from vtrr_django.domain.leasing.limits import Limits
+from vtrr_django.domain.settings.rates import Rate
 
 _RATE = r"(?:\d+,\d+,([^|]*)|-)?"
 _RECORD = re.compile(rf"{_RATE}\|({_RATE})\|(\d+)?\|(\d+)?\|(\d+)?")

@@ -18,8 +18,8 @@ from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.rates import MAX_WAIT, SECOND
-from vtrr_django.domain.waits import Wait, with_wait
+from vtrr_django.domain.leasing.waits import Wait, with_wait
+from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
 

@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 from vtrr_django.db.cursor import MAX_UNION, Row, placeholders
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.cursor import bad_cursor, read_cursor, write_cursor
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import JobInfo, JobPage
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
+from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import MAX_PRIORITY, MIN_PRIORITY
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor, Row, placeholders
-from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.domain.leasing.fairness import FIRST_TAG
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import (
     PARTITION_COLUMNS,

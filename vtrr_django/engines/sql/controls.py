@@ -8,9 +8,9 @@ from dataclasses import dataclass
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.per_tenant import Plan
-from vtrr_django.domain.rates import MAX_WAIT, SECOND
+from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.settings.per_tenant import Plan
+from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND
 from vtrr_django.engines.base import NO_SHARES
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import current_period

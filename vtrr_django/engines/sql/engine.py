@@ -13,8 +13,7 @@ from django.db import Error
 from vtrr_django.db import timeouts
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import (
     Due,
     Expiry,
@@ -28,11 +27,12 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
-from vtrr_django.domain.job_status import JobStatus
-from vtrr_django.domain.listener import Listener
-from vtrr_django.domain.per_tenant import Plan
-from vtrr_django.domain.rates import Rate
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.per_tenant import Plan
+from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.sql import inspect
 from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals, read_unblocked

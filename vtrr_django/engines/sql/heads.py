@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import MAX_UNION, Cursor, Row
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.engines.sql.lookups import for_each
 from vtrr_django.models.tables import JOB, JOB_ORDER, READY
 

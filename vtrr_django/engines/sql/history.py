@@ -14,10 +14,10 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.limits import may_be_too_large
 from vtrr_django.db.store import Store, field_time
-from vtrr_django.domain.batch_status import BATCH_MARK, batch_of
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
+from vtrr_django.domain.job.batch_status import BATCH_MARK, batch_of
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.members import Members

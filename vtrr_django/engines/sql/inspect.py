@@ -11,13 +11,13 @@ from django.db.models import Count, Min, Q
 from vtrr_django.db.cursor import MAX_KEYS, placeholders
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.batches import batched
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.fairness import FIRST_TAG
+from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
-from vtrr_django.domain.limits import SLACK, availability
-from vtrr_django.domain.per_tenant import varies
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.leasing.fairness import FIRST_TAG
+from vtrr_django.domain.leasing.limits import SLACK, availability
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.per_tenant import varies
 from vtrr_django.engines.sql.partition_rows import PARTITION_COLUMNS, PartitionRow
 from vtrr_django.models import Job
 from vtrr_django.models.tables import JOB, JOB_ORDER, LEASED, PARTITION, QUEUE, READY, SCHEDULED

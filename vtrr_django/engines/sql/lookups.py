@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from vtrr_django.db.cursor import Cursor, Row, placeholders
 from vtrr_django.db.dialect import Dialect
-from vtrr_django.domain.batches import batched
+from vtrr_django.domain.chunks import batched
 from vtrr_django.models.batches import MEMBER
 from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
 

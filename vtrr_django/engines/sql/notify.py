@@ -19,7 +19,7 @@ from vtrr_django.db.planner import execute_with_settings
 from vtrr_django.db.sessions import copy_without_pool
 from vtrr_django.db.store import Store, is_contention
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.listener import NOTIFY_INTERVAL, Listener
+from vtrr_django.domain.leasing.listener import NOTIFY_INTERVAL, Listener
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
 
 CHANNEL = "vtrr_django"

@@ -11,8 +11,8 @@ from typing import NamedTuple
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.store import Conflict
-from vtrr_django.domain.fairness import FIRST_TAG
-from vtrr_django.domain.limits import Limits
+from vtrr_django.domain.leasing.fairness import FIRST_TAG
+from vtrr_django.domain.leasing.limits import Limits
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs
 from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE
 

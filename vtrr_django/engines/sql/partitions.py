@@ -23,9 +23,9 @@ from typing import Any
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import record_partition_locks
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.fairness import after_release
-from vtrr_django.domain.rates import MAX_REFILL, MAX_WAIT, Rate
+from vtrr_django.domain.leasing.fairness import after_release
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.rates import MAX_REFILL, MAX_WAIT, Rate
 from vtrr_django.engines.sql.finish import FinishResult
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import Lookup

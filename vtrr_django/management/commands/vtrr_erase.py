@@ -8,7 +8,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.erasure import Erasure
+from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.management.commands._base import (
     MultiQueueRunner,
     QueueCommand,

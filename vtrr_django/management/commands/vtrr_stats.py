@@ -13,9 +13,9 @@ from django.core.management.base import CommandError, CommandParser
 from django.core.serializers.json import DjangoJSONEncoder
 from django.db import Error as DatabaseFailure
 
-from vtrr_django.domain.config import QueueRate
-from vtrr_django.domain.durations import duration
 from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.settings.config import QueueRate
+from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state

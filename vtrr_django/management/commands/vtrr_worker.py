@@ -21,7 +21,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config, get_settings
 from vtrr_django.connections import DjangoHooks, close_before_fork
-from vtrr_django.domain.environment import original_environment
+from vtrr_django.domain.context.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import (

@@ -10,8 +10,8 @@ from tests.contrib.celery.fair.site import COMPLETED, outcome
 from tests.races.faults import RedisServer
 from tests.races.waiting import until
 from vtrr_django import tenant
-from vtrr_django.domain.ids import new_job_ids
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.ids import new_job_ids
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 

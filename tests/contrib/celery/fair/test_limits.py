@@ -7,7 +7,7 @@ from django.db import transaction
 
 from tests.contrib.celery.fair.project.tasks import add, total, work
 from vtrr_django import ConfigurationError, QuotaExceeded
-from vtrr_django.domain.current_job import CURRENT_JOB
+from vtrr_django.domain.context.current_job import CURRENT_JOB
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 

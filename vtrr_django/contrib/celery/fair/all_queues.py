@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from vtrr_django import conf
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_QUEUE_NAME_LENGTH
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import get_queue

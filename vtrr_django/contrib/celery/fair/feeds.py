@@ -13,7 +13,7 @@ from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.gate import Slot
 from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.domain.job import Renewal
-from vtrr_django.domain.waits import Wait
+from vtrr_django.domain.leasing.waits import Wait
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.execution.maintenance import MaintenanceThread, Step

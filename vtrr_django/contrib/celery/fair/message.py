@@ -13,7 +13,7 @@ from kombu.message import Message
 from kombu.utils import json
 
 from vtrr_django.domain.job import CELERY_MESSAGE, LeasedJob, Outcome, OutcomeKind
-from vtrr_django.domain.payload import dump_payload
+from vtrr_django.domain.payloads.payload import dump_payload
 from vtrr_django.exceptions import ValidationError
 
 MAX_COPY_BYTES: Final = 16 * 1024

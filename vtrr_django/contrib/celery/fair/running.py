@@ -20,10 +20,10 @@ from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.contrib.celery.pool import is_prefork
 from vtrr_django.core.scope import call_as_tenant
 from vtrr_django.db.deadlines import watch_jobs
-from vtrr_django.domain.current_job import CURRENT_JOB
-from vtrr_django.domain.current_tenant import tenant
+from vtrr_django.domain.context.current_job import CURRENT_JOB
+from vtrr_django.domain.context.current_tenant import tenant
+from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
-from vtrr_django.domain.tracing import untraced
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.registry import get_queue

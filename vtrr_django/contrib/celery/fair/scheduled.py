@@ -13,7 +13,7 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo
-from vtrr_django.domain.payload import load_options
+from vtrr_django.domain.payloads.payload import load_options
 
 MAX_TASKS: Final = 1000
 """For each queue. The worker's event loop waits while they are read."""

@@ -29,9 +29,9 @@ from vtrr_django.core.enqueue import insert, lock_for_writing
 from vtrr_django.db.store import in_transaction
 from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.current_job import current_job
-from vtrr_django.domain.ids import new_job_ids
+from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
 from vtrr_django.limits.backlog import compare_backlogs, read_limits
 from vtrr_django.limits.plans import Declared, read_declared

@@ -13,7 +13,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
-from vtrr_django.domain.current_tenant import has_switched, new_job_tenant, tenant
+from vtrr_django.domain.context.current_tenant import has_switched, new_job_tenant, tenant
 from vtrr_django.domain.values import check_partition_key
 
 

@@ -17,8 +17,8 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
 from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo, LeasedJob, Outcome, OutcomeKind
-from vtrr_django.domain.payload import load_options
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger

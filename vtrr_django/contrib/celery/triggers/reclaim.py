@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any, cast
 
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY, logger
-from vtrr_django.domain.beat_tasks import reclaim_task
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.periodic.beat_tasks import reclaim_task
 from vtrr_django.execution.maintenance import OPTIONAL_STEPS, Step, create_steps, log_reclaimed
 from vtrr_django.queues.queue import Queue
 

@@ -26,8 +26,8 @@ from vtrr_django.contrib.celery.triggers.task import (
     TriggerTask,
     make_run_method,
 )
-from vtrr_django.domain.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.exceptions import (
     Discard,
     JobExpired,

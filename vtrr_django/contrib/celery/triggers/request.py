@@ -11,7 +11,7 @@ from celery.worker.request import Request
 from vtrr_django.contrib.celery.broker import KIND, RETRIED, TRIGGER, WAKEUP
 from vtrr_django.contrib.celery.internals import exception_of, skip_timers
 from vtrr_django.contrib.celery.triggers.calls import is_call
-from vtrr_django.domain.beat_tasks import shared_trigger
+from vtrr_django.domain.periodic.beat_tasks import shared_trigger
 
 NO_LIMIT: Final = 10**9
 """A time limit that is never reached. None would select the worker's default."""

@@ -27,7 +27,7 @@ from vtrr_django.contrib.celery.triggers.consumer import get_consumer
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, Attempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.suspects import is_suspect
+from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, StoreUnavailable
 from vtrr_django.execution import error_text

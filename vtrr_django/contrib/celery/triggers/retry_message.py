@@ -11,7 +11,7 @@ from typing import Any
 
 from vtrr_django.contrib.celery.broker import RETRIED
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.payload import dump_payload, load_options, load_payload
+from vtrr_django.domain.payloads.payload import dump_payload, load_options, load_payload
 from vtrr_django.exceptions import ValidationError
 
 

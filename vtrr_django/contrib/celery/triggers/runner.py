@@ -19,7 +19,7 @@ from vtrr_django.contrib.celery.pool import (
     soft_limit,
 )
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.domain.progress import STOPPED
+from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.exceptions import JobStopped, Retry
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.error_text import describe_exception

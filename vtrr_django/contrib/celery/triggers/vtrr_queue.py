@@ -10,7 +10,7 @@ from typing import Any
 from vtrr_django import conf
 from vtrr_django.contrib.celery.triggers.reclaim import beat_schedule
 from vtrr_django.contrib.celery.triggers.registration import CeleryDispatcher
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queues.queue import Queue

@@ -16,9 +16,9 @@ from vtrr_django.contrib.celery.broker import UNRECORDED, WAKEUP
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.runner import TASK
 from vtrr_django.db.store import Store
-from vtrr_django.domain.rates import SECOND
-from vtrr_django.domain.shared_bucket import SharedBucket
-from vtrr_django.domain.waits import Wait
+from vtrr_django.domain.leasing.shared_bucket import SharedBucket
+from vtrr_django.domain.leasing.waits import Wait
+from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.queue import Queue
 

@@ -1,4 +1,4 @@
--- Module: charge partitions for run time (COST="runtime"), as in domain/fairness.py.
+-- Module: charge partitions for run time (COST="runtime"), as in domain/leasing/fairness.py.
 --
 -- NEEDS    meta
 -- KEYS     average

@@ -30,7 +30,7 @@ local function read_meta(id)
   return meta and read(id, meta)
 end
 
--- Return whether a msg_id only matches live jobs. See domain/unique.py.
+-- Return whether a msg_id only matches live jobs. See domain/calls/unique.py.
 local function is_unique(msg_id)
   return string.sub(msg_id, 1, 12) == 'vtrr-unique/'
 end
@@ -44,5 +44,5 @@ local function ready_since(job)
   return job.position and EPOCH + 10 * tonumber(string.sub(job.position, 3), 16) or now
 end
 
--- Return whether a task's JSON names a batch. See domain/batch_status.py.
+-- Return whether a task's JSON names a batch. See domain/job/batch_status.py.
 local function in_batch(task) return string.find(task, '"vtrr_batch":"', 1, true) ~= nil end

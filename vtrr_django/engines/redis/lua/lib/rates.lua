@@ -1,4 +1,4 @@
--- Module: partitions' rates, throttles and plans, as in domain/limits.py and domain/rates.py.
+-- Module: partitions' rates, throttles and plans, as in domain/leasing/limits.py and domain/settings/rates.py.
 --
 -- NEEDS    clock
 -- KEYS     limits blocked

@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final
 
-from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate
+from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 
 RESERVATION: Final = 5 * SECOND
 """After this time, a reservation's worker is assumed to have died, and its tokens are spent."""

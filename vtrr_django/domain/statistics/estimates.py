@@ -9,8 +9,8 @@ from functools import cached_property
 from itertools import islice
 from typing import Final, NamedTuple
 
-from vtrr_django.domain.batch_status import BatchStatus
 from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.domain.job.batch_status import BatchStatus
 
 SLOT: Final = timedelta(seconds=10)
 """Finished jobs are counted per slot. Each worker saves its counts about once in this time."""

@@ -11,8 +11,8 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any, NoReturn
 
-from vtrr_django.domain.sizes import MAX_DEPTH, SAFE_INT_BITS, Contents, Meter
-from vtrr_django.domain.typed_values import to_text, types_of, with_types
+from vtrr_django.domain.payloads.sizes import MAX_DEPTH, SAFE_INT_BITS, Contents, Meter
+from vtrr_django.domain.payloads.typed_values import to_text, types_of, with_types
 from vtrr_django.domain.values import child_path, describe, simplify
 from vtrr_django.exceptions import ValidationError
 

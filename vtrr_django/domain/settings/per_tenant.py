@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
-from vtrr_django.domain.rates import Rate
+from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")

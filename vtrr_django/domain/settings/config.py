@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from vtrr_django.domain.per_tenant import PerTenant, varies
-from vtrr_django.domain.rates import Rate
-from vtrr_django.domain.retry import RetryPolicy
+from vtrr_django.domain.settings.per_tenant import PerTenant, varies
+from vtrr_django.domain.settings.rates import Rate
+from vtrr_django.domain.settings.retry import RetryPolicy
 
 Shares = Mapping[str, float] | Callable[[str], float | None]
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Final, TypedDict
 
-from vtrr_django.domain.unique import Unique
+from vtrr_django.domain.calls.unique import Unique
 from vtrr_django.domain.values import Duration, Key, Timestamp
 
 

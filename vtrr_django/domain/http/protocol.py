@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.domain.payload import load_result
+from vtrr_django.domain.payloads.payload import load_result
 
 # The limits of one request.
 MAX_OUTCOMES: Final = 100

@@ -40,7 +40,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, fields
 from typing import Any, Final, Literal, NoReturn, TypeVar, Union
 
-from vtrr_django.domain.codecs import (
+from vtrr_django.domain.calls.codecs import (
     KINDS,
     SCALARS,
     Codec,
@@ -55,9 +55,9 @@ from vtrr_django.domain.codecs import (
     plain,
     tuple_of,
 )
-from vtrr_django.domain.config import DEFAULT_MAX_PAYLOAD_BYTES
-from vtrr_django.domain.payload import check_arguments
-from vtrr_django.domain.sizes import json_contents
+from vtrr_django.domain.payloads.payload import check_arguments
+from vtrr_django.domain.payloads.sizes import json_contents
+from vtrr_django.domain.settings.config import DEFAULT_MAX_PAYLOAD_BYTES
 from vtrr_django.domain.values import check_task_name, child_path, with_article
 from vtrr_django.exceptions import ValidationError
 

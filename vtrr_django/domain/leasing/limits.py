@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from vtrr_django.domain.config import QueueConfig
-from vtrr_django.domain.rates import MAX_WAIT, SECOND, Rate, stored_rate
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate, stored_rate
 
 SLACK = SECOND // 4
 """The time that workers get to use a token. Until then, its jobs still count as rate limited."""

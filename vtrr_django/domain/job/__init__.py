@@ -11,11 +11,11 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
-from vtrr_django.domain.attempts import Attempt
-from vtrr_django.domain.batch_status import BATCH_OPTION
-from vtrr_django.domain.payload import restore_arguments, same_arguments
-from vtrr_django.domain.progress import LISTENERS, check_progress
-from vtrr_django.domain.states import State
+from vtrr_django.domain.job.attempts import Attempt
+from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.job.progress import LISTENERS, check_progress
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.payloads.payload import restore_arguments, same_arguments
 from vtrr_django.exceptions import DuplicateJobError, JobStopped
 
 

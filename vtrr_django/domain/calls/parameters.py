@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from vtrr_django.domain.current_tenant import CURRENT
+from vtrr_django.domain.context.current_tenant import CURRENT
 from vtrr_django.domain.values import simplify
 from vtrr_django.exceptions import ValidationError
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from itertools import chain, islice
 from typing import Any
 
-from vtrr_django.domain.typed_values import to_text
+from vtrr_django.domain.payloads.typed_values import to_text
 from vtrr_django.domain.values import simplify
 
 MAX_DEPTH = 30

@@ -6,13 +6,18 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
-from vtrr_django.domain.attempts import Attempt
-from vtrr_django.domain.batch_status import BATCH_OPTION
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.payload import load_options, load_payload, load_result, restore_arguments
-from vtrr_django.domain.progress import STOPPED, Progress, has_stop_option
-from vtrr_django.domain.states import State
-from vtrr_django.domain.typed_values import unpack
+from vtrr_django.domain.job.attempts import Attempt
+from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.job.progress import STOPPED, Progress, has_stop_option
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.payloads.payload import (
+    load_options,
+    load_payload,
+    load_result,
+    restore_arguments,
+)
+from vtrr_django.domain.payloads.typed_values import unpack
 
 Status = Literal["waiting", "running", "completed", "failed"]
 

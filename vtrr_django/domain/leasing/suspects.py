@@ -7,8 +7,8 @@ import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from vtrr_django.domain.config import QueueConfig
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.settings.config import QueueConfig
 
 ALONE = "waiting to run alone"
 """The reason recorded when a suspect is postponed."""

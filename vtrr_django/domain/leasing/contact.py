@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
-from vtrr_django.domain.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import StoreUnavailable
 
 T = TypeVar("T")

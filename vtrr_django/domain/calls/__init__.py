@@ -1,0 +1,1 @@
+"""What a task can be called with: arguments, messages and job options."""

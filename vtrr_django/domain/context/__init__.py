@@ -1,0 +1,1 @@
+"""What surrounds the running code: its job, tenant, trace and environment."""

@@ -1,0 +1,1 @@
+"""The values of a queue's settings."""

@@ -1,0 +1,1 @@
+"""Histograms, estimates and their display."""
