@@ -42,9 +42,9 @@ class VTRRConfig(AppConfig):
         from vtrr_django import checks
         from vtrr_django.conf.task_backends import fair_backends
         from vtrr_django.connections import schemas
-        from vtrr_django.core import job_log
         from vtrr_django.core.base import attach_all
         from vtrr_django.domain.context.current_tenant import follow
+        from vtrr_django.reports import job_log
 
         checks.register()
         if fair_backends():

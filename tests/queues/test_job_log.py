@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from vtrr_django import Discard, Queue, Snooze, signals
-from vtrr_django.core import job_log
+from vtrr_django.reports import job_log
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")

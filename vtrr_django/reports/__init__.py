@@ -1,1 +1,1 @@
-"""What the admin, the API, commands and checks read about several queues or tenants."""
+"""What the admin, the API, commands and logs report about queues, tenants and jobs."""
