@@ -10,6 +10,7 @@ A test that uses ``store`` runs once on each store. The closest ``stores`` marke
 
 import os
 from contextlib import closing
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -133,3 +134,19 @@ def size():
     """A function that chooses between a normal size and the size for ``VTRR_STRESS=1``."""
     stress = os.environ.get("VTRR_STRESS", "") not in {"", "0"}
     return lambda normal, large: large if stress else normal
+
+
+@pytest.fixture
+def listen():
+    """A function that connects a mock receiver to a queue's signal for this test."""
+    connected = []
+
+    def listen(signal, queue):
+        receiver = create_autospec(lambda **details: None)
+        signal.connect(receiver, sender=queue)
+        connected.append((signal, receiver, queue))
+        return receiver
+
+    yield listen
+    for signal, receiver, queue in connected:
+        signal.disconnect(receiver, sender=queue)

@@ -61,14 +61,14 @@ __all__ = [
 
 if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
     _MODULES = {
-        "JobLogFilter": "domain.current_job",
-        "Propagator": "domain.propagation",
+        "JobLogFilter": "domain.context.current_job",
+        "Propagator": "domain.context.propagation",
         "Queue": "queues.queue",
-        "RetryPolicy": "domain.retry",
-        "current_job": "domain.current_job",
-        "current_tenant": "domain.current_tenant",
+        "RetryPolicy": "domain.settings.retry",
+        "current_job": "domain.context.current_job",
+        "current_tenant": "domain.context.current_tenant",
         "get_queue": "queues.registry",
-        "tenant": "domain.current_tenant",
+        "tenant": "domain.context.current_tenant",
     }
 
     def __getattr__(name):

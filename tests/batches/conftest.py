@@ -1,7 +1,6 @@
 import pytest
 
 from tests.batches.helpers import Tasks
-from tests.queues.conftest import listen  # noqa: F401 - a fixture
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.domain.test_payload import Count, Real, Safe, Size, refusal
+from tests.domain.payloads.test_payload import Count, Real, Safe, Size, refusal
 from tests.errors import invalid
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.values import describe

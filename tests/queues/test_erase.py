@@ -22,8 +22,8 @@ pytestmark = one_sql_store
 
 @pytest.fixture
 def small_batches(monkeypatch):
-    for module in ("engines.sql", "queues", "stats"):
-        monkeypatch.setattr(f"vtrr_django.{module}.erase.BATCH_SIZE", 2)
+    for module in ("db.deleting", "engines.sql.erase", "queues.erase", "stats.erase"):
+        monkeypatch.setattr(f"vtrr_django.{module}.BATCH_SIZE", 2)
     monkeypatch.setattr("vtrr_django.db.deleting.SCAN_SIZE", 3)
     monkeypatch.setattr("vtrr_django.engines.redis.outbox.ARCHIVE_BATCH", 2)
 

@@ -12,7 +12,7 @@ from django.test.utils import CaptureQueriesContext
 from tests.backend import tasks as django_tasks
 from tests.contract.jobs import put
 from tests.contract.stores import every_store
-from tests.queues.test_unique import elsewhere
+from tests.core.test_unique import elsewhere
 from tests.races.roles import Note
 from tests.schedules.helpers import fired, tick
 from vtrr_django import Queue

@@ -43,11 +43,11 @@ INTERNALS = {
     "poll_clock": "worker.fetcher.time",
     "batch_seconds": "worker.executor.BATCH_SECONDS",
     "batch_clock": "worker.executor.time",
-    "archive_interval": "maintenance.ARCHIVE_INTERVAL",
-    "first_measure": "maintenance.FIRST_MEASURE",
-    "measure_interval": "maintenance.MEASURE_INTERVAL",
-    "first_prune": "maintenance.FIRST_PRUNE",
-    "prune_interval": "maintenance.PRUNE_INTERVAL",
+    "archive_interval": "execution.maintenance.ARCHIVE_INTERVAL",
+    "first_measure": "execution.maintenance.FIRST_MEASURE",
+    "measure_interval": "execution.maintenance.MEASURE_INTERVAL",
+    "first_prune": "execution.maintenance.FIRST_PRUNE",
+    "prune_interval": "execution.maintenance.PRUNE_INTERVAL",
 }
 
 

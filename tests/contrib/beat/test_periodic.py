@@ -19,7 +19,7 @@ from django.test import override_settings
 from tests import launcher
 from tests.contract.stores import STORES
 from tests.contrib.beat.tenants import PATH, set_tenants
-from tests.contrib.celery.consumers import stop_consumers
+from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.errors import invalid
 from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.beat import periodic

@@ -135,7 +135,7 @@ def test_a_forked_child_parts_from_its_parent_and_its_siblings():
 
 FORK = """
 import os, signal, sys
-from vtrr_django.domain import ids
+from vtrr_django.domain.job import ids
 
 before = ids.new_job_id()
 # As if another thread was making an id at this very moment.

@@ -1,6 +1,6 @@
 from django.db import transaction
 
-from tests.queues.roles import query
+from tests.core.roles import query
 from vtrr_django import get_queue
 
 

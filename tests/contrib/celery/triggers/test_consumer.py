@@ -15,7 +15,7 @@ from celery import Celery
 from django.db import connection
 from django.test import override_settings
 
-from tests.contrib.celery.consumers import stop_consumers
+from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.celery.pool import SoftLimit, SoftTimeLimitExceeded

@@ -5,9 +5,9 @@ import uuid
 import pytest
 from django.db import ProgrammingError, transaction
 
+from tests.core.roles import query, set_local_role, set_role
+from tests.core.roles.tasks import note
 from tests.management.manage import run
-from tests.queues.roles import query, set_local_role, set_role
-from tests.queues.roles.tasks import note
 from vtrr_django import get_queue
 from vtrr_django.signals import job_finished
 
@@ -77,15 +77,15 @@ def test_only_the_queue_uses_the_workers_role(settings, tenant, scope, request, 
 @pytest.mark.slow
 @pytest.mark.parametrize("scope", ["set_role", "set_local_role"])
 def test_the_workers_role_may_come_from_assume_role(settings, tenant, scope, tmp_path):
-    settings.VTRR = vtrr = {"QUEUES": QUEUES, "TENANT_SCOPE": f"tests.queues.roles.{scope}"}
+    settings.VTRR = vtrr = {"QUEUES": QUEUES, "TENANT_SCOPE": f"tests.core.roles.{scope}"}
     ids = [note.enqueue("job", tenant, partition_key=tenant) for _ in range(2)]
     query(
         "ALTER TABLE vtrr_django_completedjob ADD COLUMN who text DEFAULT current_user",
     )
     try:
         env = {
-            "DJANGO_SETTINGS_MODULE": "tests.queues.roles.settings",
-            "VTRR_TEST_EXTRA_APP": "tests.queues.roles",
+            "DJANGO_SETTINGS_MODULE": "tests.core.roles.settings",
+            "VTRR_TEST_EXTRA_APP": "tests.core.roles",
             "VTRR_TEST_ROLE": f"{tenant}_worker",
         }
         ended = run(tmp_path, "vtrr_worker", "--burst", vtrr=vtrr, env=env)

@@ -22,7 +22,7 @@ from kombu.transport import virtual
 from tests import launcher, services
 from tests.backend import tasks as django_tasks
 from tests.contract.stores import STORES
-from tests.contrib.celery.consumers import stop_consumers
+from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
 from vtrr_django import get_queue
 from vtrr_django.contrib.celery import VTRRQueue

@@ -4,8 +4,8 @@ from importlib.util import find_spec
 
 import pytest
 
-from tests.contrib.celery.test_many_tasks import MANY, RETRY, put
-from tests.contrib.celery.test_workers import OK, RETRIED, SOFT
+from tests.contrib.celery.triggers.test_many_tasks import MANY, RETRY, put
+from tests.contrib.celery.triggers.test_workers import OK, RETRIED, SOFT
 from tests.races.waiting import until
 from vtrr_django.domain.job import LEASE_TIMEOUT
 

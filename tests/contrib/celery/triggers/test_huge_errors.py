@@ -7,7 +7,7 @@ from celery import Celery
 from celery.app.trace import build_tracer
 from celery.exceptions import Reject
 
-from tests.contrib.celery.consumers import stop_consumers
+from tests.contrib.celery.triggers.consumers import stop_consumers
 from vtrr_django.contrib.celery.broker import KIND, TRIGGER
 
 pytestmark = pytest.mark.stores("sqlite")

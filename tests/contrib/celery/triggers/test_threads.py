@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.contrib.celery.test_workers import (
+from tests.contrib.celery.triggers.test_workers import (
     END,
     FAIL,
     OK,

@@ -6,7 +6,14 @@ import pytest
 
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
-from tests.contrib.celery.test_workers import END, FAIL, OK, RETRIED, SOFT, store_without_trigger
+from tests.contrib.celery.triggers.test_workers import (
+    END,
+    FAIL,
+    OK,
+    RETRIED,
+    SOFT,
+    store_without_trigger,
+)
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job
 from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger
