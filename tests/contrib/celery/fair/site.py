@@ -78,7 +78,7 @@ class Site:
         self.remove_make_fair()
         self._clear_servers()
         for app in self._apps:
-            _disconnect(app.backend)
+            disconnect(app.backend)
             app.close()
         _state._tls.current_app = self._previous_app
         self.journal.close()
@@ -248,7 +248,7 @@ class Site:
             return list(iter(lambda: queue.get(no_ack=True), None))
 
 
-def _disconnect(backend: Any) -> None:
+def disconnect(backend: Any) -> None:
     """Close a Redis result backend. Its unread results would otherwise reconnect it later."""
     if isinstance(backend, RedisBackend):
         backend.result_consumer.stop()

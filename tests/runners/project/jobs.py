@@ -1,0 +1,165 @@
+"""The tasks that every runner runs. Each attempt takes the next of the job's steps."""
+
+import asyncio
+import json
+import os
+import time
+from contextlib import closing, contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from pathlib import Path
+
+from asgiref.sync import sync_to_async
+from celery import Celery
+
+from tests.races.journal import Journal
+from tests.races.waiting import until
+from vtrr_django import Discard, Snooze, current_job, current_tenant, get_queue, signals
+from vtrr_django.contrib.celery import make_fair
+
+RETRY = {"max_retries": 1, "base_delay": 0, "jitter": False}
+
+# Each kind of task has its own queue, so that it can be the only task there.
+KINDS = {
+    "plain": {"max_retries": 2},
+    "async": {},
+    "soft": {"soft_time_limit": 0.3, "max_retries": 0},
+    "hard": {"time_limit": 0.3},
+    "atomic": {"atomic": True},
+    "unique": {"unique": "until_started"},
+}
+
+request_id = ContextVar("request_id", default=None)
+scope = ContextVar("scope", default=None)
+
+
+def lease_seconds(kind):
+    return 2 if kind == "hard" else 600
+
+
+@dataclass
+class Plan:
+    """What the test's process and the workers need to declare the same tasks."""
+
+    run: str
+    journal: str
+    column: str
+    celery: dict
+
+    @classmethod
+    def current(cls):
+        return cls(**json.loads(os.environ["VTRR_TEST_PLAN"]))
+
+    def queue_name(self, kind):
+        return f"{self.run}-{kind}"
+
+    def celery_app(self):
+        app = Celery(self.run)
+        app.conf.update(self.celery)
+        if self.column == "make_fair()":
+            make_fair(app, queues={name: name for name in map(self.queue_name, KINDS)})
+            for kind, name in zip(KINDS, map(self.queue_name, KINDS), strict=True):
+                app.task(name=name, bind=True, shared=False, **KINDS[kind])(act)
+        return app
+
+    def declare(self):
+        """Register the tasks, a schedule and the signal receivers. Return the tasks by kind."""
+        record_signals(self.queue_name("plain"))
+        if self.column == "make_fair()":
+            return {}
+        tasks = {kind: self.declare_task(get_queue(self.queue_name(kind)), kind) for kind in KINDS}
+        plain = tasks["plain"]
+        plain.owner.schedule("yearly", plain, args=["yearly"], cron="@yearly", tenants=tenants)
+        return tasks
+
+    def declare_task(self, queue, kind):
+        if self.column == "Celery, several tasks":
+            queue.task(name=f"{queue.name}.other")(act)
+        function = act_async if kind == "async" else act
+        return queue.task(name=queue.name, store_result=True, **KINDS[kind])(function)
+
+
+def tenants():
+    return ["first", "second"]
+
+
+@contextmanager
+def using_value(variable, value):
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        variable.reset(token)
+
+
+def tenant_scope(key):
+    return using_value(scope, key)
+
+
+def record(what, *words):
+    """Add an entry to the journal, and return all entries of that kind."""
+    with closing(Journal(Path(Plan.current().journal))) as journal:
+        journal.say(what, *words)
+        return journal.said(what)
+
+
+def record_signals(queue_name):
+    for signal in (signals.job_started, signals.job_retried, signals.job_finished):
+        signal.connect(_record_signal, sender=get_queue(queue_name))
+
+
+def _record_signal(job=None, job_id=None, kind=None, status=None, **details):
+    record("signal", job_id or job.id, kind or status or "started")
+
+
+def act(self, label, *steps, **returned):
+    label = str(label)  # A callback gets a dict.
+    job = current_job()
+    seen = {
+        "id": job.id,
+        "tenant": current_tenant(),
+        "retries": self.request.retries,
+        "timeouts": job.timeouts,
+        "scope": scope.get(),
+        "request_id": request_id.get(),
+    }
+    attempt = [words[0] for words in record("start", label, seen)].count(label) - 1
+    if attempt < len(steps):
+        name, *arguments = steps[attempt]
+        STEPS[name](self, *arguments)
+    return returned
+
+
+async def act_async(self, label, *steps, **returned):
+    await asyncio.sleep(0)
+    return await sync_to_async(act)(self, label, *steps, **returned)
+
+
+def _raise(self, name):
+    errors = {"error": ValueError("No such file."), "snooze": Snooze(0), "discard": Discard("No.")}
+    raise errors[name]
+
+
+def _write(self, fails):
+    from vtrr_django.models import QueueTotals  # Settings import this module.
+
+    QueueTotals.objects.create(queue=f"written by {current_job().id}")
+    if fails:
+        raise Discard("This undoes the write.")
+
+
+def _stop(self):
+    get_queue(current_job().queue).stop(current_job().id)
+    until(lambda: self.stopping, "the request to stop")
+
+
+STEPS = {
+    "raise": _raise,
+    "retry": lambda self: self.retry(countdown=0),
+    "wait": lambda self, path: until(Path(path).exists, "the test"),
+    "sleep": lambda self, seconds: time.sleep(seconds),
+    "report": lambda self: until(lambda: self.progress(1, 2, "Half"), "JobStopped"),
+    "report once": lambda self: current_job().progress(1),
+    "write": _write,
+    "stop": _stop,
+}

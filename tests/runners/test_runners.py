@@ -1,0 +1,368 @@
+"""What every runner does with a job. Each test has its own tenant, and they share a worker."""
+
+import re
+import time
+import uuid
+from contextlib import ExitStack
+from datetime import date
+from decimal import Decimal
+
+import pytest
+
+from tests.backend import tasks as django_tasks
+from tests.backend.helpers import on
+from tests.batches.helpers import summary
+from tests.contrib.celery.conftest import _django_db_helper  # noqa: F401 - a fixture
+from tests.errors import invalid
+from tests.runners import runners
+from tests.runners.project import jobs
+from vtrr_django import tenant
+from vtrr_django.client import RemoteQueue
+from vtrr_django.models import QueueTotals
+
+pytestmark = pytest.mark.django_db(transaction=True)
+supported, unsupported = pytest.mark.supported, pytest.mark.unsupported
+
+FAIL, RETRY = ["raise", "error"], ["retry"]
+SNOOZE, DISCARD = ["raise", "snooze"], ["raise", "discard"]
+
+QUICK = [runners.Worker, runners.RunJobs]
+EXTENDED = [runners.OneCeleryTask, runners.SeveralCeleryTasks, runners.MakeFair]
+EXTENDED += [runners.RemoteWorker]
+
+
+@pytest.fixture(
+    scope="module",
+    params=[*QUICK, *(pytest.param(one, marks=pytest.mark.extended) for one in EXTENDED)],
+)
+def runner(request, django_db_setup, django_db_blocker, tmp_path_factory):
+    with django_db_blocker.unblock(), ExitStack() as stack:
+        yield request.param(tmp_path_factory.mktemp("runner"), stack)
+
+
+@pytest.fixture(autouse=True)
+def key():
+    """The current tenant, which is also the label of the test's job."""
+    with tenant(key := uuid.uuid4().hex):
+        yield key
+
+
+def seen(runner, label, name, count=0):
+    return [attempt[name] for attempt in runner.attempts(label, count)]
+
+
+def run_another_tenants_job(runner):
+    """A worker that has run this job would also have run any earlier job that could start."""
+    assert runner.run(other := uuid.uuid4().hex, partition_key=other).status == "completed"
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("plain", marks=supported("Arguments and results")),
+        pytest.param("async", marks=supported("Async tasks")),
+    ],
+)
+def test_a_job_gets_its_arguments_and_stores_its_result(runner, key, kind):
+    values = {"id": uuid.uuid4(), "rows": [{"due": date(2030, 1, 2), "sum": Decimal("0.10")}, "é"]}
+    job = runner.run(key, kind=kind, kwargs=values)
+    assert (job.status, job.partition_key, len(runner.attempts(key))) == ("completed", key, 1)
+    assert repr(runner.result(job)) == repr(values)
+
+
+def test_an_exception_fails_the_job(runner, key):
+    job = runner.run(key, FAIL, FAIL, FAIL)
+    assert (job.status, job.error_class) == ("failed", "builtins.ValueError")
+    assert "No such file." in job.reason
+    assert "in _raise" in job.traceback
+
+
+@supported("RETRY")
+@pytest.mark.parametrize("kind", ["plain", "async"])
+def test_an_exception_is_retried_by_the_queues_policy(runner, key, kind):
+    job = runner.run(key, FAIL, kind=kind)
+    assert (job.status, seen(runner, key, "retries")) == ("completed", [0, 1])
+
+
+@supported("self.retry()")
+def test_a_job_retries_up_to_its_tasks_limit(runner, key):
+    runner.enqueue(key, *[RETRY] * 4)
+    job = runner.finished(seen(runner, key, "id", 3)[-1])
+    assert "MaxRetriesExceeded" in job.error_class
+    assert (job.delivery_count, seen(runner, key, "retries")) == (2, [0, 1, 2])
+
+
+@supported("Snooze")
+def test_snoozing_uses_no_retry(runner, key):
+    job = runner.run(key, *[SNOOZE] * 3)
+    assert (job.status, seen(runner, key, "retries")) == ("completed", [0] * 4)
+
+
+@unsupported("Snooze")
+def test_snoozing_fails_the_job(runner, key):
+    assert runner.run(key, SNOOZE).error_class == "vtrr_django.exceptions.Snooze"
+
+
+@supported("Discard")
+def test_a_discarded_job_fails_without_a_retry(runner, key):
+    job = runner.run(key, DISCARD)
+    assert (job.error_class, len(runner.attempts(key))) == ("vtrr_django.exceptions.Discard", 1)
+    assert "No." in job.reason
+
+
+def start_order(runner, *options):
+    """Enqueue a job for each dict, run them one at a time, and return the dicts in that order."""
+    labelled = {uuid.uuid4().hex: one for one in options}
+    with runner.occupied():
+        with runner.occupied():
+            runner.queue.pause()
+            ids = [runner.enqueue(label, **one) for label, one in labelled.items()]
+            runner.queue.resume()
+        assert {runner.finished(job_id).status for job_id in ids} == {"completed"}
+    return [labelled[label] for label in runner.journal.first_words("start") if label in labelled]
+
+
+@supported("Fair order and priority")
+def test_tenants_take_turns_by_their_shares(runner, key):
+    basic, gold = {"partition_key": key}, {"partition_key": f"gold {key}"}
+    runner.queue.set_partition(f"gold {key}", share=3)
+    order = start_order(runner, *[basic] * 8, *[gold] * 8)
+    assert (len(order), order[:8].count(gold)) == (16, 6)
+
+
+@supported("Fair order and priority")
+def test_priority_orders_a_tenants_jobs(runner):
+    order = start_order(runner, *({"priority": priority} for priority in (3, 9, 0, 6)))
+    assert [options["priority"] for options in order] == [9, 6, 3, 0]
+
+
+@supported("Concurrency limits")
+def test_a_tenant_at_its_limit_waits(runner, key):
+    runner.queue.set_partition(key, limit=1)
+    with runner.running(f"first {key}"):
+        job_id = runner.enqueue(key)
+        run_another_tenants_job(runner)
+        assert runner.attempts(key) == []
+    assert runner.finished(job_id).status == "completed"
+
+
+@supported("Pauses and rates")
+def test_a_paused_tenant_waits(runner, key):
+    runner.queue.pause(key)
+    job_id = runner.enqueue(key)
+    run_another_tenants_job(runner)
+    assert runner.attempts(key) == []
+    runner.queue.resume(key)
+    assert runner.finished(job_id).status == "completed"
+
+
+@supported("Pauses and rates")
+def test_a_retry_waits_for_its_tenants_rate(runner, key):
+    runner.queue.set_partition(key, rate="1/h")
+    runner.enqueue(key, RETRY)
+    runner.attempts(key, 1)
+    runner.until(lambda: runner.queue.partitions(key)[0].ready)
+    run_another_tenants_job(runner)
+    assert seen(runner, key, "retries") == [0]
+    runner.queue.set_partition(key, rate="5/s burst 1")
+    assert seen(runner, key, "retries", 2) == [0, 1]
+
+
+@supported("Expiry")
+def test_an_expired_job_fails_without_running(runner, key):
+    runner.queue.pause(key)
+    late = runner.enqueue(key, expires=0.01)
+    in_time = runner.enqueue(f"in time {key}", expires=600)
+    time.sleep(0.02)
+    runner.queue.resume(key)
+    assert "expired" in runner.finished(late).reason
+    assert (runner.finished(in_time).status, runner.attempts(key)) == ("completed", [])
+
+
+@supported("Soft time limits")
+def test_a_soft_time_limit_interrupts_the_job(runner, key):
+    job = runner.run(key, ["wait", "/missing"], kind="soft")
+    assert job.error_class.endswith(".SoftTimeLimitExceeded")
+
+
+@supported("Hard time limits")
+@pytest.mark.extended
+def test_a_job_runs_again_after_its_hard_time_limit(runner, key):
+    job = runner.run(key, ["wait", "/missing"], kind="hard")
+    assert (job.status, seen(runner, key, "timeouts")) == ("completed", [0, 1])
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("soft", marks=unsupported("Soft time limits")),
+        pytest.param("hard", marks=unsupported("Hard time limits")),
+    ],
+)
+def test_a_time_limit_that_was_not_enforced_is_logged(runner, key, kind, caplog):
+    runner.run(f"quick {key}", kind=kind)
+    assert "time limit" not in caplog.text
+    assert runner.run(key, ["sleep", 0.35], kind=kind).status == "completed"
+    assert [one.levelname for one in caplog.records if "time limit" in one.message] == ["WARNING"]
+
+
+@supported("Unique jobs")
+def test_requests_for_a_unique_job_are_merged_until_it_has_run(runner, key):
+    runner.queues["unique"].pause(key)
+    [first] = {runner.enqueue(key, kind="unique") for _ in range(3)}
+    runner.queues["unique"].resume(key)
+    runner.finished(first, "unique")
+    second = runner.run(key, kind="unique")
+    assert seen(runner, key, "id") == [first, second.id]
+
+
+@supported("Unique jobs")
+@supported("Concurrency limits")
+def test_requests_during_a_unique_job_give_one_more_run(runner, key):
+    options = {"unique": "until_started", "unique_on": ["label"]}
+    with runner.running(key, **options) as first:
+        [second] = {runner.enqueue(key, **options) for _ in range(3)}
+        run_another_tenants_job(runner)
+        assert seen(runner, key, "id") == [first]
+    assert seen(runner, key, "id", 2) == [first, second]
+
+
+@supported("Celery calls to a @queue.task")
+def test_celery_calls_to_a_unique_task_give_one_job(runner, key):
+    queue = runner.queues["unique"]
+    queue.pause()
+    calls = [runner.app.send_task(queue.name, [key], queue=queue.name) for _ in range(3)]
+    runner.until(lambda: all(f"message {call.id}" in runner.log() for call in calls))
+    waiting = queue.jobs("ready").jobs
+    queue.resume()
+    assert [job.id for job in waiting] == seen(runner, key, "id", 1)[:1]
+
+
+@supported("Batches")
+def test_a_batch_calls_back_with_its_counts(runner, key):
+    with runner.queue.batch(then=runner.tasks["async"]) as batch:
+        runner.enqueue(key, RETRY)
+        runner.enqueue(f"failed {key}", DISCARD)
+        later = runner.enqueue(f"later {key}", delay=3600)
+    runner.queue.cancel(later)
+    callback = runner.finished(batch.id, "async")
+    assert (callback.status, callback.partition_key) == ("completed", key)
+    assert callback.args == [summary(batch.id, completed=1, failed=1, cancelled=1)]
+
+
+@unsupported("Batches")
+def test_a_batch_is_rejected(runner):
+    with invalid("queue"):
+        runner.queue.batch()
+
+
+@supported("Progress")
+def test_a_running_job_shows_its_progress_until_it_is_stopped(runner, key):
+    job_id = runner.enqueue(key, ["report"])
+    progress = runner.until(lambda: runner.queue.find(job_id).progress)
+    assert (progress.percent, progress.text) == (50, "Half")
+    assert runner.queue.stop(job_id) == "requested"
+    assert (runner.finished(job_id).stopped, len(runner.attempts(key))) == (True, 1)
+
+
+@unsupported("Progress")
+def test_progress_that_is_not_saved_is_logged(runner, key):
+    assert runner.run(key, ["report once"]).progress is None
+    assert re.search(r"WARNING.*progress\(\)", runner.log())
+
+
+@supported("Stopping")
+def test_a_job_that_notices_a_request_to_stop_fails(runner, key):
+    assert (runner.run(key, ["stop"]).stopped, len(runner.attempts(key))) == (True, 1)
+
+
+@unsupported("Stopping")
+def test_a_request_to_stop_is_rejected(runner, key):
+    with runner.running(key) as job_id, invalid("job_id"):
+        runner.queue.stop(job_id)
+
+
+@supported("atomic")
+@pytest.mark.parametrize("fails", [False, True])
+def test_an_atomic_job_keeps_its_writes_only_if_it_completes(runner, key, fails):
+    job = runner.run(key, ["write", fails], kind="atomic")
+    kept = QueueTotals.objects.filter(queue=f"written by {job.id}").exists()
+    assert (job.status, kept) == (("failed", False) if fails else ("completed", True))
+
+
+@unsupported("atomic")
+def test_an_atomic_task_is_rejected(runner):
+    with invalid("atomic"):
+        runner.plan.declare_task(RemoteQueue(base_url=runner.url), "atomic")
+
+
+@supported("TENANT_SCOPE")
+def test_each_attempt_runs_in_its_tenants_scope(runner, key):
+    runner.enqueue(key, RETRY)
+    assert seen(runner, key, "scope", 2) == [key, key]
+
+
+@unsupported("TENANT_SCOPE")
+def test_a_worker_warns_that_it_ignores_the_scope(runner, key):
+    runner.run(key)
+    assert seen(runner, key, "scope") == [None]
+    assert re.search("WARNING.*TENANT_SCOPE", runner.log())
+
+
+@supported("CONTEXT")
+def test_each_attempt_has_the_context_of_its_own_request(runner, key):
+    with jobs.using_value(jobs.request_id, "request 1"):
+        runner.enqueue(key, RETRY)
+    assert seen(runner, key, "request_id", 2) == ["request 1"] * 2
+    runner.run(f"next {key}")
+    assert seen(runner, f"next {key}", "request_id") == [None]
+
+
+@supported("Current job and tenant")
+def test_a_job_knows_its_id_and_tenant(runner, key):
+    job = runner.run(key, partition_key=f"own {key}")
+    assert (seen(runner, key, "id"), seen(runner, key, "tenant")) == ([job.id], [f"own {key}"])
+
+
+@supported("Signals")
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ([], ["started", "completed"]),
+        ([DISCARD], ["started", "failed"]),
+        pytest.param(
+            [FAIL, SNOOZE],
+            ["started"] * 3 + ["retry", "snooze", "completed"],
+            marks=supported("RETRY"),
+        ),
+    ],
+)
+def test_signals_follow_a_job(runner, key, steps, expected):
+    job_id = runner.enqueue(key, *steps)
+
+    def sent():
+        return [event for one, event in runner.journal.said("signal") if one == job_id]
+
+    runner.until(lambda: len(sent()) >= len(expected))
+    assert sorted(sent()) == sorted(expected)  # Different processes may send them.
+
+
+@supported("Schedules")
+def test_a_schedule_runs_a_job_for_each_tenant(runner):
+    runner.fire_schedule()
+    assert sorted(seen(runner, "yearly", "tenant", 2)) == jobs.tenants()
+
+
+@supported("Django's tasks")
+def test_a_django_task_is_retried_and_has_a_result(runner, key):
+    result = on(runner.queues["async"], django_tasks.describe).enqueue(fail_until=1)
+    runner.until(lambda: result.refresh() or result.is_finished)
+    assert (result.return_value["tenant"], result.attempts, len(result.errors)) == (key, 2, 1)
+
+
+@unsupported("Django's tasks")
+def test_a_django_task_is_postponed(runner):
+    queue = runner.queues["async"]
+    job_id = on(queue, django_tasks.echo).enqueue().id
+    runner.until(lambda: re.search(f"ERROR.*{django_tasks.echo.module_path}", runner.log()))
+    assert runner.until(lambda: queue.cancel(job_id)) == [job_id]
