@@ -9,7 +9,9 @@ Public names are imported lazily, so importing this package does not load settin
 from __future__ import annotations
 
 from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
+
+from vtrr_django.core import integrations as _integrations
 
 if TYPE_CHECKING:
     from vtrr_django.domain.context.current_job import JobLogFilter, current_job
@@ -30,8 +32,7 @@ if TYPE_CHECKING:
         ValidationError,
         VTRRError,
     )
-    from vtrr_django.queues.queue import Queue
-    from vtrr_django.queues.registry import get_queue
+    from vtrr_django.queues.queue import Queue, get_queue
 
 __version__ = "0.1.0"
 
@@ -67,7 +68,7 @@ if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every 
         "RetryPolicy": "domain.settings.retry",
         "current_job": "domain.context.current_job",
         "current_tenant": "domain.context.current_tenant",
-        "get_queue": "queues.registry",
+        "get_queue": "queues.queue",
         "tenant": "domain.context.current_tenant",
     }
 
@@ -81,3 +82,18 @@ if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every 
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
+
+
+def _django_tasks() -> Any:
+    from vtrr_django.backend import jobs  # noqa: PLC0415 - it needs the Tasks framework
+
+    return jobs
+
+
+def _celery_dispatcher(queue: Any) -> Any:
+    from vtrr_django.contrib.celery import CeleryDispatcher  # noqa: PLC0415 - it needs Celery
+
+    return CeleryDispatcher(queue)
+
+
+_integrations.django_tasks, _integrations.celery_dispatcher = _django_tasks, _celery_dispatcher

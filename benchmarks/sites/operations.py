@@ -60,7 +60,7 @@ def ack_and_lease(queue: Queue, leased: list[LeasedJob], n: int) -> list[LeasedJ
         Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=0.001)
         for job in leased
     ]
-    return queue.finish_and_lease(acks, n, worker_id="benchmark")[1]
+    return queue.source.finish_and_lease(acks, n, worker_id="benchmark")[1]
 
 
 def _row(number: int) -> dict[str, Any]:

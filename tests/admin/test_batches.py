@@ -19,7 +19,9 @@ def badges(page):
 def test_a_running_job_shows_its_progress_and_can_be_stopped(queue, root, staff):
     batch, [job_id] = Tasks(queue).batch("ok")
     [job], url = queue.lease(1), job_url(queue, job_id)
-    queue.save_progress([Report(job.id, job.token, job.enqueued_at, "a", (1500, 3000, TEXT))])
+    queue.source.save_progress(
+        [Report(job.id, job.token, job.enqueued_at, "a", (1500, 3000, TEXT))]
+    )
     for page_url in (url, queue_url(queue, "jobs", "leased")):
         page = get_page(root, page_url)
         assert (page.one("progress").attrs["value"], TEXT in page.text) == ("1500", True)

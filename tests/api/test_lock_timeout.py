@@ -143,7 +143,7 @@ def test_a_locked_database_gets_a_short_timeout_until_a_write_succeeds():
 
 def test_maintenance_runs_after_the_response_and_does_not_wait_for_locks(monkeypatch, caplog):
     queue, done = get_queue("default"), []
-    queue.contact.assume()  # Like the reclaim, a grace period would need the lock.
+    queue.source.contact.assume()  # Like the reclaim, a grace period would need the lock.
     monkeypatch.setattr(queue, "reclaim_and_dispatch", lambda: done.append("reclaim"))
     monkeypatch.setattr("vtrr_django.execution.maintenance.FIRST_MEASURE", 0.0)
     response: Any = HttpResponse()

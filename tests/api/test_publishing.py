@@ -99,7 +99,7 @@ class Told:
 
 @pytest.fixture
 def celery_queue(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.dispatch.CELERY", f"{__name__}.Told")
+    monkeypatch.setattr("vtrr_django.core.integrations.celery_dispatcher", Told)
     return make_queue(CELERY_QUEUE="somewhere", RECLAIM_INTERVAL=3600)
 
 

@@ -66,7 +66,7 @@ def test_error_texts_need_the_permission_that_they_need_in_the_admin():
     queue = get_queue()
     queue.put_all([{"task": "t"}])
     [job] = queue.lease()
-    queue.save_progress([Report(job.id, job.token, job.enqueued_at, "", (1, 2, CANARY))])
+    queue.source.save_progress([Report(job.id, job.token, job.enqueued_at, "", (1, 2, CANARY))])
     queue.fail(job, CANARY)
 
     assert CANARY not in staff("view_queuestate").get(f"/default/jobs/{job.id}").text

@@ -345,7 +345,7 @@ def test_a_burst_runs_a_callback_that_a_dead_worker_left(tasks, monkeypatch):
 @pytest.mark.stores("redis")
 def test_a_worker_calls_back_if_another_process_archived_the_last_member(tasks):
     batch, _ = tasks.batch("ok")
-    tracker = LeaseTracker(tasks.queue, "worker", mock.Mock())
+    tracker = LeaseTracker(tasks.queue.source, "worker", mock.Mock())
     [lease] = tracker.finish_and_lease([], 1)
     Runner().run(lease)
     tracker.finish_and_lease([lease], 0)

@@ -137,20 +137,20 @@ def test_a_worker_that_lost_its_lease_saves_nothing(store, make_queue):
     queue = make_queue()
     job_id, other_id = (enqueue(queue, lambda self: None) for _ in range(2))
     [lost], [other] = queue.lease(1, "frozen"), queue.lease(1)
-    queue.save_progress([report(lost, 1)])
+    queue.source.save_progress([report(lost, 1)])
     store.lapse(queue.name, "frozen")
     queue.reclaim()
-    queue.save_progress([report(lost, 2), report(other, 2)])
+    queue.source.save_progress([report(lost, 2), report(other, 2)])
     assert (shown(queue, job_id)[0], shown(queue, other_id)[0]) == (1, 2)
     [current] = queue.lease(1)
-    queue.save_progress([report(current, 3), report(lost, 4)])
-    queue.save_progress([report(lost, 5)])
+    queue.source.save_progress([report(current, 3), report(lost, 4)])
+    queue.source.save_progress([report(lost, 5)])
     assert shown(queue, job_id)[0] == 3
 
 
 def test_an_outage_while_saving_progress_does_not_affect_the_job(make_queue, caplog):
     enqueue(queue := make_queue(), lambda self: self.progress(1))
-    with mock.patch.object(queue, "save_progress", side_effect=StoreUnavailable("down")):
+    with mock.patch.object(queue.source, "save_progress", side_effect=StoreUnavailable("down")):
         assert run_jobs(queue).succeeded == 1
     assert "Saving progress" in caplog.text
 
@@ -176,7 +176,7 @@ def test_a_stopped_job_is_rolled_back_and_not_retried(make_queue, react, status)
 
     def work(self):
         QueueTotals.objects.create(queue="written")
-        queue._running_jobs()._stop(self.request.id)  # stop() would wait for the commit.
+        queue.source.running_jobs()._stop(self.request.id)  # stop() would wait for the commit.
         react(self)
 
     job_id = enqueue(queue, work, atomic=True)
@@ -192,7 +192,7 @@ def test_a_request_reaches_the_next_lease_but_not_a_requeued_job(store, make_que
     for interrupt in (queue.retry, queue.release, lambda job: store.lapse(queue.name, "w")):
         job_id = enqueue(queue, lambda self: ran.append(self.stopping))
         [job] = queue.lease(1, "w")
-        queue.save_progress([report(job, 1)])
+        queue.source.save_progress([report(job, 1)])
         with transaction.atomic(using=store.history_alias):
             assert queue.stop(job_id) == "requested"
             assert not queue.find(job_id).stop_requested
@@ -276,7 +276,7 @@ def test_rows_are_pruned_after_their_jobs_have_ended(store, make_queue):
     queue = make_queue()
     ids = [enqueue(queue, lambda self: None) for _ in range(3)]
     jobs = queue.lease(3)
-    queue.save_progress([report(job, 1) for job in jobs])
+    queue.source.save_progress([report(job, 1) for job in jobs])
     assert [queue.stop(job_id) for job_id in ids] == ["requested"] * 3
     assert all(map(queue.ack, jobs[1:]))
     rows = JobProgress.objects.using(store.history_alias)

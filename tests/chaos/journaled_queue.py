@@ -35,8 +35,8 @@ class JournaledQueue:
         self.queue = queue
         self.worker_id = worker_id
         self._say = say
-        self._renew_many = queue.renew_many
-        self._exchange = queue.finish_and_lease
+        self._renew_many = queue.source.renew_many
+        self._exchange = queue.source.finish_and_lease
 
     # -- coming in -----------------------------------------------------------------
 

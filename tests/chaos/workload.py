@@ -138,7 +138,7 @@ def work(part, *, worker_id, concurrency, overrun=False):
         return result
 
     register_task(part, overrun=overrun)
-    queue.finish_and_lease, queue.renew_many = finish_and_lease, journaled.renew_many
+    queue.source.finish_and_lease, queue.source.renew_many = finish_and_lease, journaled.renew_many
     worker = queue.worker(
         concurrency=concurrency, poll_interval=0.05, backoff_interval=0.05, worker_id=worker_id
     )

@@ -5,7 +5,7 @@ from django.db import transaction
 
 from tests.contract.jobs import drain, end, job, take
 from vtrr_django import DuplicateJobError
-from vtrr_django.core.enqueue import store_once
+from vtrr_django.core import enqueue as pipeline
 from vtrr_django.domain.job import OutcomeKind
 
 pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
@@ -97,5 +97,8 @@ def test_in_a_transaction(make_queue):
 def test_ids_that_are_idempotency_keys_do_not_rerun(make_queue):
     queue = make_queue(RERUN_FINISHED_IDS=True)
     run(queue.engine, named())
-    assert store_once(queue, [named(), named("y")], None) == ["x", "y"]
+    assert pipeline.store(queue, [named(), named("y")], None, exempt=pipeline.Exempt.RERUN) == [
+        "x",
+        "y",
+    ]
     assert [leased.id for leased in drain(queue.engine)] == ["y"]

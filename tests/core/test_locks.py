@@ -45,7 +45,7 @@ def test_threads_that_come_at_once_share_an_engine():
     assert len(made) == 1
     assert {engine for engine, _, _ in found} == set(made)
     assert {hook for _, hook, _ in found} == {queue._on_reclaimed}
-    assert {hook for _, _, hook in found} == {queue._declared_shares}
+    assert {hook for _, _, hook in found} == {queue.limits.shares_of}
 
 
 FORKING = """

@@ -17,4 +17,4 @@ def test_only_the_attempt_that_was_saved_is_confirmed_and_only_once(store, make_
     queue.engine.finish(outcomes)  # The queue never gets this reply.
     assert not queue.renew(new)
     for expected in ([False, True], [False, False]):
-        assert queue.finish_and_lease(outcomes, 0, worker_id="w")[0] == expected
+        assert queue.source.finish_and_lease(outcomes, 0, worker_id="w")[0] == expected

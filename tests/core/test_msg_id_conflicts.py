@@ -4,7 +4,7 @@ import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
-from vtrr_django.core.enqueue import store_once
+from vtrr_django.core import enqueue as pipeline
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.tasks.validation import new_jobs
 
@@ -76,7 +76,9 @@ def test_a_conflict_with_rerun_finished_ids(make_queue, warnings):
     queue.ack(queue.lease()[0])
     assert queue.put_all([item(tenant="globex", id="j")]) == ["j"]
     celery_message = new_jobs([item(tenant="initech")], max_bytes=100)
-    assert store_once(queue, celery_message, on_commit=False) == ["j"]
+    assert pipeline.store(queue, celery_message, on_commit=False, exempt=pipeline.Exempt.RERUN) == [
+        "j"
+    ]
     assert [warning.partition_key for warning in warnings()] == ["globex", "initech"]
 
 

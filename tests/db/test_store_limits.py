@@ -61,7 +61,7 @@ def produce(self, size=1, padding="", fail=False):
 
 def run_batch(queue):
     """Run the ready jobs, and save their outcomes with one call, as a worker does."""
-    tracker = LeaseTracker(queue, "worker", NoHooks())
+    tracker = LeaseTracker(queue.source, "worker", NoHooks())
     leases = tracker.finish_and_lease([], 100)
     for lease in leases:
         Runner().run(lease)
@@ -97,7 +97,7 @@ def test_a_payload_and_a_result_that_only_fit_separately(queue, lower_limit):
 def test_text_that_postgresql_rejects_does_not_lose_the_failure(make_queue):
     queue = make_queue()
     [job_id] = queue.put_all([{"task": "t"}])
-    tracker = LeaseTracker(queue, "worker", NoHooks())
+    tracker = LeaseTracker(queue.source, "worker", NoHooks())
     [lease] = tracker.finish_and_lease([], 1)
     lease.outcome = outcome(OutcomeKind.FAIL, lease.job, reason="Invalid row", traceback="\0")
     tracker.finish_and_lease([lease], 0)

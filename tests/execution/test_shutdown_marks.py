@@ -12,7 +12,7 @@ from vtrr_django.execution.shutdown_marks import ShutdownMarks
 def test_a_late_lease_is_marked_and_a_hard_time_limit_still_counts(store, make_queue):
     queue = make_queue()
     ids = put(queue.engine, "a", "a")
-    tracker = LeaseTracker(queue, "w", NoHooks())
+    tracker = LeaseTracker(queue.source, "w", NoHooks())
     marks = ShutdownMarks(tracker)
     [stuck] = tracker.finish_and_lease([], 1)
     marks.update()
@@ -29,5 +29,5 @@ def test_an_older_server_may_reject_the_mark(caplog):
     body = {"error": "stopping: Unknown key.", "path": "stopping"}
     options = {"transport": httpx.MockTransport(lambda request: httpx.Response(400, json=body))}
     with RemoteQueue("q", base_url="http://127.0.0.1", secret="s", http_options=options) as queue:
-        queue.mark_stopping({"token": "id"})
+        queue.source.mark_stopping({"token": "id"})
     assert "upgrade" in caplog.text

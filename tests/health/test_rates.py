@@ -93,7 +93,7 @@ def test_an_unreadable_rate_does_not_hide_the_jobs(make_queue, monkeypatch):
 
     queue = make_queue(RATE="1/m")
     put(queue.engine, "acme")
-    monkeypatch.setattr(queue.limiter, "add_status", fail)
+    monkeypatch.setattr(queue.limits.limiter, "add_status", fail)
     [overview] = overviews([queue])
     assert (overview.stats.ready, overview.history_error) == (1, "timed out")
     assert problems(queue) == {"database": "critical"}

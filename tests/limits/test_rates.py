@@ -28,7 +28,7 @@ def advance_rate(queue, seconds):
     def change(bucket, now):
         bucket.empty_at -= round(seconds * SECOND)
 
-    queue.limiter._row.change(change)
+    queue.limits.limiter._row.change(change)
 
 
 @pytest.fixture
@@ -54,7 +54,7 @@ def test_empty_polls_spend_nothing_and_finishing_needs_no_token(make_queue):
     jobs = queue.lease(5)
     assert len(jobs) == 3
     acks = [Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token) for job in jobs]
-    done, more = queue.finish_and_lease(acks, 5, worker_id="w")
+    done, more = queue.source.finish_and_lease(acks, 5, worker_id="w")
     assert (done, more) == ([True] * 3, [])
     for wait in (wait_of(jobs), wait_of(more)):
         assert (wait.seconds, wait.whole_queue) == (pytest.approx(55, abs=5), True)
@@ -68,7 +68,7 @@ def test_empty_polls_spend_nothing_and_finishing_needs_no_token(make_queue):
 def test_a_worker_that_puts_prefetched_jobs_back_wastes_no_quota(store, make_queue, setting):
     queue = make_queue(**{setting: "5/d burst 5"})
     enqueue_notes(queue, "a", 10)
-    tracker = LeaseTracker(queue, "w", NoHooks())
+    tracker = LeaseTracker(queue.source, "w", NoHooks())
     started, *_ = tracker.finish_and_lease([], 5)
     started.started_at = time.monotonic()
     assert tracker.release_all() == 5
@@ -109,7 +109,7 @@ def test_outcomes_are_saved_while_the_rates_database_is_down(make_queue, monkeyp
 
     monkeypatch.setattr(BucketRow, "change", fail)
     ack = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token)
-    assert queue.finish_and_lease([ack], 1, worker_id="w") == ([True], [])
+    assert queue.source.finish_and_lease([ack], 1, worker_id="w") == ([True], [])
     with pytest.raises(StoreUnavailable):
         queue.lease()
 

@@ -337,7 +337,7 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
     acks = [Outcome(kind=OutcomeKind.ACK, job_id=one.id, token=one.token) for one in first]
     finished = listen(job_finished, queue)
     with connections[store.alias].execute_wrapper(lose):
-        done, leased = queue.finish_and_lease(acks, n, worker_id="w")
+        done, leased = queue.source.finish_and_lease(acks, n, worker_id="w")
     assert done == [True, True]
     assert len(leased) == n
     assert [call.kwargs["job_id"] for call in finished.call_args_list] == [one.id for one in first]

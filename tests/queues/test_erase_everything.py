@@ -103,7 +103,9 @@ def use_everything(store, queue, key, admin):
     queue.lease(1, "dead")
     store.lapse(queue.name, "dead")
     [running] = queue.lease(1)
-    queue.save_progress([Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))])
+    queue.source.save_progress(
+        [Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
+    )
     queue.stop(running.id)
     with queue.batch(then=queue.task(name="then")(lambda self, batch: None), partition_key=key):
         queue.publish(Note(), id=f"{key}-member")

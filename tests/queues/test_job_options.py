@@ -135,7 +135,7 @@ def test_a_retry_expires_too(queue):
 @pytest.mark.stores("sqlite")
 def test_a_job_expires_while_it_waits_in_a_worker(queue):
     queue.task(lambda self: None).using(partition_key="a", expires=600).enqueue()
-    [lease] = LeaseTracker(queue, "w", NoHooks()).finish_and_lease([], 1)
+    [lease] = LeaseTracker(queue.source, "w", NoHooks()).finish_and_lease([], 1)
     lease.received_at -= 600
     Runner().run(lease)
     assert lease.outcome.error_class == EXPIRED

@@ -523,7 +523,7 @@ def test_importing_and_asking_for_a_queue_needs_no_settings():
 def test_a_lease_may_have_its_own_length(queue, store):
     first, second = queue.put_all([{"task": "a"}, {"task": "b", "partition_key": "p"}])
     [short] = queue.lease(worker_id="w", lease_seconds=5)
-    _, [long] = queue.finish_and_lease([], 1, worker_id="w", lease_seconds=5)
+    _, [long] = queue.source.finish_and_lease([], 1, worker_id="w", lease_seconds=5)
     assert {short.id, long.id} == {first, second}
     assert queue.renew(long, lease_seconds=500)
     store.advance(queue.name, 100)
@@ -538,7 +538,7 @@ def test_the_length_of_a_lease_has_bounds(queue, seconds):
     with pytest.raises(ValidationError, match="lease_seconds"):
         queue.lease(lease_seconds=seconds)
     with pytest.raises(ValidationError, match="lease_seconds"):
-        queue.finish_and_lease([], 1, worker_id="w", lease_seconds=seconds)
+        queue.source.finish_and_lease([], 1, worker_id="w", lease_seconds=seconds)
     [job] = queue.lease()
     with pytest.raises(ValidationError, match="lease_seconds"):
         queue.renew(job, lease_seconds=seconds)

@@ -65,7 +65,7 @@ def consume_in_one_trip(part: Part, *, n: int = 1) -> None:
     while True:
         last = part.sees("drain")
         acks = [Outcome(kind=OutcomeKind.ACK, job_id=j.id, token=j.token) for j in held]
-        done, held = part.queue.finish_and_lease(acks, n, worker_id=f"trips-{part.number}")
+        done, held = part.queue.source.finish_and_lease(acks, n, worker_id=f"trips-{part.number}")
         assert all(done)
         for job in held:
             part.say("run", job.id)

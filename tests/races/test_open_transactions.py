@@ -104,7 +104,7 @@ def _fresh_lease(queue: Queue) -> LeasedJob:
 
 def _ack_all(queue: Queue, jobs: list[LeasedJob]) -> list[bool]:
     acks = [Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token) for job in jobs]
-    return queue.finish_and_lease(acks, 0, worker_id="w")[0]
+    return queue.source.finish_and_lease(acks, 0, worker_id="w")[0]
 
 
 VERBS: dict[str, Callable[[Queue], Callable[[], Any]]] = {

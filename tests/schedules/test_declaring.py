@@ -32,7 +32,7 @@ def test_invalid_arguments(arguments, path):
     queue = Queue("unused")
     with invalid(f"Schedule 's', {path}"):
         queue.schedule("s", queue.task(lambda self, pk=0: None), **arguments)
-    assert queue.scheduler is None
+    assert not queue.schedules
 
 
 def test_the_task_must_belong_to_the_queue_and_the_name_must_be_free():

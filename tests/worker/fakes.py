@@ -10,11 +10,12 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-from vtrr_django.client.leases import RemoteLeases
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.execution.source import JobSource
 from vtrr_django.worker import TaskContext, Worker, WorkerSummary
 
 PATIENCE = 120.0
@@ -121,7 +122,7 @@ class FakeTask:
         return self._retry_delay(exc, job) if callable(self._retry_delay) else self._retry_delay
 
 
-class MemorySource:
+class MemorySource(JobSource):
     """A first-in first-out queue in memory.
 
     ``down`` is raised by every verb while it is set; an outcome of a job in ``poison``
@@ -129,9 +130,11 @@ class MemorySource:
     """
 
     _numbers = itertools.count(1)
+    config = None
+    scheduler = SimpleNamespace(schedules={})
 
     def __init__(self, name: str = "memory", **config: Any) -> None:
-        self.name = name
+        self.name, self.maintained = name, self
         self.config = QueueConfig(**config)
         self.tasks: dict[str, FakeTask] = {}
         self.ready: deque[LeasedJob] = deque()
@@ -250,14 +253,17 @@ class MemorySource:
         self.prunes += 1
         return {}
 
-    def measure(self, worker_id: str) -> object:
+    def measure(self, worker_id: str, beat=False) -> object:
         self.measures.append(worker_id)
         return None
 
     def resolve_job(self, job):
         return self.tasks.get(job.task_name)
 
-    call_in_scope = RemoteLeases.call_in_scope  # Our own frame would appear in tracebacks.
+    def _ignore(self, *args, **options):
+        return {}
+
+    finish_batches = mark_stopping = save_progress = stop_requests = _ignore
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         self.started.append(job.id)

@@ -175,7 +175,7 @@ def test_a_redis_listener_fails_if_its_client_has_replaced_the_socket(store, dis
 def test_a_redis_user_without_channels_can_enqueue_and_polls(store, own_redis, make_queue):
     server = own_redis(acl="user default on nopass ~vtrr:* resetchannels +@all")
     queue = make_queue(URL=server.url(), CACHE=None)
-    assert queue.open_listener([queue]) is None
+    assert queue.source.open_listener([queue.source]) is None
     queue.publish(Note())
     queue.resume()
     assert len(queue.lease()) == 1
@@ -185,7 +185,7 @@ def test_a_redis_user_without_channels_can_enqueue_and_polls(store, own_redis, m
 def test_sqlite_is_queried_again_when_its_file_changes(queue, monkeypatch):
     clock = Clock()
     monkeypatch.setattr(notify, "time", clock)
-    with closing(queue.open_listener([queue])) as listener:
+    with closing(queue.source.open_listener([queue.source])) as listener:
         queue.publish(Note())
         assert listener.read() == [queue.name]
         clock.sleep(2)
@@ -196,14 +196,14 @@ def test_sqlite_is_queried_again_when_its_file_changes(queue, monkeypatch):
 @waking
 def test_notify_can_be_turned_off(make_queue):
     queue = make_queue(NOTIFY=False)
-    assert queue.open_listener([queue]) is None
+    assert queue.source.open_listener([queue.source]) is None
 
 
 @pytest.mark.stores("postgres")
 def test_a_connection_pooler_is_not_listened_through(queue, monkeypatch):
     # A pooler reports its own number to the client, instead of the server's process id.
     monkeypatch.setattr("psycopg.ConnectionInfo.backend_pid", -1)
-    assert queue.open_listener([queue]) is None
+    assert queue.source.open_listener([queue.source]) is None
 
 
 @pytest.fixture
@@ -247,7 +247,7 @@ def test_postgresql_is_not_notified_for_every_job(store, queue, notifications, m
 @pytest.mark.stores("postgres")
 def test_a_notification_is_reported_again_for_those_left_out_after_it(queue):
     reports = []
-    thread = listening.ListenerThread([queue], reports.append)
+    thread = listening.ListenerThread([queue.source], reports.append)
     thread.start()
     try:
         wait_until(lambda: reports)  # It has connected.

@@ -50,5 +50,5 @@ def progress(call: ApiCall) -> dict[str, Any]:
             enqueued_at = job.enqueued_at or UNKNOWN_TIME
             reports.append(Report(job.id, lease.token, enqueued_at, job.partition_key, values))
     if reports:
-        call.queue.save_progress(reports)
+        call.queue.source.save_progress(reports)
     return {"stop": stopping}

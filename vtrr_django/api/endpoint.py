@@ -44,8 +44,7 @@ from vtrr_django.exceptions import (
     ValidationError,
     VTRRError,
 )
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 
 LOCK_TIMEOUT: Final = 3.0
 """Seconds that a request waits for a locked database before it gets a 503."""

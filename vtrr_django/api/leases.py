@@ -19,7 +19,6 @@ from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import decode_token, encode_token
 from vtrr_django.domain.http.protocol import MAX_CLAIMED_BYTES, job_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.contact import with_grace
 from vtrr_django.domain.leasing.waits import wait_of
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.payloads.typed_values import unpack
@@ -65,20 +64,20 @@ def finish(call: ApiCall) -> Any:
             return []  # The outcomes are recorded, so the client must still get their results.
 
     finish_and_lease = partial(
-        queue.finish_and_lease,
+        queue.source.finish_and_lease,
         outcomes,
         _limit(queue, claim),
         worker_id=claim["worker_id"],
         lease_seconds=claim.get("visibility_timeout"),
     )
     try:
-        done, jobs = with_grace(queue, finish_and_lease)
+        done, jobs = queue.source.with_grace(finish_and_lease)
     except DataRejected:
         done, jobs = _finish(queue, outcomes), lease()
     else:
-        queue.dispatch_after(outcomes, done)
+        queue.source.dispatch_after(outcomes, done)
         try:
-            jobs = queue.startable(jobs)
+            jobs = queue.source.startable(jobs)
         except StoreUnavailable:
             jobs = []  # Their leases will expire.
     retry_after = None
@@ -119,7 +118,7 @@ def _lease(queue: Queue, claim: Data) -> list[LeasedJob]:
     worker_id, seconds = claim["worker_id"], claim.get("visibility_timeout")
     queue.recorder.seen(worker_id)
     lease = partial(queue.lease, _limit(queue, claim), worker_id, lease_seconds=seconds)
-    jobs = with_grace(queue, lease)
+    jobs = queue.source.with_grace(lease)
     if not jobs and claim.get("wait"):
         maintain(queue)
     return jobs
@@ -135,9 +134,13 @@ def _renew(call: ApiCall, leases: Sequence[Data]) -> list[bool]:
         for lease, token in zip(leases, tokens, strict=True)
         if token is not None
     ]
-    done = queue.renew_many(renewals, call.data.get("visibility_timeout")) if renewals else []
+    done = (
+        queue.source.renew_many(renewals, call.data.get("visibility_timeout")) if renewals else []
+    )
     if "stopping" in call.data:
-        queue.mark_stopping({one.token: one.job_id for one in renewals}, call.data["stopping"])
+        queue.source.mark_stopping(
+            {one.token: one.job_id for one in renewals}, call.data["stopping"]
+        )
     return _align(tokens, done)
 
 

@@ -25,7 +25,7 @@ class RequestMaintenance:
     def __init__(self, queue: Queue) -> None:
         self._lock = threading.Lock()
         self._paused_until = 0.0
-        self._steps = create_steps(queue, reclaim=queue.reclaim_and_dispatch, measure=queue.measure)
+        self._steps = create_steps(queue.source)
 
     def run_due(self) -> None:
         """Run the steps that are due, unless another thread is running them.

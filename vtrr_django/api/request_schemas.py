@@ -9,6 +9,7 @@ from vtrr_django.api import fields, schema
 from vtrr_django.api.fields import Cleaner, Field, Object, array, choice, integer, seconds, text
 from vtrr_django.api.schema import Schema, ref
 from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
+from vtrr_django.core.enqueue import CHUNK
 from vtrr_django.domain import values
 from vtrr_django.domain.calls.job_options import ITEM_KEYS
 from vtrr_django.domain.calls.unique import PREFIXES
@@ -17,7 +18,6 @@ from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
-from vtrr_django.queues.queue import BATCH
 
 MAX_REQUEUED: Final = 1000
 
@@ -158,7 +158,7 @@ REQUEST_SCHEMAS["Job"]["not"] = {
         _having("unique_on", "args", unique_on=_FILLED, args=_FILLED),
     ]
 }
-_JOBS = _component("Jobs", Object(["jobs"], jobs=array(_JOB, 1, BATCH, "The jobs to enqueue.")))
+_JOBS = _component("Jobs", Object(["jobs"], jobs=array(_JOB, 1, CHUNK, "The jobs to enqueue.")))
 PUBLISH = fields.one_of(
     _JOB, _JOBS, select=lambda body: _JOB if body.get("jobs") is None else _JOBS
 )

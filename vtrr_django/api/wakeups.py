@@ -35,7 +35,7 @@ class Wakeups:
             # A standalone server has one file for each queue, and opens it on first use.
             others = [] if get_settings().standalone else all_queues()
             queues = [queue, *(one for one in others if one.config.place == queue.config.place)]
-            new = {one.name: one for one in queues if one.name not in self._mailboxes}
+            new = {one.name: one.source for one in queues if one.name not in self._mailboxes}
             self._mailboxes |= {name: Mailbox(1) for name in new}
             self._listeners.append(ListenerThread(list(new.values()), self.wake))
             self._listeners[-1].start()

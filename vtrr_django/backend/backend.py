@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
-from functools import partial
 from typing import Any
 
 from django.apps import apps
@@ -19,25 +17,17 @@ from vtrr_django import conf
 from vtrr_django.backend.checks import INSTALL_HINT, check_backend
 from vtrr_django.backend.compat import DEFAULT, calling_package, framework_of, get_framework
 from vtrr_django.backend.lookup import find_job, new_result_id
-from vtrr_django.backend.metadata import dump_metadata, import_task, load_task
+from vtrr_django.backend.metadata import import_task, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
-from vtrr_django.backend.task import FairTask, call_signature, fair_class, with_options
+from vtrr_django.backend.target import DjangoTarget
+from vtrr_django.backend.task import FairTask, fair_class, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
-from vtrr_django.core.atomic import require_database
-from vtrr_django.core.enqueue import store
+from vtrr_django.core.enqueue import Exempt, enqueue
 from vtrr_django.domain.context.current_tenant import new_job_tenant
 from vtrr_django.domain.job.status import JobStatus
-from vtrr_django.domain.payloads.payload import add_metadata, check_arguments
+from vtrr_django.domain.payloads.payload import check_arguments, read_metadata
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
-from vtrr_django.limits.backlog import check_backlog
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
-from vtrr_django.tasks.options import TaskOptions
-from vtrr_django.tasks.task import Runnable
-from vtrr_django.tasks.validation import new_jobs
-
-_OPTIONAL = ("expires", "unique", "unique_on", "debounce")
-_NO_OPTIONS = TaskOptions()
+from vtrr_django.queues.queue import get_queue
 
 
 class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
@@ -98,29 +88,26 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         self.validate_task(task)
         _check_call(task, kwargs)
         queue, key = get_queue(task.queue_name), getattr(task, "partition_key", None)
-        if getattr(task, "atomic", False):
-            require_database(queue)
         key = (new_job_tenant() if key is None else key) or ""
         fresh_id, max_bytes = new_result_id(queue.name), queue.config.max_payload_bytes
         check_arguments(args, kwargs, normalized_contents, max_bytes=max_bytes)
         now = timezone.now()
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, fresh_id, args, kwargs, now)
-        item = job_item(result) | {"partition_key": key}
-        with queue.capture_context([item]) as context:
-            is_unique = "unique" in item or "debounce" in item
-            resolve = partial(describe_task, queue, task) if is_unique else lambda name: None
-            [job] = new_jobs([item], max_bytes=max_bytes, context=context, resolve=resolve)
-            check_backlog(queue.engine, [job])
-            payload = add_metadata(job.payload, dump_metadata(task, self.alias, now))
-            queue.has_django_tasks = True
-            [job_id] = store(queue, [job._replace(id=fresh_id, payload=payload)], None)
+        target, queue.has_django_tasks = DjangoTarget(queue, result), True
+        [job_id] = enqueue(
+            queue,
+            [target.item | {"partition_key": key}],
+            runnable=target.runnable,
+            adjust=lambda job: target.prepare(job._replace(id=fresh_id), now),
+            exempt=Exempt.TASK_ENQUEUED,  # Django expects it before the commit, with this result.
+        )
         if job_id != fresh_id:
             update(result, id=job_id)
             first = queue.find(job_id)  # It may be waiting for a commit, or have expired.
-            if first and (first.task_name, first.partition_key) != (job.task_name, key):
+            if first and (first.task_name, first.partition_key) != (task.module_path, key):
                 raise DuplicateJobError(
-                    f"The msg_id {job.msg_id!r} belongs to another task or tenant on queue "
+                    f"The msg_id {first.msg_id!r} belongs to another task or tenant on queue "
                     f"{queue.name!r}. Include the task and the tenant in the msg_id."
                 )
             return self._result(first) or result
@@ -147,38 +134,14 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         """Return the job's ``TaskResult``, unless it has expired or is not a Django task's."""
         if job is None or (job.status == "completed" and not job.has_result):
             return None
-        if (metadata := json.loads(job.payload).get("metadata")) is None:
+        if (metadata := read_metadata(job.payload)) is None:
             return None
-        task = load_task(job, metadata, self.alias)
+        task = load_task(job.queue, job, metadata, self.alias)
         return stored_result(task, job, datetime.fromisoformat(metadata["enqueued_at"]))
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Run the system checks of this backend, once even if both packages call this."""
         return check_backend(self.alias, self._params) if self._package == DEFAULT.package else []
-
-
-def job_item(result: Any) -> dict[str, Any]:
-    """Return the item for ``new_jobs()`` that a new ``TaskResult`` describes, without a tenant."""
-    task = result.task
-    item = {
-        "task": task.module_path,
-        "args": result.args,
-        "kwargs": result.kwargs,
-        "priority": int(task.priority),
-        "scheduled_at": task.run_after,
-        "weight": getattr(task, "weight", 1),
-        "msg_id": getattr(task, "msg_id", None),
-    }
-    return item | {
-        name: value for name in _OPTIONAL if (value := getattr(task, name, None)) is not None
-    }
-
-
-def describe_task(queue: Queue, task: Any, name: str) -> Runnable:
-    """Return what ``new_jobs()`` needs to compare the arguments of a unique job."""
-    runnable = Runnable(queue, name, _NO_OPTIONS)
-    runnable.call_signature, runnable.atomic = call_signature(task), getattr(task, "atomic", False)
-    return runnable
 
 
 def _declare_outdated_task(**fields: Any) -> FairTask:

@@ -10,8 +10,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 
 _HINT = slice(15, 18)
 """The first 12 random bits of a UUIDv7. The remaining 62 keep ids unique."""

@@ -12,7 +12,7 @@ from django.utils.module_loading import import_string
 from vtrr_django.backend.compat import task_package
 from vtrr_django.backend.task import FairMixin, with_options
 from vtrr_django.domain.calls.unique import is_unique
-from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.status import JobStatus
 
 
@@ -43,14 +43,16 @@ def dump_metadata(task: Any, backend: str, enqueued_at: datetime) -> dict[str, A
     return metadata | ({"atomic": True} if getattr(task, "atomic", False) else {})
 
 
-def load_task(job: LeasedJob | JobStatus, metadata: dict[str, Any], backend: str) -> Any:
+def load_task(
+    queue: str, job: NewJob | LeasedJob | JobStatus, metadata: dict[str, Any], backend: str
+) -> Any:
     """Return a job's task with the options that it was enqueued with."""
     run_after = metadata.get("run_after")
     return with_options(
         import_task(job.task_name),
         fair=metadata.get("fair", False),
         backend=backend,
-        queue_name=job.queue,
+        queue_name=queue,
         priority=job.priority,
         run_after=run_after and datetime.fromisoformat(run_after),
         partition_key=job.partition_key or None,

@@ -40,7 +40,7 @@ class TaskRun(Runnable):
         self._refusal: SuspiciousOperation | None = None
         alias = metadata["backend"]
         try:
-            task = load_task(job, metadata, alias)
+            task = load_task(job.queue, job, metadata, alias)
         except SuspiciousOperation as error:
             self._refusal = error
             return

@@ -14,11 +14,13 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.batches.callback import check_supported
 from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.enqueue import lock_for_writing, must_wait, prepare
+from vtrr_django.core.enqueue import Exempt, Insertion, must_wait
+from vtrr_django.db.transactions import pending_callbacks
+from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import NewJob
 from vtrr_django.limits.backlog import check_backlog
-from vtrr_django.limits.pending import OPEN_BATCH, JobIndex
+from vtrr_django.limits.pending import JobIndex
 
 
 class _Commit:
@@ -42,6 +44,7 @@ class BatchBlock:
     def __init__(self, queue: BaseQueue, batch_id: str, fields: dict[str, Any] | None) -> None:
         self.id = batch_id
         self.is_open = False
+        self.left_out: set[str] = set()
         self._queue = queue
         self._fields = fields  # None if the batch exists.
         self._calls: list[tuple[BaseQueue, Sequence[NewJob], _Commit | None]] = []
@@ -82,7 +85,7 @@ class BatchBlock:
         check_supported(self._queue, queue, "queue")
         ids = [job.id for job in jobs]
         if any(job.given_id or job.msg_id is not None for job in jobs):
-            lock_for_writing(queue.engine)
+            queue.engine.lock_for_writing()
             known = queue.engine.duplicates(jobs)
             ids = list(map(str, map(self._indexes[queue].get_or_add, jobs, known)))
         commit = None
@@ -95,7 +98,7 @@ class BatchBlock:
     def _kept_jobs(self) -> dict[BaseQueue, list[NewJob]]:
         """Return each queue's jobs, except those whose savepoint or transaction was rolled back."""
         opened = {commit.connection for *_, commit in self._calls if commit is not None}
-        waiting = {id(entry[1]) for connection in opened for entry in connection.run_on_commit}
+        waiting = {id(one) for connection in opened for one in pending_callbacks(connection)}
         kept: dict[BaseQueue, list[NewJob]] = defaultdict(list)
         for queue, jobs, commit in self._calls:
             if commit is None or commit.has_run or id(commit) in waiting:
@@ -105,13 +108,16 @@ class BatchBlock:
     def _save(self) -> None:
         from vtrr_django.batches.saving import save  # noqa: PLC0415 - it imports models
 
-        groups = []
+        insertions = []
         for queue, jobs in self._kept_jobs().items():
             check_backlog(queue.engine, jobs)
-            groups.append((queue, jobs, prepare(queue, jobs)))
+            insertions.append(Insertion(queue, jobs, exempt=Exempt.TASK_ENQUEUED))
         self._calls.clear()
-        work = partial(save, self._queue, self.id, self._fields, groups)
-        if any(must_wait(queue.engine, True) for queue in {self._queue, *(g[0] for g in groups)}):
+        work = partial(save, self._queue, self.id, self._fields, insertions)
+        if any(
+            must_wait(engine, True)
+            for engine in {self._queue.engine, *(one.engine for one in insertions)}
+        ):
             transaction.on_commit(work)
         else:
             work()

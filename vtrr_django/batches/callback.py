@@ -7,25 +7,18 @@ from __future__ import annotations
 
 import json
 from datetime import UTC, datetime
-from typing import Any, cast
+from typing import Any
 
-from django.utils.module_loading import import_string
-
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.inspect import InspectableQueue
+from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.targets import target_of
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, COUNTS, BatchStatus
 from vtrr_django.domain.payloads.payload import add_option, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
 from vtrr_django.exceptions import UnknownQueueError, ValidationError
-from vtrr_django.tasks.validation import new_jobs
+from vtrr_django.tasks.using import TaskWithOptions
 
-
-def named_queue(queue: BaseQueue, name: str) -> InspectableQueue:
-    """Return this queue, or another one from the settings."""
-    get_queue = import_string("vtrr_django.queues.registry.get_queue")  # It imports this module.
-    return cast("InspectableQueue", queue if name == queue.name else get_queue(name))
+_IGNORED = ("id", "msg_id", "parent_id", "priority", "unique", "unique_on")
 
 
 def check_supported(queue: BaseQueue, other: BaseQueue, path: str) -> None:
@@ -49,13 +42,19 @@ def dump_callback(queue: BaseQueue, then: object, key: str) -> dict[str, Any]:
         detail = f", not {describe(then)}." if error.path == "task" else f". {error.problem}"
         problem = f"Must be a queue's task or a Django task that takes the counts as a dict{detail}"
         raise ValidationError("then", problem) from None
-    other = named_queue(queue, target.queue)
+    other = queue.sibling(target.queue)
     check_supported(queue, other, "then")
+    given = then.options if isinstance(then, TaskWithOptions) else {}
+    if ignored := [name for name in _IGNORED if given.get(name)]:
+        message = (
+            "The callback %s ignores %s. It has its batch's id, and runs first for its tenant."
+        )
+        logger.warning(
+            message, target.item["task"], ", ".join(ignored), extra={"queue": queue.name}
+        )
     item = {"partition_key": key, **target.item, "priority": MAX_PRIORITY}
-    with other.capture_context([item]) as context:
-        max_bytes, resolve = other.config.max_payload_bytes, lambda name: target.runnable
-        [job] = new_jobs([item], max_bytes=max_bytes, context=context, resolve=resolve)
-    job = target.prepare(job, datetime.now(UTC))
+    with other.build([item], runnable=target.runnable) as [built]:
+        job = target.prepare(built, datetime.now(UTC))
     if job.due_at is not None:
         raise ValidationError("then", "A callback can have a delay, but not a due time.")
     kept = ("payload", "partition_key", "weight", "priority", "delay")
@@ -68,13 +67,13 @@ def load_callback(queue: BaseQueue, stored: str, batch: BatchStatus) -> tuple[Ba
     fields = json.loads(stored)
     summary = {name: getattr(batch, name) for name in ("id", *COUNTS)}
     payload = add_option(with_arguments(fields.pop("payload"), [summary]), BATCH_OPTION, batch.id)
-    other = named_queue(queue, fields.pop("queue"))
+    other = queue.sibling(fields.pop("queue"))
     return other, NewJob(batch.id, str(batch.callback), payload, given_id=True, **fields)
 
 
 def callback_is_live(queue: BaseQueue, stored: str, batch_id: str) -> bool:
     """Return whether a batch's callback is waiting or running."""
     try:
-        return bool(named_queue(queue, json.loads(stored)["queue"]).engine.live_ids([batch_id]))
+        return bool(queue.sibling(json.loads(stored)["queue"]).engine.live_ids([batch_id]))
     except UnknownQueueError:
         return False

@@ -17,10 +17,10 @@ from functools import partial
 from django.db.models import OuterRef, QuerySet, Subquery
 from django.db.models.functions import Coalesce
 
-from vtrr_django.batches.callback import callback_is_live, load_callback, named_queue
+from vtrr_django.batches.callback import callback_is_live, load_callback
 from vtrr_django.batches.reading import PAGE_SIZE, Reader
 from vtrr_django.core.base import BaseQueue, logger
-from vtrr_django.core.enqueue import announce, insert, prepare
+from vtrr_django.core.enqueue import Insertion
 from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import delete_rows
@@ -45,8 +45,8 @@ from vtrr_django.models.batches import (
 _HISTORY = {tables.RESULT: COMPLETED, tables.COMPLETED: COMPLETED, tables.FAILED: FAILED}
 
 
-class Finisher(Reader):
-    """Maintains batches. Any number of processes can do so at once.
+class Batches(Reader):
+    """Reads, finishes and deletes a queue's batches. Many processes can do so at once.
 
     After ``seconds``, it leaves the remaining batches in ``Engine.changed_batches``.
     """
@@ -59,12 +59,21 @@ class Finisher(Reader):
         """Call :meth:`finish` once the caller's changes are visible."""
         after_commit(self.store.alias, lambda: self.finish(ids))
 
-    def finish(self, ids: Collection[str] | None = None) -> int:
-        """Check these batches, or all of the queue's. Return how many have finished now."""
-        if ids is None:
-            # Building the full query takes milliseconds, and most queues have no batches.
-            any_open = self.store.with_retries(self.own.filter(finished_at=None).exists)
-            return self._check(self.own) if any_open else 0
+    def finish_changed(self) -> int:
+        """Check the batches whose members this process has seen end."""
+        changed = self.queue.engine.changed_batches
+        ids = changed.copy()
+        changed -= ids
+        return self.finish(ids)
+
+    def finish_all(self) -> int:
+        """Check all of the queue's batches."""
+        # Building the full query takes milliseconds, and most queues have no batches.
+        any_open = self.store.with_retries(self.own.filter(finished_at=None).exists)
+        return self._check(self.own) if any_open else 0
+
+    def finish(self, ids: Collection[str]) -> int:
+        """Check these batches. Return how many have finished now."""
         pages = batched(list(ids), PAGE_SIZE)
         return sum(self._check(self.batches.filter(id__in=page)) for page in pages)
 
@@ -102,7 +111,7 @@ class Finisher(Reader):
         live = {}
         for name, ids in self._by_queue(members).items():
             try:
-                live[name] = named_queue(self.queue, name).engine.live_ids(ids)
+                live[name] = self.queue.sibling(name).engine.live_ids(ids)
             except ConfigurationError:
                 live[name] = set(ids)  # Only a process that has this queue can check them.
         return [member for member in members if member.job_id not in live[member.queue]]
@@ -116,7 +125,7 @@ class Finisher(Reader):
                 self._cancel(page)
             missing = self._missing(page)
             for name, ids in self._by_queue(missing).items():
-                named_queue(self.queue, name).engine.archive(sys.maxsize)
+                self.queue.sibling(name).engine.archive(sys.maxsize)
                 self.store.transact(partial(self._record, batch_id, name, ids))
             if not (missing or cancel):
                 break
@@ -139,7 +148,7 @@ class Finisher(Reader):
     def _cancel(self, members: Iterable[BatchMember]) -> None:
         """Delete these members' waiting jobs, and ask their running jobs to stop."""
         for name, ids in self._by_queue(members).items():
-            engine = named_queue(self.queue, name).engine
+            engine = self.queue.sibling(name).engine
             for job_id in engine.live_ids(list(set(ids).difference(engine.cancel(ids)))):
                 RunningJobs(engine, self.store).stop(job_id)
 
@@ -165,7 +174,7 @@ class Finisher(Reader):
         if found[0].callback_job is not None:
             [status] = self.statuses(self.batches.filter(id=batch_id))
             other, *jobs = load_callback(self.queue, found[0].callback_job, status)
-        declared, engine = prepare(other, jobs), other.engine
+        insertion = Insertion(other, jobs)
 
         def write(cursor: Cursor) -> bool:
             if not list(batch.select_for_update(skip_locked=True).values_list("id")):
@@ -173,12 +182,13 @@ class Finisher(Reader):
             batch.update(finished_at=from_microseconds(cursor.now()))
             # On Redis, the job exists if an earlier attempt failed to commit.
             with suppress(DuplicateJobError):
-                if jobs and engine.known(jobs) == [None]:
-                    insert(engine, jobs, declared)
+                if jobs and other.engine.known(jobs) == [None]:
+                    insertion.write()
             return True
 
-        if (closed := self.store.transact(write, timeouts=slow())) and jobs:
-            announce(other, engine, jobs, [batch_id], declared)
+        if closed := self.store.transact(write, timeouts=slow()):
+            insertion.ids = [job.id for job in jobs]
+            insertion.announce()
         return closed
 
     def prune(self) -> None:

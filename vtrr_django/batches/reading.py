@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any
 
 from django.db.models import Count, QuerySet
@@ -54,6 +55,27 @@ class Reader:
             )
             for row in rows
         ]
+
+    def find(self, batch_id: str) -> BatchStatus | None:
+        """Return one of the queue's batches."""
+        return next(iter(self.statuses(self.own.filter(id=batch_id))), None)
+
+    def newest(
+        self, key: str | None, before: str | None, limit: int, *, unfinished: bool
+    ) -> list[BatchStatus]:
+        """Return a page of the queue's batches. See :meth:`Queue.batches`."""
+        rows = self.own.order_by("-id")
+        if key is not None:
+            rows = rows.filter(partition_key=key)
+        if unfinished:
+            rows = rows.filter(finished_at=None)
+        if before is not None:
+            rows = rows.filter(id__lt=before)
+        return self.statuses(rows[:limit])
+
+    def failed_members(self, batch_id: str) -> Iterator[BatchMember]:
+        """Yield the members that have failed."""
+        return chain.from_iterable(self.pages(batch_id, states.FAILED))
 
     def in_state(self, batch_id: object, state: int) -> QuerySet[BatchMember]:
         """Return a query for a batch's members in one state, in the order of its index."""

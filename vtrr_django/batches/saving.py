@@ -5,29 +5,25 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from vtrr_django.batches.finishing import Finisher
+from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.enqueue import announce, insert, store_now
+from vtrr_django.core.enqueue import Insertion
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.chunks import batched
-from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.payloads.payload import add_option
 from vtrr_django.engines.sql.partition_rows import current_period
-from vtrr_django.limits.plans import Declared
 from vtrr_django.models.batches import CANCELLED, MEMBER, PENDING, Batch, BatchMember
 
 _MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state"))
 
-Group = tuple[BaseQueue, list[NewJob], Declared]
-
 
 def save(
-    queue: BaseQueue, batch_id: str, fields: dict[str, Any] | None, groups: Sequence[Group]
+    queue: BaseQueue, batch_id: str, fields: dict[str, Any] | None, insertions: Sequence[Insertion]
 ) -> None:
     """Create a batch with these ``fields``, or add members to it if they are None."""
     store, state = Store(queue.config.database), PENDING
@@ -36,12 +32,12 @@ def save(
     if fields is None:
         batch = store.with_retries(batches.filter(id=batch_id, finished_at=None).first)
         if batch is None:  # This is a callback, a requeued member, or no member at all.
-            for other, jobs, declared in groups:
-                store_now(other, other.engine, jobs, declared)
+            for insertion in insertions:
+                insertion.run()
             return
         state = PENDING if batch.cancel_requested_at is None else CANCELLED
     # Redis comes last, because it cannot be rolled back.
-    additions = sorted((_Addition(batch_id, *group) for group in groups), key=lambda a: a.in_redis)
+    additions = sorted((_Addition(batch_id, one) for one in insertions), key=lambda a: a.in_redis)
 
     def write(cursor: Cursor) -> None:
         if fields is not None:
@@ -50,32 +46,29 @@ def save(
         for addition in additions:
             addition.write(cursor, state)
 
-    store.transact(write, timeouts=slow(sum(len(one.jobs) for one in additions)))
-    for one in additions if state == PENDING else ():
-        announce(one.queue, one.queue.engine, one.jobs, one.ids, one.declared)
+    store.transact(write, timeouts=slow(sum(len(one.jobs) for one in insertions)))
+    for insertion in insertions:
+        insertion.announce()
     if fields is not None and not any(one.has_members for one in additions):
-        Finisher(queue).finish_after_commit([batch_id])
+        Batches(queue).finish_after_commit([batch_id])
 
 
 class _Addition:
     """The jobs of one queue. Those that duplicate an existing job don't become members."""
 
-    def __init__(
-        self, batch_id: str, queue: BaseQueue, jobs: list[NewJob], declared: Declared
-    ) -> None:
-        self.batch_id, self.queue, self.declared = batch_id, queue, declared
-        self.in_redis = queue.engine.transaction_alias is None
-        self.jobs = [
+    def __init__(self, batch_id: str, insertion: Insertion) -> None:
+        self.batch_id, self.insertion, self.queue = batch_id, insertion, insertion.queue
+        self.in_redis, jobs = insertion.engine.transaction_alias is None, insertion.jobs
+        insertion.jobs = [
             job._replace(payload=add_option(job.payload, BATCH_OPTION, batch_id)) for job in jobs
         ]
         given = [job for job in jobs if job.given_id]
-        existing = set(queue.engine.duplicates(given)) if given else set()
+        existing = set(insertion.engine.duplicates(given)) if given else set()
         self._new = {job.id for job in jobs} - existing
-        self.ids: list[str] = []
 
     @property
     def has_members(self) -> bool:
-        return not self._new.isdisjoint(self.ids)
+        return not self._new.isdisjoint(self.insertion.ids)
 
     def write(self, cursor: Cursor, state: int) -> None:
         name = self.queue.name
@@ -85,8 +78,8 @@ class _Addition:
             return
         if self.in_redis:  # This keeps the jobs from being archived before their rows are visible.
             current_period(cursor, name, cursor.dialect.lock_wait)
-        if not (self.in_redis and self.ids):  # The transaction may be repeated.
-            self.ids = insert(self.queue.engine, self.jobs, self.declared)
+        if not (self.in_redis and self.insertion.ids):  # The transaction may be repeated.
+            self.insertion.write()
         members = BatchMember.objects.using(self.queue.config.database)
-        for merged in batched(list(self._new.difference(self.ids)), MAX_KEYS):
+        for merged in batched(list(self._new.difference(self.insertion.ids)), MAX_KEYS):
             members.filter(queue=name, job_id__in=merged, batch=self.batch_id).delete()

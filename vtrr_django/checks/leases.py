@@ -12,7 +12,7 @@ from django.utils.module_loading import import_string
 from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import get_queue
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Runnable
 

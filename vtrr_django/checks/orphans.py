@@ -12,7 +12,7 @@ from django.db import DatabaseError, connections
 from vtrr_django.checks.utils import configured_queues
 from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.models import Job
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import get_queue
 from vtrr_django.reports import orphans
 
 

@@ -14,7 +14,7 @@ from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.conf import errors, parsers
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import get_queue
 
 _MIDDLEWARE = "vtrr_django.middleware.tenant_middleware"
 _REDIS_KEYS = ("CACHE", "URL", "HASH_TAG", "MIN_REPLICAS")

@@ -26,7 +26,8 @@ from vtrr_django.checks.utils import configured_queues
 from vtrr_django.conf import get_config
 from vtrr_django.conf.task_backends import fair_backends, outdated_backport
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
-from vtrr_django.queues.registry import get_queue, known_queues
+from vtrr_django.queues.queue import get_queue
+from vtrr_django.queues.registry import known_queues
 from vtrr_django.worker import celery_bases
 
 
@@ -104,7 +105,7 @@ def _check_bases() -> Iterator[CheckMessage]:
         if config.celery_queue is None:
             hint = f"{celery_bases.HINT} Then remove base."
             path = f"settings.VTRR['QUEUES'][{name!r}]"
-            for message in celery_bases.skipped_bases(get_queue(name)):
+            for message in celery_bases.skipped_bases(get_queue(name).source):
                 yield checks.Warning(message, hint=hint, obj=path, id="vtrr.W024")
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from itertools import compress
 from typing import Any
@@ -20,6 +20,7 @@ from vtrr_django.domain.values import Duration, Key, check_integer, check_second
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import storable
 from vtrr_django.execution.logs import logger
+from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
 from vtrr_django.tasks.registry import TaskRegistry
@@ -29,7 +30,7 @@ MIN_POLL_INTERVAL = 1.0
 MIN_RATE_PAUSE = 0.005
 
 
-class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
+class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
     """The part of ``RemoteQueue`` that implements ``JobSource``.
 
     If the response to an outcome is lost, the outcome is sent again and the server returns False.
@@ -141,23 +142,13 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
             message = "The server did not record the shutdown. It may need an upgrade. Error: %s"
             logger.warning(message, error, extra={"queue": self.name})
 
-    def call_in_scope(
-        self, lease: object, call: Callable[[], Outcome | None], *, atomic: bool
-    ) -> Outcome | None:
-        """Run a job. Remote queues have no ``TENANT_SCOPE``."""
-        return call()
+    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+        return self.resolve(job.task_name)
 
     def _register(self, runnable: Runnable) -> None:
         if runnable.atomic:
             raise ValidationError("atomic", "A remote queue cannot run atomic tasks.")
         super()._register(runnable)
-
-    def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
-        """Return the job. The server has already decided that it may start."""
-        return job
-
-    def job_started(self, job: LeasedJob, worker_id: str) -> None:
-        """Do nothing. Remote queues don't send signals."""
 
     def save_progress(self, reports: Sequence[Report]) -> None:
         """Report the progress of running jobs."""
@@ -180,19 +171,6 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry):
             body = yield from self._transport.request("progress", content, retry=False)
             stop += body.get_list("stop", bool, len(batch))
         return stop
-
-    def reclaim(self) -> int:
-        """Do nothing. The server does all maintenance."""
-        return 0
-
-    def archive(self) -> object:
-        """Do nothing."""
-
-    def prune(self) -> object:
-        """Do nothing."""
-
-    def measure(self, worker_id: str) -> object:
-        """Do nothing."""
 
     def _claim(self, n: int, worker_id: str, lease_seconds: Duration | None) -> dict[str, Any]:
         return {

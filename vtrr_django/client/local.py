@@ -8,8 +8,7 @@ from django.core.exceptions import ImproperlyConfigured
 from vtrr_django import conf
 from vtrr_django.domain.values import Duration, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 
 
 def local_queue(name: str, lease_seconds: Duration, completed_retention: int | None) -> Queue:

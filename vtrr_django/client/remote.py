@@ -14,6 +14,7 @@ from vtrr_django.client.serialization import batches, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.domain.calls.job_options import JobOptions
+from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_tenant import CURRENT
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
 from vtrr_django.domain.http.protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
@@ -32,7 +33,6 @@ from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, Validation
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
-from vtrr_django.tasks.validation import new_jobs
 
 MAX_JOBS_PER_REQUEST = 500
 MAX_PAYLOAD_BYTES = 15 * 1024 * 1024  # The server enforces the queue's own limit.
@@ -206,16 +206,9 @@ class RemoteQueue(RemoteLeases):
                 "A remote queue does not support on_commit=True. Enqueue from a "
                 "transaction.on_commit() callback instead.",
             )
-        with self.capture_context(items, task) as context:
-            jobs = new_jobs(
-                items,
-                max_bytes=MAX_PAYLOAD_BYTES,
-                path=path,
-                task=task,
-                partition_key=key,
-                context=context,
-                resolve=self.resolve,
-            )
+        with self.build(items, path=path, task=task, partition_key=key) as jobs:
+            if jobs:
+                warn_if_in_batch(jobs[0].task_name, "it is sent to a remote queue")
             return (yield from self._send_jobs(jobs, path))
 
     def _send_jobs(self, jobs: Sequence[NewJob], path: str) -> Flow[list[str]]:

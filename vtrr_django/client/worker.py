@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from django.conf import settings
+
 from vtrr_django.client.leases import RemoteLeases
+from vtrr_django.execution.logs import logger
 from vtrr_django.worker import Worker, WorkerSummary
 
 DEFAULT_WAIT: Final = 2.0
@@ -21,6 +24,13 @@ class RemoteWorker(Worker):
         super().__init__([source], **options)
         self._source = source
         self._wait = wait
+        if settings.configured and getattr(settings, "VTRR", {}).get("TENANT_SCOPE"):
+            logger.warning(
+                "TENANT_SCOPE doesn't apply to the jobs of remote queue %s. Enter the scope in "
+                "each task, or run the queue with vtrr_worker.",
+                source.name,
+                extra={"queue": source.name},
+            )
 
     def run(self) -> WorkerSummary:
         """Run jobs as :meth:`Worker.run` does, waiting out server outages.

@@ -27,6 +27,7 @@ from vtrr_django.connections.pools import (
     return_pooled_connections,
 )
 from vtrr_django.db import deadlines, failover
+from vtrr_django.db.transactions import take_callbacks
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.threads import StoreThread
@@ -189,7 +190,7 @@ def clean_up(connection: BaseDatabaseWrapper) -> None:
         connection.needs_rollback = False
         connection.in_atomic_block = False
         connection.savepoint_ids = []
-        connection.run_on_commit = []
+        take_callbacks(connection)
         connection.close()
     elif failover.is_expired(connection):
         failover.discard(connection)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Collection, Sequence
+from abc import abstractmethod
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import cast
 from weakref import WeakSet
 
 from django.apps import apps
@@ -20,24 +20,19 @@ from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
 from vtrr_django.db.store import Store
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import (
-    LeasedJob,
     Reclaimed,
 )
-from vtrr_django.domain.leasing.contact import Contact
-from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import (
     ConfigurationError,
     UnknownQueueError,
-    ValidationError,
 )
-from vtrr_django.limits.limiter import Limiter
+from vtrr_django.limits.controls import Limits
 from vtrr_django.limits.plans import look_up_plans
 from vtrr_django.stats.recorder import Recorder
 from vtrr_django.tasks.registry import TaskRegistry
 from vtrr_django.tasks.task import Runnable
-from vtrr_django.tasks.validation import declared_shares
 
 logger = logging.getLogger("vtrr_django.queue")
 
@@ -63,13 +58,11 @@ class BaseQueue(TaskRegistry):
         super().__init__(name)
         self._fixed_config = config
         self._engine: Engine | None = None
-        self._limiter: Limiter | None = None
-        self._others: dict[str, BaseQueue] = {}
         self._dispatcher: Dispatcher | None = None
         self._lock = threading.Lock()
         self.has_django_tasks = False  # Set when this process enqueues one, or a trigger finds one.
         self.recorder = Recorder()
-        self.contact = Contact(self._grant_grace)
+        self.limits = Limits(self)
         self._holds_for: Callable[[], str] | None = None
         self._held_config: tuple[QueueConfig, QueueConfig] | None = None
         _queues.add(self)
@@ -105,28 +98,9 @@ class BaseQueue(TaskRegistry):
                     engine = self._set_engine(_engine_class(config.engine)(self.name, config))
         return engine
 
-    @property
-    def limiter(self) -> Limiter | None:
-        """What applies the queue's ``RATE``, if it has one."""
-        engine, limiter = self.engine, self._limiter
-        if engine.config.rate is None:
-            return None
-        if limiter is None or limiter.engine is not engine:
-            limiter = self._limiter = Limiter(engine, engine.config.rate)
-        return limiter
-
-    def _engine_of(self, name: str) -> Engine:
-        """Return the engine of this queue, or of another one in the settings."""
-        if name == self.name:
-            return self.engine
-        if name not in self._others:
-            self._others[name] = type(self)(name)
-        return self._others[name].engine
-
-    def open_listener(self, queues: Sequence[BaseQueue]) -> Listener | None:
-        """Watch queues in this queue's store for new jobs, if possible. Workers call this."""
-        engines = [queue.engine for queue in queues if queue.config.notify]
-        return engines[0].open_listener(engines) if engines else None
+    @abstractmethod
+    def sibling(self, name: str) -> BaseQueue:
+        """Return this queue, or another one from the settings."""
 
     def _database(self) -> Store:
         """Return the database that holds the queue's statistics."""
@@ -136,20 +110,14 @@ class BaseQueue(TaskRegistry):
         """Set an engine's callbacks before making it visible to other threads."""
         engine.on_reclaimed = self._on_reclaimed
         engine.on_left_undone = self._on_cleanup_failed
-        engine.shares_of = self._declared_shares
+        engine.shares_of = self.limits.shares_of
         engine.on_unknown_plans = partial(look_up_plans, engine)
         self._engine = engine
         return engine
 
-    def _grant_grace(self, seconds: float, gap: float) -> None:
-        self.engine.grant_grace(seconds, gap)
-
     def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
         self.recorder.reclaimed(jobs)
-        events.reclaimed(self, jobs)
-        for job in jobs:
-            if job.dead and conf.get_settings().django_tasks:
-                import_string("vtrr_django.backend.timeouts.report")(self.engine, job.job_id)
+        events.reclaimed(self, self.engine, jobs)
 
     def _on_cleanup_failed(self, error: Exception) -> None:
         logger.warning(
@@ -196,12 +164,6 @@ class BaseQueue(TaskRegistry):
         if dispatcher is not None and self._runnables:
             dispatcher.attach()
 
-    def resolve_job(self, job: LeasedJob) -> Runnable | None:
-        """Return what runs a job, or None. Django's tasks are imported instead of registered."""
-        if job.metadata is None:
-            return self.resolve(job.task_name)
-        return cast("Runnable", import_string("vtrr_django.backend.running.TaskRun")(self, job))
-
     def _register(self, runnable: Runnable) -> None:
         super()._register(runnable)
         if apps.ready:
@@ -215,20 +177,6 @@ class BaseQueue(TaskRegistry):
         except UnknownQueueError:
             # The queue's first use reports this. Importing a task must not fail.
             return None
-
-    def _declared_shares(self, partition_keys: Collection[str]) -> dict[str, float]:
-        """Read ``SHARES``, logging any error. The next enqueue will raise it."""
-        try:
-            return declared_shares(self.config.shares, partition_keys)
-        except (ConfigurationError, ValidationError) as error:
-            logger.error(
-                "Could not read SHARES for queue %s. Tenants keep their previous share, or 1, "
-                "until their next enqueue. Error: %s",
-                self.name,
-                error,
-                exc_info=error,
-            )
-            return {}
 
 
 def attach_all() -> None:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from typing import Final, Protocol, cast
+from itertools import islice
+from typing import Protocol, cast
 
-from django.db import connections, transaction
+from django.db import connections
 from django.utils import timezone
-from django.utils.module_loading import import_string
 
+from vtrr_django.core import integrations
+from vtrr_django.db.transactions import after_commit, pending_callbacks
 from vtrr_django.domain.job import NewJob
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.tasks.registry import TaskRegistry
-
-CELERY: Final = "vtrr_django.contrib.celery.CeleryDispatcher"
 
 MAX_WAKE_DELAY = 60
 """A job with a longer delay, in seconds, gets its trigger from the periodic reclaim."""
@@ -42,7 +42,7 @@ class Dispatcher(Protocol):
 def load_dispatcher(queue: TaskRegistry) -> Dispatcher:
     """Create the dispatcher for a queue that has a ``CELERY_QUEUE``."""
     try:
-        return cast("Dispatcher", import_string(CELERY)(queue))
+        return cast("Dispatcher", integrations.celery_dispatcher(queue))
     except ImportError as error:
         raise ConfigurationError(
             f"Queue {queue.name!r} has a CELERY_QUEUE, but Celery could not be imported: {error}. "
@@ -82,19 +82,13 @@ def dispatch_on_commit(dispatcher: Dispatcher, jobs: Iterable[NewJob], alias: st
     Enqueues in one transaction share a callback. If a rollback removes that callback, it also
     undoes the later enqueues that were added to it.
     """
-    if alias is None:
-        pending = PendingDispatch(dispatcher)
-        pending.add(jobs)
-        pending()
-        return
-    for entry in reversed(connections[alias].run_on_commit[-LOOK_BACK:]):
-        callback = entry[1]
+    for callback in islice(pending_callbacks(connections[alias]), LOOK_BACK) if alias else ():
         if isinstance(callback, PendingDispatch) and callback.dispatcher is dispatcher:
             callback.add(jobs)
             return
     pending = PendingDispatch(dispatcher)
     pending.add(jobs)
-    transaction.on_commit(pending, using=alias, robust=True)
+    after_commit(alias, pending)
 
 
 def _delay_of(job: NewJob) -> float:

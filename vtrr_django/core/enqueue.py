@@ -1,8 +1,14 @@
-"""Validate and store jobs, either immediately or after the caller's transaction commits."""
+"""The one way into a queue: build jobs, apply the queue's rules, store them and announce them.
+
+:func:`enqueue` does all of it. A caller that has finished jobs starts at :func:`store`, and one
+that writes them in its own transaction uses :class:`Insertion`.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from copy import copy
+from enum import Flag, auto
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
@@ -12,62 +18,90 @@ from vtrr_django.core.atomic import require_database
 from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.dispatch import dispatch_on_commit
 from vtrr_django.core.unique import Commit, repeat_after_commit
-from vtrr_django.db.store import Store, in_transaction, is_manual
-from vtrr_django.db.transactions import after_commit, allow_on_commit
+from vtrr_django.db.store import in_transaction, is_manual
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.calls.unique import is_unique
 from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.job import MatchedId, NewJob
-from vtrr_django.domain.values import Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.logs import job_label
 from vtrr_django.limits.backlog import backlog_errors, check_backlog
-from vtrr_django.limits.pending import OPEN_BATCH, PendingEnqueue
+from vtrr_django.limits.pending import PendingEnqueue
 from vtrr_django.limits.plans import Declared, read_declared
-from vtrr_django.tasks.task import Task
-from vtrr_django.tasks.validation import new_jobs
+
+CHUNK = 500
+"""The number of jobs that ``Exempt.ALL_OR_NONE`` stores at a time."""
+
+
+class Exempt(Flag):
+    """The rules that a caller can opt out of. By default, all of them apply."""
+
+    NOTHING = 0
+    CONTEXT = auto()
+    """The jobs don't get the caller's ``CONTEXT``, because they weren't requested there."""
+    BACKLOG = auto()
+    """``PARTITION_BACKLOG`` doesn't apply, because the work has already been accepted."""
+    RERUN = auto()
+    """``RERUN_FINISHED_IDS`` doesn't apply, because the ids are idempotency keys."""
+    ALL_OR_NONE = auto()
+    """Jobs are stored in chunks, and ``QuotaExceeded`` is raised after those of other tenants."""
+    TASK_ENQUEUED = auto()
+    """The caller sends Django's ``task_enqueued`` itself."""
 
 
 def enqueue(
     queue: BaseQueue,
     items: Sequence[Mapping[str, Any]],
     *,
-    path: str = "",
-    task: Task | None = None,
-    partition_key: Key = "",
     on_commit: bool | None = None,
-    exempt: bool = False,
+    exempt: Exempt = Exempt.NOTHING,
+    adjust: Callable[[NewJob], NewJob] | None = None,
+    **options: Any,
 ) -> list[str]:
-    """Validate items as :func:`new_jobs` describes, store their jobs and return the ids.
+    """Build and store jobs, and return their ids. ``adjust`` changes each job before that.
 
-    With ``exempt``, ``PARTITION_BACKLOG`` doesn't apply. :func:`store` never checks it.
+    See :meth:`TaskRegistry.build` for ``items`` and ``options``.
     """
-    if task is not None and task.atomic:
+    if (runnable := options.get("task") or options.get("runnable")) and runnable.atomic:
         require_database(queue)
-    config = queue.config
-    with queue.capture_context(items, task) as context:
-        jobs = new_jobs(
-            items,
-            max_bytes=config.max_payload_bytes,
-            path=path,
-            task=task,
-            partition_key=partition_key,
-            context=context,
-            resolve=queue.resolve,
-        )
-        if not jobs:
-            return []
-        if config.partition_backlog is not None and not exempt:
-            check_backlog(queue.engine, jobs)
-        return store(queue, jobs, on_commit)
+    with queue.build(items, context=Exempt.CONTEXT not in exempt, **options) as jobs:
+        return store(queue, jobs if adjust is None else list(map(adjust, jobs)), on_commit, exempt)
 
 
-def store_each(queue: BaseQueue, jobs: Sequence[NewJob], batch_size: int) -> list[str]:
-    """Store jobs in batches. Skip tenants that exceed their backlog limit, and raise at the end."""
+def store(
+    queue: BaseQueue,
+    jobs: Sequence[NewJob],
+    on_commit: bool | None = None,
+    exempt: Exempt = Exempt.NOTHING,
+) -> list[str]:
+    """Store jobs now, after the caller's commit, or with the open batch.
+
+    Return their ids, or those of their duplicates.
+    """
+    if not jobs:
+        return []
+    if Exempt.ALL_OR_NONE in exempt:
+        return _store_in_chunks(queue, jobs, exempt & ~Exempt.ALL_OR_NONE | Exempt.BACKLOG)
+    engine = queue.engine
+    if engine.config.partition_backlog is not None and Exempt.BACKLOG not in exempt:
+        check_backlog(engine, jobs)
+    if engine.config.rerun_finished_ids and Exempt.RERUN in exempt:
+        return _store_unknown(queue, jobs, on_commit, exempt & ~Exempt.RERUN | Exempt.BACKLOG)
+    if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
+        return batch.add(queue, jobs)
+    insertion = Insertion(queue, jobs, exempt=exempt)
+    if must_wait(engine, engine.config.enqueue_on_commit if on_commit is None else on_commit):
+        return insertion.run_after_commit()
+    return insertion.run()
+
+
+def _store_in_chunks(queue: BaseQueue, jobs: Sequence[NewJob], exempt: Exempt) -> list[str]:
     errors = backlog_errors(queue.engine, jobs)
     skipped = {error.partition_key for error in errors}
-    batches = batched([job for job in jobs if job.partition_key not in skipped], batch_size)
-    ids = [job_id for batch in batches for job_id in store(queue, batch, None)]
+    chunks = batched([job for job in jobs if job.partition_key not in skipped], CHUNK)
+    ids = [job_id for chunk in chunks for job_id in store(queue, chunk, None, exempt)]
     if errors:
         errors[0].done = len(ids)
         errors[0].add_note(f"Skipped tenants: {len(errors):,}. Enqueued jobs: {len(ids):,}.")
@@ -75,41 +109,100 @@ def store_each(queue: BaseQueue, jobs: Sequence[NewJob], batch_size: int) -> lis
     return ids
 
 
-def store(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:
-    """Store jobs atomically and notify Celery. Return their ids, or those of their duplicates."""
-    if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
-        return batch.add(queue, jobs)
-    declared, engine = prepare(queue, jobs), queue.engine
-    if must_wait(engine, engine.config.enqueue_on_commit if on_commit is None else on_commit):
-        return _store_later(queue, engine, jobs, declared)
-    return store_now(queue, engine, jobs, declared)
-
-
-def prepare(queue: BaseQueue, jobs: Sequence[NewJob]) -> Declared:
-    """Read the settings of these jobs' tenants. Call this before the first write."""
-    config = queue.config
-    _ = queue.dispatcher  # Fail now if Celery is missing.
-    if callable(config.shares) or config.has_plans:  # A function may query the database.
-        lock_for_writing(queue.engine)
-    return read_declared(config, {job.partition_key for job in jobs})
-
-
-def store_once(queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None) -> list[str]:
-    """Like :func:`store`, but never rerun a finished job. Use it if ids are idempotency keys."""
-    if not queue.config.rerun_finished_ids:
-        return store(queue, jobs, on_commit)
-    lock_for_writing(queue.engine)
+def _store_unknown(
+    queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None, exempt: Exempt
+) -> list[str]:
+    queue.engine.lock_for_writing()
     known = queue.engine.known(jobs)
-    new = [job for job, job_id in zip(jobs, known, strict=True) if job_id is None]
-    stored = iter(store(queue, new, on_commit) if new else ())
+    stored = iter(store(queue, _unknown(jobs, known), on_commit, exempt))
     _warn_of_conflicts(queue, jobs, known)
     return [str(job_id or next(stored)) for job_id in known]
 
 
-def lock_for_writing(engine: Engine) -> None:
-    """Call :meth:`Store.lock_for_writing` if the engine writes in the caller's transaction."""
-    if engine.transaction_alias is not None:
-        Store(engine.transaction_alias).lock_for_writing()
+def _unknown(jobs: Sequence[NewJob], known: Sequence[str | None]) -> list[NewJob]:
+    return [job for job, job_id in zip(jobs, known, strict=True) if job_id is None]
+
+
+class Insertion:
+    """Jobs that are ready to be written.
+
+    Creating it calls the functions in the settings, unless the caller has ``declared`` their
+    results, so create it before the first write.
+
+    Attributes:
+        ids: After :meth:`write`, the ids of the jobs or of their duplicates.
+    """
+
+    def __init__(
+        self,
+        queue: BaseQueue,
+        jobs: Sequence[NewJob],
+        declared: Declared | None = None,
+        exempt: Exempt = Exempt.NOTHING,
+    ) -> None:
+        self.queue, self.engine, self.jobs, self._exempt = queue, queue.engine, jobs, exempt
+        self._dispatcher = queue.dispatcher  # Fail now if Celery is missing.
+        if declared is None:
+            config = self.engine.config
+            if callable(config.shares) or config.has_plans:  # A function may query the database.
+                self.engine.lock_for_writing()
+            declared = read_declared(config, {job.partition_key for job in jobs})
+        self._declared = declared
+        self.ids: list[str] = []
+
+    @property
+    def new_jobs(self) -> list[NewJob]:
+        """After :meth:`write`, the jobs that were not duplicates."""
+        return [job for job, job_id in zip(self.jobs, self.ids, strict=False) if job.id == job_id]
+
+    def run(self) -> list[str]:
+        """Write and announce the jobs, and return their ids."""
+        self.write()
+        return self.announce()
+
+    def run_after_commit(self) -> list[str]:
+        """Call :meth:`run` once the default database has committed, but return the ids now."""
+        name, commit = self.queue.name, Commit.of(connections[DEFAULT_DB_ALIAS])
+        pending = PendingEnqueue(
+            name, self.jobs, lambda: self._run_for(commit.unhandled(name, self.jobs))
+        )
+        ids = pending.ids(self.engine.duplicates(self.jobs))
+        # Don't pass robust=True, because the caller must learn that the jobs were not stored.
+        transaction.on_commit(pending)
+        return list(map(str, ids))
+
+    def _run_for(self, jobs: Sequence[NewJob]) -> None:
+        some = copy(self)
+        some.jobs = jobs
+        some.run()
+
+    def write(self) -> None:
+        """Insert the jobs. A transaction that is retried calls this again."""
+        engine, plans = self.engine, self._declared.plans
+        if self.jobs and engine.config.rerun_finished_ids and Exempt.RERUN in self._exempt:
+            self.jobs = _unknown(self.jobs, engine.known(self.jobs))
+        if not engine.has_unique_jobs and any(is_unique(job.msg_id) for job in self.jobs):
+            problem = f"The ENGINE of queue {engine.name!r} doesn't support unique jobs."
+            raise ConfigurationError(problem)
+        if plans:  # This locks tenants, so it must not join the caller's transaction.
+            after_commit(engine.transaction_alias, lambda: engine.declare(plans))
+        self.ids = engine.enqueue(self.jobs, self._declared.shares) if self.jobs else []
+
+    def announce(self) -> list[str]:
+        """Send the signals and triggers. Return the ids for the caller."""
+        if not self.ids:
+            return []
+        queue, jobs, ids, alias = self.queue, self.jobs, self.ids, self.engine.transaction_alias
+        if any(job.msg_id is not None for job in jobs):
+            repeat_after_commit(self.engine, jobs, ids, self._run_for)
+            _warn_of_conflicts(queue, jobs, ids)
+            ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.
+        events.enqueued(queue, jobs, ids, alias)
+        if Exempt.TASK_ENQUEUED not in self._exempt:
+            events.django_tasks_enqueued(queue, self.new_jobs)
+        if self._dispatcher is not None:
+            dispatch_on_commit(self._dispatcher, jobs, alias)
+        return ids
 
 
 def must_wait(engine: Engine, on_commit: bool) -> bool:
@@ -126,55 +219,6 @@ def must_wait(engine: Engine, on_commit: bool) -> bool:
             "on, or enqueue with on_commit=False after you commit."
         )
     return default.in_atomic_block
-
-
-def _store_later(
-    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], declared: Declared
-) -> list[str]:
-    """Store after the commit of the default database's transaction; return the ids now."""
-    commit = Commit.of(connections[DEFAULT_DB_ALIAS])
-
-    def store_rest() -> None:
-        if rest := commit.unhandled(queue.name, jobs):
-            store_now(queue, engine, rest, declared)
-
-    pending = PendingEnqueue(queue.name, jobs, store_rest)
-    ids = pending.ids(engine.duplicates(jobs))
-    # Don't pass robust=True, because the caller must learn that the jobs were not stored.
-    transaction.on_commit(pending)
-    return list(map(str, ids))
-
-
-def store_now(
-    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], declared: Declared
-) -> list[str]:
-    """Like :func:`store`, but never wait for a commit."""
-    return announce(queue, engine, jobs, insert(engine, jobs, declared), declared)
-
-
-def insert(engine: Engine, jobs: Sequence[NewJob], declared: Declared) -> list[str]:
-    """Do the first half of :func:`store_now`, which writes the jobs."""
-    if not engine.has_unique_jobs and any(is_unique(job.msg_id) for job in jobs):
-        problem = f"The ENGINE of queue {engine.name!r} doesn't support unique jobs."
-        raise ConfigurationError(problem)
-    if declared.plans:  # This locks tenants, so it must not join the caller's transaction.
-        after_commit(engine.transaction_alias, lambda: engine.declare(declared.plans))
-    return engine.enqueue(jobs, declared.shares)
-
-
-def announce(
-    queue: BaseQueue, engine: Engine, jobs: Sequence[NewJob], ids: list[str], declared: Declared
-) -> list[str]:
-    """Do the second half, which sends signals and triggers. Return the ids for the caller."""
-    if any(job.msg_id is not None for job in jobs):
-        repeat_after_commit(engine, jobs, ids, lambda new: store_now(queue, engine, new, declared))
-        _warn_of_conflicts(queue, jobs, ids)
-        ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.
-    events.enqueued(queue, jobs, ids, engine.transaction_alias)
-    if (dispatcher := queue.dispatcher) is not None:
-        with allow_on_commit(engine.transaction_alias):
-            dispatch_on_commit(dispatcher, jobs, engine.transaction_alias)
-    return ids
 
 
 def _warn_of_conflicts(queue: BaseQueue, jobs: Sequence[NewJob], ids: Sequence[str | None]) -> None:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from django.dispatch import Signal
 
 from vtrr_django import signals
-from vtrr_django.db.store import Store
+from vtrr_django.conf import get_settings
+from vtrr_django.core import integrations
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.context.tracing import traced
 from vtrr_django.domain.job import (
@@ -21,7 +23,9 @@ from vtrr_django.domain.job import (
     OutcomeKind,
     Reclaimed,
 )
+from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.engines.base import Engine
+from vtrr_django.execution.logs import logger as worker_logger
 from vtrr_django.stats.recorder import EndedLeases, Recorder
 from vtrr_django.tasks.registry import TaskRegistry
 
@@ -50,6 +54,14 @@ def enqueued(
     after_commit(alias, send)
 
 
+def django_tasks_enqueued(queue: TaskRegistry, jobs: Sequence[NewJob]) -> None:
+    """Send Django's ``task_enqueued`` for the jobs that belong to its tasks."""
+    for job in jobs:
+        if metadata := read_metadata(job.payload):
+            with _logging_errors("task_enqueued", queue, job.id):
+                integrations.django_tasks().send_enqueued(queue.name, job, metadata)
+
+
 def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
     """Send ``job_started``."""
     if signals.job_started.has_listeners(queue):
@@ -63,8 +75,8 @@ def read_unknown_jobs(
     if not (signals.job_finished.has_listeners(queue) or signals.job_retried.has_listeners(queue)):
         return {}
     ids = [outcome.job_id for outcome in outcomes if not recorder.knows_job(outcome.token)]
-    if ids and engine.transaction_alias is not None:
-        Store(engine.transaction_alias).lock_for_writing()
+    if ids:
+        engine.lock_for_writing()
     return {job_id: engine.job(job_id) for job_id in ids}
 
 
@@ -107,7 +119,7 @@ def finished(
         )
 
 
-def reclaimed(queue: TaskRegistry, jobs: Sequence[Reclaimed]) -> None:
+def reclaimed(queue: TaskRegistry, engine: Engine, jobs: Sequence[Reclaimed]) -> None:
     """Send ``job_reclaimed`` for each expired lease, and ``job_finished`` if its job failed."""
     for job in jobs:
         _send(
@@ -133,6 +145,19 @@ def reclaimed(queue: TaskRegistry, jobs: Sequence[Reclaimed]) -> None:
                 runtime=None,
                 weight=job.weight,
             )
+            if get_settings().django_tasks:
+                with _logging_errors("task_finished", queue, job.job_id):
+                    integrations.django_tasks().send_timed_out(engine.find(job.job_id))
+
+
+@contextmanager
+def _logging_errors(signal: str, queue: TaskRegistry, job_id: str) -> Iterator[None]:
+    """Keep a Django task that cannot be imported from affecting the caller's other jobs."""
+    try:
+        yield
+    except (Exception, SystemExit):  # noqa: BLE001 - a module can raise anything
+        extra = {"queue": queue.name, "job_id": job_id}
+        worker_logger.exception("Could not send %s for job %s.", signal, job_id, extra=extra)
 
 
 def _send(signal: Signal, queue: TaskRegistry, **details: Any) -> None:

@@ -1,4 +1,4 @@
-"""What a schedule runs: a task, a handler or one of Django's tasks, with its arguments."""
+"""A task, a handler or one of Django's tasks, with the arguments of a later call."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ from dataclasses import dataclass, is_dataclass
 from datetime import datetime
 from typing import Any, cast
 
-from django.utils.module_loading import import_string
-
+from vtrr_django.core import integrations
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.domain.calls.messages import decode, encode, message_name, refuse_unknown
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.values import describe
+from vtrr_django.domain.values import describe, describe_kind
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.task import Handler, Runnable, Task
 from vtrr_django.tasks.using import TaskWithOptions
@@ -20,7 +19,7 @@ from vtrr_django.tasks.using import TaskWithOptions
 
 @dataclass
 class Target:
-    """The item for ``new_jobs()`` that all of a schedule's jobs start from."""
+    """The item that the jobs of a schedule, a periodic task or a callback start from."""
 
     queue: str
     item: dict[str, Any]
@@ -30,18 +29,15 @@ class Target:
         """Return a validated job as it is stored."""
         return job
 
-    def stored(self, jobs: Sequence[NewJob], now: datetime) -> None:
-        """React to jobs that have been committed."""
-
 
 def target_of(
     queue: BaseQueue, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Target:
     """Validate a task and its arguments."""
     if not isinstance(args, list | tuple):
-        raise ValidationError("args", f"Must be a list or a tuple, not {describe(args)}.")
+        raise ValidationError("args", f"Must be a list, not {describe_kind(args)}.")
     if not isinstance(kwargs, Mapping):
-        raise ValidationError("kwargs", f"Must be a dict, not {describe(kwargs)}.")
+        raise ValidationError("kwargs", f"Must be a dict, not {describe_kind(kwargs)}.")
     options: Mapping[str, Any] = {}
     if isinstance(task, TaskWithOptions):
         task, options = task.task, task.options
@@ -50,15 +46,19 @@ def target_of(
         item = {"task": task.name, "args": args, "kwargs": dict(kwargs), **options}
         return Target(task.owner.name, item, task)
     if hasattr(task, "module_path"):
-        django_target = import_string("vtrr_django.backend.scheduling.DjangoTarget")
-        return cast("Target", django_target(queue, task, args, kwargs))
-    if isinstance(task, Handler) and not args:
+        return cast(
+            "Target", integrations.django_tasks().DjangoTarget.checked(queue, task, args, kwargs)
+        )
+    if isinstance(task, Handler):
+        if args:
+            problem = "Must be empty for a handler. Put the message's fields in kwargs."
+            raise ValidationError("args", problem)
         message: Any = decode(task.message_type, dict(kwargs), on_unknown=refuse_unknown)
         return Target(task.owner.name, {"task": task.name, "kwargs": encode(message)}, task)
     if is_dataclass(type(task)) and not (args or kwargs):
         return Target(queue.name, {"task": message_name(type(task)), "kwargs": encode(task)})
     raise ValidationError(
         "task",
-        "Must be a task of this queue or of Django, a handler with kwargs, or a message without "
-        f"arguments, not {describe(task)}.",
+        "Must be a task of this queue or of Django, a handler, or a message without arguments, "
+        f"not {describe(task)}.",
     )

@@ -48,7 +48,7 @@ def repeat_after_commit(
     engine: Engine,
     jobs: Sequence[NewJob],
     ids: Sequence[str],
-    store: Callable[[list[NewJob]], object],
+    store: Callable[[Sequence[NewJob]], object],
 ) -> None:
     """Store duplicates after all if the existing job starts before the caller has committed."""
     unique = [job for job in jobs if is_unique(job.msg_id)]

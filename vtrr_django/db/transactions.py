@@ -1,14 +1,19 @@
-"""Run callbacks after the caller's transaction, whether it is atomic or manual."""
+"""Run callbacks after the caller's transaction, whether it is atomic or manual.
+
+Only this module uses ``run_on_commit``, Django's private list of a transaction's callbacks.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.db.store import is_manual
+
+Callback = Callable[[], object]
 
 
 def allow_on_commit(alias: str | None) -> AbstractContextManager[None]:
@@ -22,13 +27,45 @@ def allow_on_commit(alias: str | None) -> AbstractContextManager[None]:
     return nullcontext()
 
 
-def after_commit(alias: str | None, callback: Callable[[], object]) -> None:
+def after_commit(alias: str | None, callback: Callback) -> None:
     """Run a callback after a database's transaction commits, or now if ``alias`` is None."""
     if alias is None:
         callback()
         return
     with allow_on_commit(alias):
         transaction.on_commit(callback, using=alias, robust=True)
+
+
+def pending_callbacks(connection: BaseDatabaseWrapper) -> Iterator[Callback]:
+    """Yield the callbacks that no rollback has removed, newest first."""
+    return (entry[1] for entry in reversed(connection.run_on_commit))
+
+
+def take_callbacks(connection: BaseDatabaseWrapper) -> list[tuple[Callback, bool]]:
+    """Remove the pending callbacks, and return each with its ``robust`` flag."""
+    entries, connection.run_on_commit = connection.run_on_commit, []
+    return [(callback, robust) for _, callback, robust in entries]
+
+
+@contextmanager
+def separate_callbacks(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Set the pending callbacks aside during a block, and discard those that it leaves."""
+    entries, connection.run_on_commit = connection.run_on_commit, []
+    try:
+        yield
+    finally:
+        connection.run_on_commit = entries
+
+
+@contextmanager
+def wrapping_callbacks(
+    connection: BaseDatabaseWrapper, wrap: Callable[[Callback], Callback]
+) -> Iterator[None]:
+    """Wrap the callbacks that a block registers."""
+    entries = connection.run_on_commit
+    count = len(entries)
+    yield
+    entries[count:] = [(ids, wrap(callback), robust) for ids, callback, robust in entries[count:]]
 
 
 def record_partition_locks(connection: BaseDatabaseWrapper) -> None:

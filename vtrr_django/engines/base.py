@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, NoReturn
 
+from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import (
     Due,
@@ -102,6 +103,11 @@ class Engine(ABC):
 
     def _unsupported(self, feature: str) -> NoReturn:
         raise ConfigurationError(f"The ENGINE of queue {self.name!r} doesn't support {feature}.")
+
+    def lock_for_writing(self) -> None:
+        """Call this before a read that precedes a write, which SQLite would otherwise refuse."""
+        if self.transaction_alias is not None:
+            Store(self.transaction_alias).lock_for_writing()
 
     @abstractmethod
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:

@@ -5,17 +5,15 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import TypeVar
 
-from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.contact import with_grace
 from vtrr_django.domain.leasing.tokens import PREFIX
 from vtrr_django.domain.leasing.waits import Wait, wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
@@ -113,6 +111,7 @@ class LeaseTracker:
     Attributes:
         store_connections: Lends a job's thread the connections for :meth:`save_now`.
         on_wait: Called by a lease if a rate limit or throttle is holding jobs back.
+        before_mark: Called before leases are marked because the worker is shutting down.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
     """
 
@@ -122,12 +121,13 @@ class LeaseTracker:
         self.source = source
         self.name = source.name
         self.config = source.config
-        self.propagators: Sequence[Propagator] = getattr(source, "propagators", ())
+        self.propagators = source.propagators
         self.worker_id = worker_id
         self.hooks = hooks
         self._prefix = prefix
         self.store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
         self.on_wait: Callable[[Wait], object] = lambda wait: None
+        self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
         self.grants_grace = False
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
@@ -203,7 +203,7 @@ class LeaseTracker:
         send = partial(self.source.finish_and_lease, outcomes, count, worker_id=self.worker_id)
         outer = PREFIX.set(self._prefix)
         try:
-            results, jobs = with_grace(self.source, send) if count and self.grants_grace else send()
+            results, jobs = self.source.with_grace(send) if count and self.grants_grace else send()
         except StoreUnavailable:
             for lease in finished:
                 lease.unanswered = True
@@ -249,9 +249,9 @@ class LeaseTracker:
                 elif outcome.kind is not OutcomeKind.RELEASE:
                     self._counts["lost"] += 1
                     rejected.append(lease)
-        if self.monitor.has_run_members and (engine := getattr(self.source, "engine", None)):
+        if self.monitor.has_run_members:
             # On Redis, a process that does no maintenance may be the one to archive these jobs.
-            engine.changed_batches.update(filter(None, (one.job.batch_id for one in finished)))
+            self.source.members_ended(filter(None, (one.job.batch_id for one in finished)))
         for lease in rejected:
             if not lease.lost:
                 in_doubt = lease.unanswered or (lease.committing and not lease.saved)

@@ -10,24 +10,15 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, Protocol, runtime_checkable
 
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.leasing.listener import NOTIFY_INTERVAL, Listener
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.logs import Outage, logger
+from vtrr_django.execution.source import JobSource
 
 QUIET_SECONDS = 120.0
 """A connection that reports nothing for this long is replaced, in case it has gone silent."""
-
-
-@runtime_checkable
-class Watchable(Protocol):
-    """A queue whose store may be able to report new jobs."""
-
-    @property
-    def name(self) -> str: ...
-    def open_listener(self, queues: Sequence[Any]) -> Listener | None: ...
 
 
 class ListenerThread(threading.Thread):
@@ -37,7 +28,7 @@ class ListenerThread(threading.Thread):
     """
 
     def __init__(
-        self, queues: Sequence[Watchable], on_jobs: Callable[[Collection[str]], object]
+        self, queues: Sequence[JobSource], on_jobs: Callable[[Collection[str]], object]
     ) -> None:
         super().__init__(name=f"vtrr-listener-{queues[0].name}", daemon=True)
         self._queues = queues

@@ -7,20 +7,19 @@ module. It is safe for several of them to maintain the same queue at once.
 from __future__ import annotations
 
 import logging
-import operator
+import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from vtrr_django.domain.context.tracing import untraced
-from vtrr_django.domain.leasing.contact import with_grace
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.execution.logs import Outage
+from vtrr_django.execution.logs import Outage, logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 
@@ -58,20 +57,6 @@ BEAT_INTERVAL: Final = 60.0
 """How often Celery beat maintains the queues that ``vtrr_worker`` runs."""
 
 
-class Scheduler(Protocol):
-    """What fires a queue's schedules. See ``queues.schedules.scheduler``."""
-
-    @property
-    def is_busy(self) -> bool: ...
-    def tick(self) -> float: ...
-    def close(self, timeout: float) -> None: ...
-
-
-def scheduler_of(queue: object) -> Scheduler | None:
-    """Return a queue's scheduler, if it has schedules. Remote queues have none."""
-    return getattr(queue, "scheduler", None)
-
-
 @dataclass
 class Step:
     """One step for one queue. ``due`` is a ``time.monotonic()`` timestamp."""
@@ -104,103 +89,96 @@ class Step:
         return 0.0
 
 
-RunFinish = Callable[[Callable[[], int]], object]
+RunStep = Callable[[JobSource, Callable[[], int]], object]
+"""Calls a step that returns how many jobs it has made ready."""
 
 
 def create_steps(
-    queue: JobSource,
+    source: JobSource,
     *,
-    reclaim: Callable[[], object],
-    measure: Callable[[], object],
+    worker_id: str = "",
+    beat: bool = False,
+    run: RunStep | None = None,
     stop: Callable[[], object] | None = None,
-    run_finish: RunFinish = operator.call,
     hooks: WorkerHooks | None = None,
-    log_extra: dict[str, str] | None = None,
 ) -> dict[str, Step]:
-    """Return a queue's steps by name, in order.
+    """Return a queue's steps by name, in order. A remote queue has none.
 
-    The caller provides ``reclaim`` and ``measure``, because each kind of process has its own way
-    to start reclaimed jobs and to identify itself in the statistics. ``stop`` reads stop requests,
-    and ``run_finish`` calls the function that enqueues callbacks and returns their number.
+    Args:
+        source: The queue.
+        worker_id: The worker to record as alive.
+        beat: Whether Celery beat runs the steps.
+        run: Lets a worker start the jobs itself, instead of sending triggers for them.
+        stop: Reads stop requests.
+        hooks: Prepare the connections for each step.
     """
-    now = time.monotonic()
-    extra = log_extra or {"queue": queue.name}
-    schedule: dict[str, tuple[Callable[[], object], float, float]] = {
-        "reclaim": (partial(with_grace, queue, reclaim), 0.0, queue.config.reclaim_interval),
-        "archive": (queue.archive, 0.0, ARCHIVE_INTERVAL),
-        "measure": (measure, FIRST_MEASURE, MEASURE_INTERVAL),
+    if (queue := source.maintained) is None:
+        return {}
+    extra = {"queue": source.name} | ({"worker_id": worker_id} if worker_id else {})
+    call = run or (lambda source, action: action())
+
+    def reclaim() -> int:
+        count = queue.reclaim_and_dispatch() if run is None else queue.reclaim()
+        if count:
+            leases = pluralize(count, "expired lease")
+            logger.info("Reclaimed %s on queue %s.", leases, source.name, extra=extra)
+        return count
+
+    def fire() -> None:
+        steps["fire"].due = queue.scheduler.tick() + time.monotonic()
+
+    def finish(changed_only: bool = False) -> None:
+        call(
+            source, partial(queue.finish_batches, changed_only=changed_only, seconds=BATCH_SECONDS)
+        )
+
+    def archive() -> None:
+        queue.archive()
+        finish(changed_only=True)  # This makes no query unless members have ended.
+
+    now, interval = time.monotonic(), source.config.reclaim_interval
+    actions: dict[str, tuple[Callable[[], object] | None, float, float]] = {
+        "reclaim": (partial(source.with_grace, partial(call, source, reclaim)), 0.0, interval),
+        "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
+        "archive": (archive, 0.0, ARCHIVE_INTERVAL),
+        "stop": (stop, 0.0, interval),
+        "finish": (finish, 0.0, interval),
+        "measure": (partial(queue.measure, worker_id, beat=beat), FIRST_MEASURE, MEASURE_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
     }
     steps: dict[str, Step] = {}
-    if (finish_batches := getattr(queue, "finish_batches", None)) is not None:  # It is not remote.
-
-        def finish(changed_only: bool = False) -> None:
-            run_finish(partial(finish_batches, changed_only=changed_only, seconds=BATCH_SECONDS))
-
-        def archive() -> None:
-            queue.archive()
-            finish(changed_only=True)  # This makes no query unless members have ended.
-
-        schedule["archive"] = (archive, 0.0, ARCHIVE_INTERVAL)
-        schedule["finish"] = (finish, 0.0, queue.config.reclaim_interval)
-        if stop is not None:
-            schedule["stop"] = (stop, 0.0, queue.config.reclaim_interval)
-    if (scheduler := scheduler_of(queue)) is not None:
-
-        def fire() -> None:
-            steps["fire"].due = scheduler.tick() + time.monotonic()
-
-        schedule["fire"] = (fire, 0.0, RETRY_SECONDS)
-    for name in filter(schedule.__contains__, STEPS):
-        action, first_delay, interval = schedule[name]
-        outage = Outage(f"{STEPS[name]} for queue {queue.name}", extra, logging.WARNING)
-        steps[name] = Step(action, interval, now + first_delay, outage, hooks)
+    for name, (action, first_delay, every) in actions.items():
+        if action is not None:
+            outage = Outage(f"{STEPS[name]} for queue {source.name}", extra, logging.WARNING)
+            steps[name] = Step(action, every, now + first_delay, outage, hooks)
     return steps
 
 
-def log_reclaimed(logger: logging.Logger, count: int, extra: dict[str, str]) -> None:
-    """Log the number of reclaimed leases, if there were any."""
-    if count:
-        leases = pluralize(count, "expired lease")
-        logger.info("Reclaimed %s on queue %s.", leases, extra["queue"], extra=extra)
-
-
 class MaintenanceThread(BackgroundThread):
-    """Runs steps when they are due, and runs ``final_steps`` once more when it stops.
+    """Runs the steps of one store's queues when they are due.
 
     Attributes:
+        final_steps: The steps to run once more when the thread stops.
         ready: Set after the step ``ready_after`` has first run for every queue.
     """
 
-    def __init__(
-        self, tracker: LeaseTracker, final_steps: Sequence[str] = (), ready_after: str = "fire"
-    ) -> None:
-        super().__init__(f"vtrr-maintenance-{tracker.name}", tracker.hooks, tracker.worker_id)
-        self._queues: list[dict[str, Step]] = []
-        self._schedulers: list[tuple[Scheduler, Outage]] = []
-        self._final_steps, self._ready_after = final_steps, ready_after
-        self.ready = threading.Event()
+    def __init__(self, trackers: Sequence[LeaseTracker], run: RunStep | None = None) -> None:
+        first = trackers[0]
+        super().__init__(f"vtrr-maintenance-{first.name}", first.hooks, first.worker_id)
+        create = partial(create_steps, worker_id=self.worker_id, run=run, hooks=self.hooks)
+        self._queues = [create(one.source, stop=one.monitor.poll) for one in trackers]
+        self._schedulers = [
+            (one.source.maintained.scheduler, steps["fire"].outage)
+            for one, steps in zip(trackers, self._queues, strict=True)
+            if one.source.maintained is not None and "fire" in steps
+        ]
+        self.final_steps: Sequence[str] = ()
+        self.ready, self.ready_after = threading.Event(), "fire"
 
-    def add_queue(
-        self,
-        tracker: LeaseTracker,
-        reclaim: Callable[[], object],
-        run_finish: RunFinish = operator.call,
-    ) -> dict[str, Step]:
-        """Maintain a worker's queue, and return its steps."""
-        steps = create_steps(
-            tracker.source,
-            reclaim=reclaim,
-            measure=partial(tracker.source.measure, self.worker_id),
-            stop=tracker.monitor.poll,
-            run_finish=run_finish,
-            hooks=self.hooks,
-            log_extra=tracker.log_extra,
-        )
-        self._queues.append(steps)
-        if (scheduler := scheduler_of(tracker.source)) is not None:
-            self._schedulers.append((scheduler, steps["fire"].outage))
-        return steps
+    def run_now(self, *names: str) -> None:
+        """Run these steps in the calling thread, and log any errors."""
+        for step in self.steps(names):
+            step.try_run()
 
     @property
     def is_firing(self) -> bool:
@@ -216,21 +194,20 @@ class MaintenanceThread(BackgroundThread):
             except Exception as error:  # noqa: BLE001 - the claim expires instead
                 outage.failed(error)
 
-    def _steps(self, names: Iterable[str] = STEPS) -> list[Step]:
+    def steps(self, names: Iterable[str] = STEPS) -> list[Step]:
         """Order by step, then by queue, so that slow history writes delay no queue's reclaim."""
         return [steps[name] for name in names for steps in self._queues if name in steps]
 
     def tick(self) -> float:
         for name in STEPS:
-            for step in self._steps([name]):
+            for step in self.steps([name]):
                 if step.is_due and not self.stopping:
                     self.busy_since = time.monotonic()
                     step.try_run()
-            if name == self._ready_after:
+            if name == self.ready_after:
                 self.ready.set()
-        return min(step.due for step in self._steps())
+        return min((step.due for step in self.steps()), default=math.inf)
 
     def finalize(self) -> None:
-        for step in self._steps(self._final_steps):
-            step.try_run()
+        self.run_now(*self.final_steps)
         self.stop_firing()

@@ -1,18 +1,74 @@
-"""When and how leases are renewed. Each runner calls this from its ``lease_renewer`` thread."""
+"""The thread that renews leases.
+
+It only uses the queue's store, so a blocked broker or history database cannot make leases expire.
+"""
 
 from __future__ import annotations
 
 import logging
 import math
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import Renewal
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import Outage, label, logger
+from vtrr_django.execution.shutdown_marks import CHECK_SECONDS, ShutdownMarks
+from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 
 RENEWALS_PER_CALL = 500
+
+
+class LeaseRenewer(BackgroundThread):
+    """Manages a process's leases on one store. It holds ``lock`` while it renews them.
+
+    Attributes:
+        is_shutting_down: Is polled if the process itself gets no signal.
+        also: The runner's other work on these leases, which returns when it is due again. By
+            default, it saves the outcomes that are pending after an outage.
+    """
+
+    def __init__(self, trackers: Sequence[LeaseTracker]) -> None:
+        first = trackers[0]
+        super().__init__(f"vtrr-renewer-{first.name}", first.hooks, first.worker_id)
+        self._trackers = trackers
+        self._schedules = [RenewalSchedule(tracker) for tracker in trackers]
+        self._marks: list[ShutdownMarks] = []
+        self._flush_at = 0.0
+        self.is_shutting_down: Callable[[], bool] | None = None
+        self.also: Callable[[], float] = self._save_pending
+        self.lock = threading.Lock()
+
+    def record_shutdown(self) -> None:
+        """Mark the leases from the next tick on, because the worker may be killed soon."""
+        self._marks = self._marks or [ShutdownMarks(tracker) for tracker in self._trackers]
+
+    def tick(self) -> float:
+        due = []
+        if self.is_shutting_down is not None:
+            due.append(time.monotonic() + CHECK_SECONDS)
+            if self.is_shutting_down():
+                self.record_shutdown()
+        due += [marks.update() for marks in self._marks]
+        for schedule in self._schedules:
+            with self.lock:
+                due.append(schedule.renew_if_due())
+        return min(*due, self.also())
+
+    def finalize(self) -> None:
+        with self.guard:
+            for marks in self._marks:  # The last job may have just exceeded its hard time limit.
+                marks.update()
+
+    def _save_pending(self) -> float:
+        pending = [tracker for tracker in self._trackers if tracker.has_pending]
+        if pending and self._flush_at <= time.monotonic():
+            self._flush_at = time.monotonic() + RETRY_SECONDS
+            for tracker in pending:
+                tracker.flush()
+        return self._flush_at if any(tracker.has_pending for tracker in pending) else math.inf
 
 
 class RenewalSchedule:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.leases import Lease, LeaseTracker
@@ -12,15 +12,12 @@ from vtrr_django.execution.logs import Outage, logger
 
 CHECK_SECONDS = 0.25
 
-BeforeMark = Callable[[Collection[Lease]], object]
-
 
 class ShutdownMarks:
     """Marks a tracker's leases, except those of jobs that have exceeded their hard time limit."""
 
-    def __init__(self, tracker: LeaseTracker, before: BeforeMark | None = None) -> None:
+    def __init__(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
-        self._before = before
         self._marked: set[Lease] = set()
         activity = f"recording the shutdown for queue {tracker.name}"
         self._outage = Outage(activity, tracker.log_extra, logging.WARNING)
@@ -44,8 +41,8 @@ class ShutdownMarks:
         return time.monotonic() + CHECK_SECONDS
 
     def _save(self, leases: Collection[Lease], *, stopping: bool) -> None:
-        if mark := getattr(self._tracker.source, "mark_stopping", None):  # It is optional.
-            self._tracker.hooks.before_store()
-            if stopping and self._before:
-                self._before(leases)
-            mark({lease.job.token: lease.job.id for lease in leases}, stopping)
+        tracker = self._tracker
+        tracker.hooks.before_store()
+        if stopping:
+            tracker.before_mark(leases)
+        tracker.source.mark_stopping({lease.job.token: lease.job.id for lease in leases}, stopping)

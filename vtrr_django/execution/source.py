@@ -2,39 +2,136 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
+from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.leasing.contact import Contact
+from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable
 
+T = TypeVar("T")
 
-class JobSource(Protocol):
-    """The methods of ``Queue`` that a worker needs. They are called from several threads.
 
-    The worker treats any exception as an outage, and repeats the call later.
+class Scheduler(Protocol):
+    """What fires a queue's schedules."""
+
+    @property
+    def schedules(self) -> Mapping[str, object]: ...
+
+    @property
+    def is_busy(self) -> bool: ...
+
+    def tick(self) -> float: ...
+
+    def close(self, timeout: float) -> None: ...
+
+
+class Maintained(Protocol):
+    """The methods of ``Queue`` that maintenance calls."""
+
+    @property
+    def scheduler(self) -> Scheduler: ...
+
+    def reclaim(self) -> int: ...
+
+    def reclaim_and_dispatch(self) -> int: ...
+
+    def archive(self) -> object: ...
+
+    def finish_batches(self, *, changed_only: bool = ..., seconds: float = ...) -> int: ...
+
+    def measure(self, worker_id: str = ..., *, beat: bool = ...) -> object: ...
+
+    def prune(self) -> object: ...
+
+
+class JobSource(ABC):
+    """What a worker needs from a queue. The defaults suit a queue whose server does the rest.
+
+    The methods are called from several threads. The worker treats any exception as an outage, and
+    repeats the call later.
+
+    Attributes:
+        maintained: The queue, if this process has its store and must therefore maintain it.
+        contact: When this process last reached that store.
     """
 
+    name: str
+    maintained: Maintained | None = None
+    contact: Contact | None = None
+
     @property
-    def name(self) -> str: ...
+    def source(self) -> JobSource:
+        """This object, so that a worker accepts it like a queue."""
+        return self
+
     @property
-    def config(self) -> QueueConfig: ...
+    @abstractmethod
+    def config(self) -> QueueConfig:
+        """The queue's settings."""
+
+    @property
+    def propagators(self) -> Sequence[Propagator]:
+        """What restores a job's context."""
+        return ()
+
+    @property
+    def runnables(self) -> Mapping[str, Any]:
+        """The registered tasks and handlers, by name."""
+        return {}
+
+    @abstractmethod
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
-    ) -> tuple[list[bool], list[LeasedJob]]: ...
-    def renew_many(self, renewals: Sequence[Renewal]) -> list[bool]: ...
-    def resolve_job(self, job: LeasedJob) -> Runnable | None: ...
+    ) -> tuple[list[bool], list[LeasedJob]]:
+        """Save outcomes and lease up to ``n`` more jobs. False means that a lease was lost."""
+
+    @abstractmethod
+    def renew_many(self, renewals: Sequence[Renewal]) -> list[bool]:
+        """Renew leases, and return for each whether it was still held."""
+
+    @abstractmethod
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
+        """Record whether the worker of these leases, given as job ids by token, is stopping."""
+
+    @abstractmethod
+    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+        """Return what runs a job, or None."""
+
+    @abstractmethod
+    def save_progress(self, reports: Sequence[Report]) -> None:
+        """Save the progress of jobs whose leases are still held."""
+
+    @abstractmethod
+    def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
+        """Return the ``enqueued_at`` of at least those of these jobs that should stop, by id."""
+
+    def with_grace(self, operation: Callable[[], T]) -> T:
+        """Lease or reclaim, after giving other workers time to recover from a possible outage."""
+        return operation() if self.contact is None else self.contact.call(self.config, operation)
+
+    def open_listener(self, sources: Sequence[Any]) -> Listener | None:
+        """Watch sources in this one's store for new jobs, if possible."""
+        return None
+
+    def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
+        """Return a job that may start, or else the outcome that postpones it."""
+        return job
+
     def call_in_scope(
         self, lease: Any, call: Callable[[], Outcome | None], *, atomic: bool
-    ) -> Outcome | None: ...
-    def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome: ...
-    def job_started(self, job: LeasedJob, worker_id: str) -> None: ...
-    def save_progress(self, reports: Sequence[Report]) -> None: ...
-    def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]: ...
-    def reclaim(self) -> int: ...
-    def archive(self) -> object: ...
-    def measure(self, worker_id: str) -> object: ...
-    def prune(self) -> object: ...
+    ) -> Outcome | None:
+        """Run a job inside ``TENANT_SCOPE``, and in a transaction if needed."""
+        return call()
+
+    def job_started(self, job: LeasedJob, worker_id: str) -> None:  # noqa: B027 - it is optional
+        """Send the ``job_started`` signal."""
+
+    def members_ended(self, batch_ids: Iterable[str]) -> None:  # noqa: B027 - it is optional
+        """Have the next maintenance check these batches."""

@@ -9,7 +9,6 @@ from typing import Final
 
 from django.db import DEFAULT_DB_ALIAS
 
-from vtrr_django.db.store import Store
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import read_setting
@@ -34,8 +33,7 @@ def backlog_errors(engine: Engine, jobs: Sequence[NewJob]) -> list[QuotaExceeded
     """Return an exception for each tenant that these jobs would take over its limit."""
     if engine.config.partition_backlog is None:
         return []
-    if engine.transaction_alias is not None:  # On SQLite, a read would make the INSERT fail.
-        Store(engine.transaction_alias).lock_for_writing()
+    engine.lock_for_writing()
     return compare_backlogs(engine, jobs, read_limits(engine.config, jobs))
 
 

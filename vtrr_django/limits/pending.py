@@ -4,23 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextvars import ContextVar
-from typing import Any, Protocol
 
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from vtrr_django.db.transactions import pending_callbacks
 from vtrr_django.domain.job import NewJob, check_same_job
-
-
-class OpenBatch(Protocol):
-    """Collects the jobs that are enqueued in a batch's ``with`` block."""
-
-    is_open: bool
-
-    def add(self, queue: Any, jobs: Sequence[NewJob]) -> list[str]: ...
-
-
-OPEN_BATCH: ContextVar[OpenBatch | None] = ContextVar("vtrr_batch", default=None)
 
 
 class PendingEnqueue:
@@ -64,8 +52,7 @@ def pending_jobs(queue: str) -> JobIndex:
     The caller may add jobs to the result. The next call removes them, unless they are pending.
     """
     index, unread = JobIndex(), []
-    for entry in reversed(connections[DEFAULT_DB_ALIAS].run_on_commit):
-        callback = entry[1]
+    for callback in pending_callbacks(connections[DEFAULT_DB_ALIAS]):
         if not isinstance(callback, PendingEnqueue) or callback.queue != queue:
             continue
         if callback._has_run:  # TestCase.captureOnCommitCallbacks() leaves them in the list.

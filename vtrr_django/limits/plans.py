@@ -10,13 +10,12 @@ import logging
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.config import QueueConfig, Shares
 from vtrr_django.domain.settings.per_tenant import Plan, read_setting
 from vtrr_django.domain.settings.rates import Rate, check_rate
-from vtrr_django.domain.values import check_limit, pluralize
+from vtrr_django.domain.values import check_limit, check_share, pluralize
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, ValidationError
-from vtrr_django.tasks.validation import declared_shares
 
 logger = logging.getLogger("vtrr_django.queue")
 
@@ -74,3 +73,11 @@ def look_up_plans(engine: Engine, keys: Collection[str]) -> None:
     """Handle ``Engine.on_unknown_plans``."""
     for key in update_plans(engine, keys):
         engine.throttle(key, RETRY_SECONDS)
+
+
+def declared_shares(shares: Shares | None, keys: Collection[str]) -> dict[str, float]:
+    """Return the tenants' shares according to the ``SHARES`` setting. The default is 1."""
+    if shares is None:
+        return {}
+    found = read_setting("SHARES", shares, keys, check_share)
+    return {key: 1.0 if share is None else share for key, share in found.items()}

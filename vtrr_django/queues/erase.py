@@ -14,7 +14,7 @@ from django.db.models import F
 from django.db.transaction import TransactionManagementError
 from django.http import QueryDict
 
-from vtrr_django.batches.finishing import Finisher
+from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.db.deleting import BATCH_SIZE
@@ -95,7 +95,7 @@ def _batches(
     queue: BaseQueue, store: Store, key: str, measure: Callable[[], None]
 ) -> Iterator[Mapping[str, int]]:
     engine = queue.engine
-    yield from Finisher(queue).erase(key)  # This comes first, or the batches would call back.
+    yield from Batches(queue).erase(key)  # This comes first, or the batches would call back.
     for state in (State.SCHEDULED, State.READY):  # In this order, because jobs become due.
         for ids in _job_ids(engine, state, key):
             yield {"waiting": len(engine.cancel(ids))}

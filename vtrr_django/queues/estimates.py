@@ -1,41 +1,18 @@
-"""The part of ``Queue`` that estimates when jobs will finish."""
+"""Load what is needed to estimate when jobs will finish."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-from vtrr_django.batches.queue import BatchingQueue
-from vtrr_django.core.inspect import InspectableQueue
-from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.statistics.estimates import MAX_COMPARED, Estimate, Forecast
-from vtrr_django.domain.values import Key
+from vtrr_django.queues.inspect import InspectableQueue
 from vtrr_django.stats.counts import MAX_PARTITIONS
 
 if TYPE_CHECKING:
     from vtrr_django.stats.reader import Activity
-
-
-class EstimatingQueue(InspectableQueue, BatchingQueue):
-    """A queue with finish estimates."""
-
-    def estimate(self, partition_key: Key) -> Estimate | None:
-        """Estimate when a tenant's ready and running jobs will finish, from its recent rate.
-
-        Return None if it has no such jobs, is paused, or has finished too few jobs recently.
-        """
-        key = checks.check_partition_key(partition_key, "partition_key", required=False)
-        if not (tenants := self.partitions(key)):
-            return None
-        found, _ = forecast(self, self.engine.depth(), [key], tenants)
-        return found.estimate(key)
-
-    def estimate_batch(self, batch_id: Key) -> Estimate | None:
-        """Like :meth:`estimate`, but for a batch. Also return None if it is unknown or finished."""
-        batch = self.find_batch(batch_id)
-        return estimate_batches(self, [batch]).get(batch.id) if batch else None
 
 
 def forecast(

@@ -1,71 +1,111 @@
-"""The public ``Queue`` class. It validates input, calls the engine and sends signals."""
+"""The public ``Queue`` class. It validates input, and delegates to the object for each feature."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime
+import math
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import tzinfo
+from decimal import Decimal
 from functools import partial
-from itertools import compress
-from typing import Any
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Literal, Unpack
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.conf import get_settings
+from vtrr_django.batches.block import BatchBlock
+from vtrr_django.batches.callback import check_supported, dump_callback
+from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.core import events, lost_replies, scope
-from vtrr_django.core.atomic import Call
-from vtrr_django.core.enqueue import enqueue, lock_for_writing, store_each, store_once
-from vtrr_django.core.inspect import checked_key
-from vtrr_django.core.unique import start_unique
+from vtrr_django.core.enqueue import Exempt, enqueue, store
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.calls.unique import Unique
-from vtrr_django.domain.context.current_tenant import CURRENT
+from vtrr_django.domain.calls.job_options import JobOptions
+from vtrr_django.domain.context.current_job import current_job
+from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import (
     LeasedJob,
     Outcome,
-    Renewal,
 )
+from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.job.erasure import Erasure
-from vtrr_django.domain.job.ids import new_job_ids
-from vtrr_django.domain.leasing.waits import wait_of, with_wait
-from vtrr_django.domain.values import Duration, Key, Timestamp
+from vtrr_django.domain.job.ids import new_job_id, new_job_ids
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.rates import check_rate
+from vtrr_django.domain.statistics.estimates import Estimate
+from vtrr_django.domain.values import Duration, Key, check_queue_name
+from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.exceptions import (
     ValidationError,
 )
-from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.maintenance import BATCH_SECONDS
 from vtrr_django.execution.worker_id import process_worker_id
-from vtrr_django.limits.plans import update_plans
-from vtrr_django.limits.throttles import apply_deferred_throttles
-from vtrr_django.queues.controls import ControllableQueue
-from vtrr_django.queues.estimates import EstimatingQueue
+from vtrr_django.limits.throttles import check_throttle
+from vtrr_django.queues.estimates import estimate_batches, forecast
+from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, checked_ids, checked_key
 from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
-from vtrr_django.queues.stopping import StoppingQueue, checked_ids
-from vtrr_django.schedules.queue import SchedulingQueue
+from vtrr_django.queues.source import LocalSource
+from vtrr_django.schedules.schedule import Schedule
+from vtrr_django.schedules.scheduler import Scheduler
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
 from vtrr_django.tasks.messages import message_item
 from vtrr_django.tasks.task import Task
-from vtrr_django.tasks.validation import new_jobs
 from vtrr_django.worker.worker import Worker
+
+if TYPE_CHECKING:
+    from vtrr_django.batches.finishing import Batches
 
 MAX_PER_LEASE = 1000
 MAX_PER_REQUEUE = 1_000_000
 
-MAX_LEASE_ATTEMPTS = 20
-"""How often :meth:`Queue.lease` tries again if it only gets unique jobs that must wait."""
 
-MAX_PLAN_UPDATES = 1000
-"""The number of tenants with the most ready jobs whose plans are read again every minute."""
+_MOVED = (
+    *("call_in_scope", "dispatch_after", "finish_and_lease", "job_started"),
+    *("renew_many", "resolve_job", "save_progress", "start_unique", "startable", "stop_requests"),
+)
+"""The methods of ``Queue.source`` that were released as methods of ``Queue``."""
 
-BATCH = 500
-"""The number of jobs that :meth:`Queue.put_each` stores at a time."""
+QUEUES: dict[str, Queue] = {}
+"""Every queue that this process has requested, even if it is not configured."""
 
 
-class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, FinishMixin):
+def get_queue(name: str = DEFAULT_QUEUE) -> Queue:
+    """Return the queue with this name. Every call returns the same object.
+
+    This is safe to call at import time because it does not read settings. A queue that is not
+    configured raises ``UnknownQueueError`` when it is first used.
+
+    Raises:
+        ValidationError: The name is not 1 to 64 ASCII letters, digits, underscores or hyphens.
+    """
+    try:
+        return QUEUES[name]
+    except (KeyError, TypeError):
+        # setdefault() is atomic. A lock could be held by another thread during a fork.
+        return QUEUES.setdefault(name, Queue(check_queue_name(name, "queue")))
+
+
+class Queue(InspectableQueue, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.
     """
+
+    def __init__(self, name: str, config: QueueConfig | None = None) -> None:
+        super().__init__(name, config)
+        self.source = LocalSource(self, self)
+        self.scheduler = Scheduler(self)
+
+    if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
+
+        def __getattr__(self, name):
+            if name in _MOVED:
+                return getattr(self.source, name)
+            return object.__getattribute__(self, name)
+
+    def sibling(self, name: str) -> Queue:
+        return self if name == self.name else get_queue(name)
 
     @property
     def propagators(self) -> Sequence[Propagator]:
@@ -79,42 +119,16 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
         message: object,
         *,
         partition_key: Key = CURRENT,
-        weight: int = 1,
-        priority: int = 0,
-        delay: Duration | None = None,
-        scheduled_at: Timestamp | None = None,
-        msg_id: Key | None = None,
-        parent_id: Key | None = None,
-        id: Key | None = None,
         on_commit: bool | None = None,
-        expires: Duration | datetime | None = None,
-        unique: Unique | None = None,
-        unique_on: Sequence[str] | None = None,
-        debounce: Duration | None = None,
+        **options: Unpack[JobOptions],
     ) -> str:
         """Enqueue a dataclass instance for its handler and return the job's id.
 
         Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
-        See :meth:`Task.enqueue` and :meth:`Task.using` for the other arguments and the exceptions.
+        See :meth:`Task.enqueue` and :meth:`Task.using` for the options and the exceptions.
         """
-        options: dict[str, Any] = {
-            "partition_key": partition_key,
-            "weight": weight,
-            "priority": priority,
-            "delay": delay,
-            "scheduled_at": scheduled_at,
-            "msg_id": msg_id,
-            "parent_id": parent_id,
-            "id": id,
-        }
-        optional = {
-            "expires": expires,
-            "unique": unique,
-            "unique_on": unique_on,
-            "debounce": debounce,
-        }
-        options |= {name: value for name, value in optional.items() if value is not None}
-        item = message_item(message, options, self.config.max_payload_bytes)
+        given = {"partition_key": partition_key, **options}
+        item = message_item(message, given, self.config.max_payload_bytes)
         return enqueue(self, [item], on_commit=on_commit)[0]
 
     async def apublish(self, message: object, **options: Any) -> str:
@@ -148,10 +162,7 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
             StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
-        with self.capture_context(named) as context:
-            max_bytes = self.config.max_payload_bytes
-            jobs = new_jobs(named, max_bytes=max_bytes, context=context, resolve=self.resolve)
-            return store_each(self, jobs, BATCH)
+        return enqueue(self, named, exempt=Exempt.ALL_OR_NONE)
 
     def put_all(
         self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
@@ -165,7 +176,231 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
             ValidationError: The arguments cannot be stored as JSON.
         """
         item = {"task": task_name, "args": args, "kwargs": kwargs}
-        return enqueue(self, [item], on_commit=False, exempt=True)[0]
+        return enqueue(self, [item], on_commit=False, exempt=Exempt.BACKLOG)[0]
+
+    # Batches
+
+    def batch(self, *, then: object = None, partition_key: Key = CURRENT) -> BatchBlock:
+        """Return a context manager. The jobs that are enqueued inside it become one batch.
+
+        They are stored when the block ends, unless it raises an exception.
+
+        Args:
+            then: A task or a Django task to enqueue once all members have ended. Its argument is
+                a dict with the batch's ``id`` and counts.
+            partition_key: The tenant of the batch and its callback, and the current tenant inside
+                the block. Defaults to the current tenant.
+
+        Raises:
+            ValidationError: An argument is invalid.
+        """
+        key = checks.check_partition_key(task_tenant(partition_key), "partition_key", required=True)
+        check_supported(self, self, "queue")
+        callback = {} if then is None else dump_callback(self, then, key)
+        return BatchBlock(self, new_job_id(), {"partition_key": key, **callback})
+
+    def extend_batch(self) -> BatchBlock:
+        """Like :meth:`batch`, but add the jobs to the batch of the running job.
+
+        If that job has no unfinished batch, they become ordinary jobs.
+        """
+        job = current_job()
+        return BatchBlock(self, (job and job.batch_id) or "", None)
+
+    def find_batch(self, batch_id: Key) -> BatchStatus | None:
+        """Return a batch with its counts, or None if it is unknown or has been pruned."""
+        return self._batches().find(checks.check_lookup_id(batch_id, "batch_id"))
+
+    async def afind_batch(self, batch_id: Key) -> BatchStatus | None:
+        """Asynchronous version of :meth:`find_batch`."""
+        return await sync_to_async(self.find_batch)(batch_id)
+
+    def batches(
+        self,
+        partition_key: Key | None = None,
+        *,
+        unfinished: bool = False,
+        before: Key | None = None,
+        limit: int = 20,
+    ) -> list[BatchStatus]:
+        """Return batches with their counts, newest first.
+
+        Args:
+            partition_key: Return only this tenant's batches.
+            unfinished: Omit finished batches.
+            before: The id of the last batch of the previous page.
+            limit: The maximum number of batches, 1 to 1,000.
+        """
+        checks.check_integer(limit, "limit", 1, MAX_PER_PAGE)
+        key = checked_key(partition_key)
+        before = None if before is None else checks.check_lookup_id(before, "before")
+        return self._batches().newest(key, before, limit, unfinished=unfinished)
+
+    def batch_failures(self, batch_id: Key, *, limit: int | None = None) -> list[JobStatus]:
+        """Return a batch's failed jobs, except those that were requeued, discarded or pruned."""
+        if limit is not None:
+            checks.check_integer(limit, "limit", 0, checks.MAX_INT32)
+        members = self._batches().failed_members(checks.check_lookup_id(batch_id, "batch_id"))
+        jobs = (self.sibling(one.queue).find(one.job_id) for one in members)
+        return list(islice((job for job in jobs if job and job.status == "failed"), limit))
+
+    def estimate_batch(self, batch_id: Key) -> Estimate | None:
+        """Like :meth:`estimate`, but for a batch. Also return None if it is unknown or finished."""
+        batch = self.find_batch(batch_id)
+        return estimate_batches(self, [batch]).get(batch.id) if batch else None
+
+    def cancel_batch(self, batch_id: Key) -> BatchStatus | None:
+        """Cancel a batch's waiting members and ask the running ones to stop. It still calls back.
+
+        Return the batch with its new counts, or None if it is unknown.
+        """
+        self._batches().cancel(checks.check_lookup_id(batch_id, "batch_id"))
+        return self.find_batch(batch_id)
+
+    def finish_batches(self, *, changed_only: bool = False, seconds: float = math.inf) -> int:
+        """Enqueue the callbacks of batches whose members have ended. Workers call this.
+
+        Return the number of batches that finished.
+
+        Args:
+            changed_only: Check only the batches whose members this process has seen end.
+            seconds: Leave the remaining work for the next call after about this time.
+        """
+        count = self._batches(seconds).finish_changed() if self.engine.changed_batches else 0
+        return count if changed_only else count + self._batches(seconds).finish_all()
+
+    def _finish_changed_batches(self) -> None:
+        """Call back without delay if this process has just removed a batch's last member."""
+        if self.engine.changed_batches:
+            after_commit(
+                self.config.database,
+                lambda: self.finish_batches(changed_only=True, seconds=BATCH_SECONDS),
+            )
+
+    def _batches(self, seconds: float = math.inf) -> Batches:
+        from vtrr_django.batches.finishing import Batches  # It imports models.
+
+        return Batches(self, seconds)
+
+    # Schedules
+
+    @property
+    def schedules(self) -> dict[str, Schedule]:
+        """The schedules that are declared in this process, by name."""
+        return self.scheduler.schedules
+
+    def schedule(
+        self,
+        name: str,
+        task: object,
+        *,
+        cron: str | None = None,
+        every: Duration | None = None,
+        timezone: str | tzinfo | None = None,
+        args: Sequence[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        tenants: Callable[[], Iterable[Any]] | str | None = None,
+        spread: Duration = 0,
+        skip_if_running: bool = False,
+        **options: Any,
+    ) -> Schedule:
+        """Make this queue's workers enqueue a job periodically. Call this in a ``tasks.py``.
+
+        Args:
+            name: The schedule's name, which is unique in the queue.
+            task: A task, a Django task, a handler or a message.
+            cron: A cron expression. It needs the ``cron`` extra.
+            every: An interval of at least a second, instead of ``cron``.
+            timezone: The time zone of ``cron``. Defaults to ``TIME_ZONE``.
+            args: The task's positional arguments.
+            kwargs: The task's keyword arguments, or the fields of a handler's message.
+            tenants: A function, or its dotted path, that returns the tenants that each get a job:
+                their keys, pairs of a key and a time zone, or a mapping of those.
+            spread: Delay each tenant's job by its own fixed part of this duration.
+            skip_if_running: Skip a tenant whose previous job is still waiting or running.
+            options: ``partition_key``, ``weight``, ``priority`` and ``expires``.
+
+        Raises:
+            ValidationError: An argument is invalid, or another schedule has this name.
+        """
+        if skip_if_running:
+            options["unique"] = "until_finished"
+        timing = {"cron": cron, "every": every, "timezone": timezone, "spread": spread}
+        return self.scheduler.declare(
+            name, task, args, kwargs, tenants=tenants, options=options, **timing
+        )
+
+    # Limits
+
+    def pause(self, partition_key: Key | None = None) -> None:
+        """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
+        self.limits.pause(checked_key(partition_key))
+
+    def resume(self, partition_key: Key | None = None) -> None:
+        """Resume the queue, or one tenant, after :meth:`pause` or :meth:`throttle`."""
+        key, _ = checked_key(partition_key), self.dispatcher
+        self.limits.resume(key)
+        self._dispatch_waiting()
+
+    def throttle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
+        """Start no jobs for a while, such as after an outside service has answered 429.
+
+        This never shortens an earlier throttle. Call :meth:`resume` to end one.
+
+        Args:
+            seconds: A duration, or the value of a ``Retry-After`` header.
+            partition_key: Throttle only this tenant, in this queue. By default, the throttle
+                applies to this queue and to those that share its ``RATE``.
+        """
+        seconds = check_throttle(seconds)
+        self.limits.throttle(checked_key(partition_key), seconds)
+
+    async def athrottle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
+        """Asynchronous version of :meth:`throttle`."""
+        await sync_to_async(self.throttle)(seconds, partition_key)
+
+    def set_partition(
+        self,
+        partition_key: Key,
+        *,
+        share: float | Decimal | Unset | None = UNSET,
+        limit: int | Unset | None = UNSET,
+        rate: str | Unset | None = UNSET,
+    ) -> None:
+        """Set a tenant's share, concurrency limit or rate. The change also applies to waiting jobs.
+
+        This also reads the tenant's values from the settings again.
+
+        Args:
+            partition_key: The tenant.
+            share: Its share relative to other tenants. None restores the ``SHARES`` setting.
+            limit: Its maximum number of running jobs. None restores ``PARTITION_LIMIT``.
+            rate: How often its jobs may start, such as "60/m". None restores ``PARTITION_RATE``.
+        """
+        if share is not None and not isinstance(share, Unset):
+            share = checks.check_share(share, "share")
+        if not isinstance(limit, Unset):
+            limit = checks.check_limit(limit, "limit")
+        new_rate = rate if isinstance(rate, Unset) else check_rate(rate, "rate")
+        key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        _ = self.dispatcher  # Fail before the first write if Celery is missing.
+        self.limits.set_partition(key, share, limit, new_rate)
+        self._dispatch_waiting()
+
+    def _dispatch_waiting(self) -> None:
+        if (dispatcher := self.dispatcher) is not None:
+            after_commit(self.engine.transaction_alias, dispatcher.dispatch_waiting)
+
+    def estimate(self, partition_key: Key) -> Estimate | None:
+        """Estimate when a tenant's ready and running jobs will finish, from its recent rate.
+
+        Return None if it has no such jobs, is paused, or has finished too few jobs recently.
+        """
+        key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        if not (tenants := self.partitions(key)):
+            return None
+        found, _ = forecast(self, self.engine.depth(), [key], tenants)
+        return found.estimate(key)
 
     # Leasing
 
@@ -187,37 +422,7 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
             worker_id = process_worker_id()
         else:
             worker_id = checks.check_worker_id(worker_id, "worker_id")
-        seconds = self._lease_seconds(lease_seconds)
-        for _ in range(MAX_LEASE_ATTEMPTS):
-            leased = self._lease(n, worker_id, seconds)
-            if (jobs := self.startable(leased)) or not leased:
-                break
-        return jobs
-
-    def _lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
-        if (limiter := self.limiter) is None:
-            jobs = self.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
-        else:
-            _, jobs = limiter.finish_and_lease([], n, worker_id=worker_id, lease_seconds=seconds)
-        self.contact.begin()
-        self.recorder.leased(jobs, worker_id, seconds)
-        return jobs
-
-    def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
-        """Return the leased jobs that may start, and postpone the unique jobs that must wait."""
-        started = [self.start_unique(job) for job in jobs]
-        if postponed := [one for one in started if isinstance(one, Outcome)]:
-            self.finish(postponed)
-        return with_wait([one for one in started if isinstance(one, LeasedJob)], wait_of(jobs))
-
-    def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
-        """Return a job that may start, or else the outcome that postpones it. Workers call this."""
-        return start_unique(self.engine, job)
-
-    def _lease_seconds(self, given: Duration | None) -> float:
-        if given is None:
-            return self.config.lease_seconds
-        return checks.check_seconds(given, "lease_seconds", 1, checks.MAX_DELAY)
+        return self.source.lease(n, worker_id, self.source.lease_seconds(lease_seconds))
 
     def renew(
         self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
@@ -226,89 +431,11 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
 
         ``lease_seconds`` defaults to ``LEASE_SECONDS``.
         """
-        return self.renew_many([renewal(job, runtime)], self._lease_seconds(lease_seconds))[0]
-
-    def renew_many(
-        self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
-    ) -> list[bool]:
-        """Renew several leases in one transaction. See :meth:`renew`."""
-        seconds = (
-            self.config.lease_seconds if lease_seconds is None else checks.as_seconds(lease_seconds)
-        )
-        done = self.engine.renew(renewals, lease_seconds=seconds)
-        self.recorder.renewed(renewals, done, seconds)
-        return done
-
-    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
-        """See :meth:`Engine.mark_stopping`. Workers call this."""
-        self.engine.mark_stopping(leases, stopping)
+        seconds = self.source.lease_seconds(lease_seconds)
+        return self.source.renew_many([renewal(job, runtime)], seconds)[0]
 
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """Save job outcomes. Return a boolean for each, which is False if its lease was lost."""
-        engine = self.engine
-        unknown = events.read_unknown_jobs(self, engine, self.recorder, outcomes)
-        done = engine.finish(outcomes)
-        if engine.config.rate is not None:
-            self._refund(outcomes, done)
-        ended = self.recorder.finished(outcomes, done)
-        events.finished(self, outcomes, done, ended, unknown, worker_id="")
-        self.dispatch_after(outcomes, done)
-        return done
-
-    def _refund(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
-        """Keep prefetched jobs that were released from using up the queue's ``RATE``."""
-        tokens = [one.token for one in compress(outcomes, done) if one.is_unstarted]
-        if tokens and (limiter := self.limiter) is not None:
-            limiter.refund([self.recorder.age(token) for token in tokens])
-
-    def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
-        """Send Celery triggers for jobs that can run now that these leases have ended.
-
-        :meth:`finish_and_lease` doesn't do this, because its caller may run those jobs itself.
-        """
-        ended = [outcome for outcome, accepted in zip(outcomes, done, strict=True) if accepted]
-        if not ended or (dispatcher := self.dispatcher) is None:
-            return
-        # Any outcome may have brought a tenant below its concurrency limit.
-        self._after_commit(partial(dispatcher.dispatch, len(ended)))
-        for delay in sorted({outcome.delay for outcome in ended if outcome.delay}):
-            self._after_commit(partial(dispatcher.wake, delay))
-
-    def finish_and_lease(
-        self,
-        outcomes: Sequence[Outcome],
-        n: int,
-        *,
-        worker_id: str,
-        lease_seconds: Duration | None = None,
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        """Save outcomes and lease up to ``n`` more jobs in one transaction. Workers call this."""
-        seconds = self._lease_seconds(lease_seconds)
-        engine = self.engine
-        source = (engine.config.rate and self.limiter) or engine
-        unknown = events.read_unknown_jobs(self, engine, self.recorder, outcomes)
-        done, jobs = source.finish_and_lease(
-            outcomes, n, worker_id=worker_id, lease_seconds=seconds
-        )
-        if not all(done):
-            done = lost_replies.confirm(self, outcomes, done, worker_id)
-        if engine.config.rate is not None:
-            self._refund(outcomes, done)
-        ended = self.recorder.finished(outcomes, done)
-        self.recorder.leased(jobs, worker_id, seconds)
-        events.finished(self, outcomes, done, ended, unknown, worker_id=worker_id)
-        return done, jobs
-
-    def call_in_scope(self, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
-        """Run a job inside ``TENANT_SCOPE``, and in a transaction if needed. Workers call this."""
-        try:
-            return scope.call_in_scope(self, lease, call, atomic=atomic)
-        finally:
-            apply_deferred_throttles(lease.job)
-
-    def job_started(self, job: LeasedJob, worker_id: str) -> None:
-        """Send the ``job_started`` signal. Workers call this."""
-        events.started(self, job, worker_id)
+        return self.source.finish(outcomes)
 
     def worker(
         self,
@@ -366,7 +493,7 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
     def prune(self) -> dict[str, int]:
         """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
         pruned = self.engine.prune()
-        self._running_jobs().prune()
+        self.source.running_jobs().prune()
         self._batches().prune()
         return pruned
 
@@ -403,11 +530,39 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
         if minute is not None:
             engine = self.engine
             writer.save_sample(minute, engine.depth(), engine.partitions(limit=TOP_BACKLOGS))
-            if engine.config.has_plans:  # Only one process gets each minute.
-                tenants = engine.partitions(limit=MAX_PLAN_UPDATES)
-                update_plans(engine, [one.partition_key for one in tenants if one.ready])
+            self.limits.update_plans()  # Only one process gets each minute.
 
     # Administration
+
+    def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
+        """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
+        cancelled = self.engine.cancel(checked_ids(ids))
+        self._finish_changed_batches()
+        return cancelled
+
+    def purge(self, partition_key: Key | None = None) -> int:
+        """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
+        count = self.engine.purge(checked_key(partition_key))
+        self._finish_changed_batches()
+        return count
+
+    def stop(self, job_id: Key) -> Literal["cancelled", "requested"] | None:
+        """Cancel a waiting job, or ask a running one to stop. Return None if it is neither.
+
+        A job that stops fails with ``JobStopped``. If it completes first, it stays completed.
+
+        Raises:
+            ValidationError: The id is invalid, or the job is a running task of ``make_fair()``.
+        """
+        job_id = checks.check_lookup_id(job_id, "job_id")
+        if self.cancel(job_id):
+            return "cancelled"
+        if not self.engine.live_ids([job_id]):
+            return None
+        if self.holds_for:
+            raise ValidationError("job_id", "Celery is running this task. Use Celery's revoke().")
+        self.source.running_jobs().stop(job_id)
+        return "requested"
 
     def erase(self, partition_key: Key, *, timeout: Duration | None = None) -> Erasure:
         """Permanently delete a tenant's jobs, history, results, statistics and settings.
@@ -459,7 +614,7 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
             raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
         requeued = requeue_failed(self, None if ids is None else checked_ids(ids), limit, key)
         if requeued and (dispatcher := self.dispatcher) is not None:
-            self._after_commit(partial(dispatcher.dispatch, len(requeued)))
+            after_commit(self.engine.transaction_alias, partial(dispatcher.dispatch, len(requeued)))
         return requeued
 
     def discard(self, ids: Key | Iterable[Key]) -> list[str]:
@@ -488,11 +643,11 @@ class Queue(ControllableQueue, StoppingQueue, EstimatingQueue, SchedulingQueue, 
             DuplicateJobError: A failed job has changed since it was copied with this key.
         """
         wanted = checked_ids(ids)
-        lock_for_writing(self.engine)
+        self.engine.lock_for_writing()
         live = self.engine.live_ids(wanted)
         failed = self.engine.dead_letters([job_id for job_id in wanted if job_id not in live])
         copies = [
             copy_failed_job(job, fresh_id, once)
             for job, fresh_id in zip(failed, new_job_ids(len(failed)), strict=True)
         ]
-        return store_once(self, copies, None) if copies else []
+        return store(self, copies, exempt=Exempt.BACKLOG | Exempt.RERUN)

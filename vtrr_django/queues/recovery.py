@@ -6,13 +6,14 @@ import hashlib
 import time
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.execution.logs import Outage, job_label, logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.source import LocalSource
 from vtrr_django.worker.channel import Death
 
 STARTUP_SECONDS = 60.0
@@ -56,12 +57,12 @@ class QueueRecovery:
 
     def adopt(self, job: LeasedJob, prefix: str) -> JobSource:
         """Return a source that has only the job from :meth:`hand_over`."""
-        return cast("JobSource", _OneJob(self._queues[job.queue], job, prefix))
+        return _OneJob(self._queues[job.queue], job, prefix)
 
 
 def _try_to_renew(queue: Queue, renewal: Renewal, seconds: float) -> None:
     try:
-        queue.renew_many([renewal], seconds)
+        queue.source.renew_many([renewal], seconds)
     except Exception as error:  # noqa: BLE001 - the lease may last long enough anyway
         message = "Could not renew the lease of job %s: %s"
         logger.warning(message, renewal.job_id, error, extra={"queue": queue.name})
@@ -98,23 +99,21 @@ def _end_leases(queue: Queue, death: Death) -> None:
             logger.error("Job %s was interrupted: %s", label, reason, extra=extra)
 
 
-class _OneJob:
-    """A queue from which a worker can lease only one job, which another process has leased."""
+class _OneJob(LocalSource):
+    """A source from which a worker can lease only one job, which another process has leased."""
 
     def __init__(self, queue: Queue, job: LeasedJob, prefix: str) -> None:
-        self._queue, self._jobs, self._renewal = queue, [job], _transfer(job, prefix)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._queue, name)
+        super().__init__(queue, queue)
+        self._jobs, self._renewal = [job], _transfer(job, prefix)
 
     def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
+        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, **options: Any
     ) -> tuple[list[bool], list[LeasedJob]]:
         if outcomes or not self._jobs:
-            return self._queue.finish_and_lease(outcomes, 0, worker_id=worker_id)
-        [renewed] = self._queue.renew_many([self._renewal])
+            return super().finish_and_lease(outcomes, 0, worker_id=worker_id)
+        [renewed] = self.renew_many([self._renewal])
         job = replace(self._jobs.pop(), token=self._renewal.new_token or "")
         if not renewed:
             return [], []
-        self._queue.recorder.adopt_lease(job, worker_id, self._queue.config.lease_seconds)
+        self.queue.recorder.adopt_lease(job, worker_id, self.config.lease_seconds)
         return [], [job]

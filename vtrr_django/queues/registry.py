@@ -1,4 +1,4 @@
-"""Look up queues by name, and query several queues at once."""
+"""List the queues, and query several at once."""
 
 from __future__ import annotations
 
@@ -8,34 +8,16 @@ from typing import TypeVar
 
 from django.conf import settings
 
-from vtrr_django.conf import DEFAULT_QUEUE, get_settings
+from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import Due, JobInfo, QueueStats
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.stores import StoreKey, server_of
-from vtrr_django.domain.values import Key, check_lookup_id, check_queue_name
+from vtrr_django.domain.values import Key, check_lookup_id
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
-from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.queue import QUEUES, Queue, get_queue
 
 T = TypeVar("T")
-
-_queues: dict[str, Queue] = {}
-
-
-def get_queue(name: str = DEFAULT_QUEUE) -> Queue:
-    """Return the queue with this name. Every call returns the same object.
-
-    This is safe to call at import time because it does not read settings. A queue that is not
-    configured raises ``UnknownQueueError`` when it is first used.
-
-    Raises:
-        ValidationError: The name is not 1 to 64 ASCII letters, digits, underscores or hyphens.
-    """
-    try:
-        return _queues[name]
-    except (KeyError, TypeError):
-        # setdefault() is atomic. A lock could be held by another thread during a fork.
-        return _queues.setdefault(name, Queue(check_queue_name(name, "queue")))
 
 
 def all_queues() -> list[Queue]:
@@ -128,4 +110,4 @@ def _group_engines(
 
 def known_queues() -> list[Queue]:
     """Return every queue that this process has requested, even if it is not configured."""
-    return list(_queues.values())
+    return list(QUEUES.values())

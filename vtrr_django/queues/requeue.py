@@ -15,7 +15,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
-from vtrr_django.tasks.validation import declared_shares
+from vtrr_django.limits.plans import declared_shares
 
 _CHUNK: Final = 1000
 

@@ -116,7 +116,7 @@ def with_rate(queue: Queue, stats: QueueStats, workers: int | None) -> QueueStat
     It cannot if the queue has no workers and shares the rate. Other queues would use every token,
     so the missing workers would never be reported.
     """
-    rate, limiter = queue.config.rate, queue.limiter
+    rate, limiter = queue.config.rate, queue.limits.limiter
     if rate is None or limiter is None or stats.paused or not stats.ready:
         return stats
     return stats if workers == 0 and len(rate.queues) > 1 else limiter.add_status(stats)

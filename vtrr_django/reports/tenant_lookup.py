@@ -18,11 +18,10 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.limits.plans import read_plans
+from vtrr_django.limits.plans import declared_shares, read_plans
 from vtrr_django.models.tables import COMPLETED, FAILED
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.statements import TENANTS
-from vtrr_django.tasks.validation import declared_shares
 
 logger = logging.getLogger("vtrr_django.admin")
 

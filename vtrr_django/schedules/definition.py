@@ -13,6 +13,7 @@ from vtrr_django.core.atomic import require_database
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.targets import Target
 from vtrr_django.domain import values as checks
+from vtrr_django.domain.calls.job_options import Trait, options_without
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import derived_job_id
 from vtrr_django.domain.periodic.timetable import Timetable, check_zone
@@ -21,7 +22,7 @@ from vtrr_django.schedules.tenants import Tenant, tenants_function
 from vtrr_django.tasks.task import Runnable
 from vtrr_django.tasks.validation import new_jobs
 
-OPTIONS: Final = ("partition_key", "weight", "priority", "expires", "unique", "unique_on")
+OPTIONS: Final = ("partition_key", *options_without(Trait.ONE_JOB | Trait.DELAY))
 """The job options that make sense for every run."""
 
 _UNITS: Final = {"d": 86_400, "h": 3600, "min": 60}
@@ -125,7 +126,8 @@ class Definition:
             if self._expires is not None:
                 item["expires"] = min(delay + self._expires, checks.MAX_DELAY)
             items.append(item)
-        jobs = new_jobs(items, max_bytes=self.queue.config.max_payload_bytes, resolve=self._resolve)
+        with self.queue.build(items, runnable=runnable, context=False) as built:
+            jobs = built
         if self._unique(self.target.item) != "until_finished":
             # A job that waits for its spread must not absorb other requests, or be absorbed.
             jobs = [

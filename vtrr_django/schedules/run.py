@@ -17,7 +17,7 @@ from functools import cache, partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from vtrr_django.core.enqueue import store_now
+from vtrr_django.core.enqueue import Exempt, Insertion
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
@@ -109,16 +109,15 @@ class Run:
             values = {"run_until": until, "position": due[-1][0].digest}
         times = [at for _, at in due] if tenants else [due_time("")]
         values["last_run_at"] = max(filter(None, [*times, row.last_run_at]), default=None)
-        store = self.prepare(schedule.jobs(due, (now - until).total_seconds()))
-        attempts: list[list[NewJob]] = []  # The transaction may be retried.
-        if not schedule.save(row, lambda: attempts.append(store()), **values):
+        insertion = self.prepare(schedule.jobs(due, (now - until).total_seconds()))
+        if not schedule.save(row, insertion.write, **values):
             return False
-        self._count += len(attempts[-1])
-        schedule.target.stored(attempts[-1], now)
+        insertion.announce()
+        self._count += len(insertion.new_jobs)
         return True
 
-    def prepare(self, jobs: Sequence[NewJob]) -> partial[list[NewJob]]:
-        """Call the functions in the settings now, and return a function that stores the jobs.
+    def prepare(self, jobs: Sequence[NewJob]) -> Insertion:
+        """Call the functions in the settings now, before the transaction that stores the jobs.
 
         A tenant whose share or backlog limit cannot be read must not stop the others' jobs.
         """
@@ -132,16 +131,9 @@ class Run:
             names = (self.schedule.name, pluralize(len(full), "tenant"))
             logger.warning("Schedule %s skipped %s. %s", *names, errors[0], extra=self._extra)
         jobs = [job for job in jobs if job.partition_key not in full]
-        shares = engine.shares_of({job.partition_key for job in jobs})
-        return partial(self._store, jobs, Declared(shares, {}))  # Workers look up unknown plans.
-
-    def _store(self, jobs: Sequence[NewJob], declared: Declared) -> list[NewJob]:
-        queue = self.schedule.queue
-        if jobs and queue.config.rerun_finished_ids:
-            known = queue.engine.known(jobs)
-            jobs = [job for job, job_id in zip(jobs, known, strict=True) if job_id is None]
-        ids = store_now(queue, queue.engine, jobs, declared) if jobs else []
-        return [job for job, job_id in zip(jobs, ids, strict=True) if job.id == job_id]
+        # Workers look up unknown plans.
+        declared = Declared(engine.shares_of({job.partition_key for job in jobs}), {})
+        return Insertion(self.schedule.queue, jobs, declared, Exempt.RERUN)
 
     def _log_error(self, error: BaseException) -> None:
         names = (self.schedule.name, self.schedule.queue.name, error_text.reason(error))

@@ -1,13 +1,17 @@
-"""The maintenance step that starts the runs of a queue's schedules."""
+"""A queue's schedules, and the maintenance step that starts their runs."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.core.targets import target_of
+from vtrr_django.domain.periodic.timetable import Timetable
+from vtrr_django.domain.values import check_task_name
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.schedules.run import Run, logger
 from vtrr_django.schedules.schedule import Schedule, schedule_rows
@@ -47,9 +51,26 @@ class Scheduler:
     work. ``Schedule.save()`` is what prevents duplicate jobs.
     """
 
-    def __init__(self, schedules: Mapping[str, Schedule]) -> None:
-        self._schedules = schedules
+    def __init__(self, queue: BaseQueue) -> None:
+        self._queue = queue
+        self.schedules: dict[str, Schedule] = {}
         self._threads: dict[str, _RunThread] = {}
+
+    def declare(
+        self, name: str, task: object, args: Any, kwargs: Any, *, cron: Any, every: Any, **more: Any
+    ) -> Schedule:
+        """Validate and add a schedule. See :meth:`Queue.schedule`."""
+        queue, name = self._queue, check_task_name(name, "name")
+        try:
+            target = target_of(queue, task, args, {} if kwargs is None else kwargs)
+            schedule = Schedule(queue, name, target, Timetable.of(cron, every), **more)
+        except ValidationError as error:
+            raise ValidationError(f"Schedule {name!r}, {error.path}", error.problem) from None
+        # A module may be imported twice.
+        if self.schedules.get(name, schedule).identity != schedule.identity:
+            raise ValidationError("name", f"Queue {queue.name!r} already has a schedule {name!r}.")
+        self.schedules[name] = schedule
+        return schedule
 
     @property
     def is_busy(self) -> bool:
@@ -58,11 +79,13 @@ class Scheduler:
 
     def tick(self, *, renew_only: bool = False) -> float:
         """Renew claims and start the runs that are due. Return the seconds until the next call."""
-        schedules, started = list(self._schedules.values()), time.monotonic()
+        schedules, started = list(self.schedules.values()), time.monotonic()
+        if not schedules:
+            return POLL_SECONDS
         store, now = schedules[0].store, schedules[0].now()
-        query = schedule_rows(store.alias, schedules[0].queue.name)
+        query = schedule_rows(store.alias, self._queue.name)
         rows = {row.name: row for row in store.with_retries(lambda: list(query.all()))}
-        length, waits = timedelta(seconds=schedules[0].queue.config.lease_seconds), [POLL_SECONDS]
+        length, waits = timedelta(seconds=self._queue.config.lease_seconds), [POLL_SECONDS]
         for schedule in schedules:
             row = rows.get(schedule.name) or schedule.read()[0]
             if (thread := self._threads.get(schedule.name)) is not None and thread.is_alive():

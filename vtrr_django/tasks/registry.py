@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Concatenate, Literal, overload
 
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.calls.parameters import warn_unless_self
 from vtrr_django.domain.context.propagation import Propagator, capturing
-from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Key, describe
@@ -20,6 +20,7 @@ from vtrr_django.tasks.messages import message_items
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
 from vtrr_django.tasks.using import P, R
+from vtrr_django.tasks.validation import new_jobs
 
 _NO_CONTEXT = nullcontext()
 
@@ -42,16 +43,42 @@ class TaskRegistry(ABC):
         """What is carried from the code that enqueues a job to the job."""
         return ()
 
-    def capture_context(
-        self, items: Sequence[Mapping[str, Any]], task: Task | None = None
-    ) -> AbstractContextManager[Mapping[str, Any] | None]:
-        """Return a context manager that surrounds an enqueue and yields the jobs' context."""
-        if not (items and (propagators := self.propagators)):
-            return _NO_CONTEXT
-        name = "" if task is None else task.name
-        if task is None and len(items) == 1:
-            name = str(items[0].get("task"))
-        return capturing(propagators, self.name, name, len(items))
+    @contextmanager
+    def build(
+        self,
+        items: Sequence[Mapping[str, Any]],
+        *,
+        path: str = "",
+        task: Task | None = None,
+        partition_key: Key = "",
+        runnable: Runnable | None = None,
+        context: bool = True,
+    ) -> Iterator[list[NewJob]]:
+        """Yield the validated jobs of these items. Store them in the block, which may be traced.
+
+        Args:
+            items: Dicts as in :meth:`Task.queue`. Without ``task``, each also has a ``task`` name
+                and an optional ``partition_key`` and ``context``.
+            path: The name of the list in error messages, or "" for a single item.
+            task: The task of all items. Their arguments must match its signature.
+            partition_key: The tenant of all items, which is required with ``task``.
+            runnable: What the items name, if it may not be registered.
+            context: Whether the jobs get the caller's context.
+        """
+        capture: AbstractContextManager[Mapping[str, Any] | None] = _NO_CONTEXT
+        if context and items and (propagators := self.propagators):
+            name = task.name if task else str(items[0].get("task")) if len(items) == 1 else ""
+            capture = capturing(propagators, self.name, name, len(items))
+        with capture as captured:
+            yield new_jobs(
+                items,
+                max_bytes=self.config.max_payload_bytes,
+                path=path,
+                task=task,
+                partition_key=partition_key,
+                context=captured,
+                resolve=self.resolve if runnable is None else lambda name: runnable,
+            )
 
     @abstractmethod
     def put(
@@ -125,10 +152,6 @@ class TaskRegistry(ABC):
     def resolve(self, task_name: str) -> Runnable | None:
         """Return the task or handler with that name or alias, or None."""
         return self._runnables.get(task_name) or self._aliases.get(task_name)
-
-    def resolve_job(self, job: LeasedJob) -> Runnable | None:
-        """Return what runs a job, or None. Workers call this."""
-        return self.resolve(job.task_name)
 
     @overload
     def task(

@@ -8,27 +8,34 @@ from collections.abc import Mapping
 from inspect import Signature
 from typing import Any
 
-from vtrr_django.domain.calls.unique import PREFIXES, check_unique, check_unique_on, is_unique
+from vtrr_django.domain.calls.unique import PREFIXES, check_unique_on, is_unique
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.task import Runnable
 
 
+def is_unique_call(item: Mapping[str, Any], runnable: Runnable | None) -> bool:
+    """Return whether an item's job will be unique, and therefore cannot have a ``msg_id``."""
+    kind = item.get("unique")
+    if kind is None and runnable is not None:
+        kind = runnable.options.unique
+    return bool(kind) or item.get("debounce") is not None
+
+
 def with_unique_key(
-    job: NewJob, item: Mapping[str, Any], runnable: Runnable | None, prefix: str
+    job: NewJob, options: Mapping[str, Any], runnable: Runnable | None, prefix: str
 ) -> NewJob:
-    """Return the job with its key, if the item or its task makes it unique."""
-    given, names = item.get("unique"), item.get("unique_on")
-    kind = check_unique(given, prefix + "unique")
-    if given is None and runnable is not None:
-        kind = runnable.options.unique or ""
-    if item.get("debounce") is not None:
+    """Return the job with its key, if its validated options or its task make it unique."""
+    kind, names = (
+        options.get("unique", runnable and runnable.options.unique),
+        options.get("unique_on"),
+    )
+    if "debounce" in options:
         if job.delay is not None or job.due_at is not None:
             raise ValidationError(prefix + "debounce", "Cannot be combined with another delay.")
-        job = job._replace(delay=check_delay(item["debounce"], prefix + "debounce"))
+        job = job._replace(delay=options["debounce"])
         kind = kind or "until_started"
-    if not kind and names is not None and given is None:
+    if not kind and names is not None and "unique" not in options:
         raise ValidationError(prefix + "unique_on", "Also specify unique or debounce.")
     if not kind or is_unique(job.msg_id):  # The HTTP client computes its keys.
         return job

@@ -8,8 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from vtrr_django.core.inspect import MAX_PER_PAGE
-from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, JOB_OPTIONS
+from vtrr_django.domain.calls.job_options import JOB_OPTIONS, USING_ONLY
 from vtrr_django.domain.calls.messages import encode
 from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.payloads.payload import (
@@ -22,8 +21,8 @@ from vtrr_django.domain.payloads.payload import (
 from vtrr_django.domain.payloads.sizes import json_contents
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.inspect import MAX_PER_PAGE
+from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.tasks.task import Handler, Task
 from vtrr_django.tasks.using import TaskWithOptions
 from vtrr_django.tasks.validation import new_jobs
@@ -65,8 +64,8 @@ def assert_enqueued(
         kwargs, more, task = {**(kwargs or {}), **more}, dict(task.options), task.task
         partition_key = more.pop("partition_key", partition_key)
     elif isinstance(task, Task):
-        newer = set(JOB_OPTIONS).difference(ENQUEUE_KEYWORDS)  # enqueue() passes these to the task.
-        kwargs = {**(kwargs or {}), **{name: more.pop(name) for name in newer & more.keys()}}
+        # enqueue() passes these to the task.
+        kwargs = {**(kwargs or {}), **{name: more.pop(name) for name in more.keys() & USING_ONLY}}
     elif hasattr(task, "module_path"):
         task = _DjangoTask(task)
         kwargs, more = task.split(kwargs or {}, more | {"partition_key": partition_key})

@@ -17,6 +17,8 @@ from unittest import mock
 from django.db import connections
 from django.db.transaction import Atomic, get_connection
 
+from vtrr_django.db.transactions import separate_callbacks, take_callbacks
+
 logger = logging.getLogger("vtrr_django.testing")
 
 _simulations: dict[object, _Simulation] = {}
@@ -49,12 +51,12 @@ class _Simulation:
         with (
             mock.patch.dict(_simulations, {connection: self}),
             self._patch_atomic(),
+            separate_callbacks(connection),  # The test's own callbacks stay pending.
             mock.patch.multiple(
                 connection,
                 get_autocommit=self._in_autocommit,
                 _savepoint_allowed=lambda: not self._in_autocommit(),
                 on_commit=self._on_commit,
-                run_on_commit=[],  # The test's own callbacks stay pending.
                 close=lambda: None,  # Closing would end the test's transaction.
                 execute_wrappers=[*connection.execute_wrappers, self._execute],
             ),
@@ -133,12 +135,11 @@ class _Simulation:
             except BaseException:
                 self._rollback()
                 raise
-        callbacks, connection.run_on_commit = connection.run_on_commit, []
-        for _, func, robust in callbacks:
+        for func, robust in take_callbacks(connection):
             self._on_commit(func, robust)
 
     def _rollback(self) -> None:
-        self.connection.run_on_commit = []
+        take_callbacks(self.connection)
         with self._own_queries():
             self.connection.savepoint_rollback(self._savepoint)
 

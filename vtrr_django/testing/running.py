@@ -12,11 +12,12 @@ from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
+from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.testing.autocommit import simulate_autocommit
 from vtrr_django.testing.isolation import SilentDispatcher, database_engine, warn_unless_isolated
 
@@ -45,8 +46,9 @@ def run_jobs(
     Raises:
         ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database.
     """
+    # A VTRRQueue has its queue in an attribute.
     source: Any = get_queue(queue) if isinstance(queue, str) else getattr(queue, "queue", queue)
-    if not hasattr(source, "config"):
+    if not hasattr(source, "source"):
         raise TypeError(f"queue: Must be one queue or its name, not {describe(queue)}.")
     engine = database_engine(source)
     if skip_delays and engine is None:
@@ -58,7 +60,7 @@ def run_jobs(
     if engine is not None:
         with _autocommit_for_receivers(source):
             engine.reclaim()  # New tenants get their turn on commit, which a test never does.
-    tracker = LeaseTracker(source, new_worker_id(), NoHooks())
+    tracker = LeaseTracker(source.source, new_worker_id(), NoHooks())
     runner = _runner(source)
 
     def finish_and_lease(finished: list[Lease], count: int = 1) -> list[Lease]:
@@ -70,7 +72,7 @@ def run_jobs(
         # Signals are sent after the lease, so a receiver may have enqueued a job since.
         leases = finish_and_lease(finished) or finish_and_lease([])
         finished = []
-        if not leases and _finish_batches(source):
+        if not leases and _finish_batches(tracker.source):
             leases = finish_and_lease([])
         if skip_delays and engine is not None:
             leases = leases or _lease_without_waiting(source, engine, finish_and_lease)
@@ -79,15 +81,23 @@ def run_jobs(
         [lease] = leases
         with simulate_autocommit():
             runner.run(lease)
+        _warn_if_overdue(source, lease)
         if lease.outcome is not None:
             finished = [lease]
     finish_and_lease(finished, 0)
     return summarize([tracker])
 
 
-def _finish_batches(queue: Queue) -> bool:
+def _warn_if_overdue(queue: Queue, lease: Lease) -> None:
+    limits = queue.resolve(lease.job.task_name) or queue.config
+    if (limit := limits.soft_time_limit or limits.time_limit) and (lease.runtime or 0) > limit:
+        message = "Job %s exceeded its time limit of %g s, which only a worker would enforce."
+        logger.warning(message, label(lease.job), limit, extra=lease.log_extra)
+
+
+def _finish_batches(source: JobSource) -> bool:
     """Enqueue the callbacks that are due. Return whether a batch has finished."""
-    if not hasattr(queue, "finish_batches"):  # It is remote.
+    if (queue := source.maintained) is None:
         return False
     with simulate_autocommit():
         queue.archive()
@@ -99,8 +109,8 @@ def _lease_without_waiting(
 ) -> list[Lease]:
     """Skip rate limits and throttles, and then delays until there is a job."""
     engine.controls.skip_limits()
-    if queue.limiter is not None:
-        queue.limiter.skip_wait()
+    if queue.limits.limiter is not None:
+        queue.limits.limiter.skip_wait()
     leases = finish_and_lease([])
     while not leases and engine.skip_delay():
         leases = finish_and_lease([])
@@ -115,7 +125,7 @@ def _autocommit_for_receivers(queue: Queue) -> AbstractContextManager[None]:
 
 
 def _runner(queue: Queue) -> Runner:
-    dispatcher = getattr(queue, "dispatcher", None)
+    dispatcher = queue.dispatcher if isinstance(queue, Queue) else None
     if not isinstance(dispatcher, SilentDispatcher):
         return Runner()
     from vtrr_django.contrib.celery.triggers.inline import InlineRunner  # noqa: PLC0415 - needs Celery

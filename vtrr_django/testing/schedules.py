@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.job.ids import new_job_id
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.schedules.discovery import load_schedules
 from vtrr_django.schedules.run import Run
 from vtrr_django.testing.isolation import warn_unless_isolated
@@ -27,6 +26,7 @@ def fire_schedule(name: str, queue: Queue | str = DEFAULT_QUEUE) -> list[str]:
     if skipped is not None:
         raise skipped
     jobs = schedule.jobs([(tenant, now) for tenant in tenants], None)
-    stored = run.prepare([job._replace(id=new_job_id()) for job in jobs])()  # Time may be frozen.
-    schedule.target.stored(stored, now)
-    return [job.id for job in stored]
+    # Time may be frozen.
+    insertion = run.prepare([job._replace(id=new_job_id()) for job in jobs])
+    insertion.run()
+    return [job.id for job in insertion.new_jobs]

@@ -13,7 +13,7 @@ HINT = "Move the class's code into the task, or its tenant setup to a local queu
 def skipped_bases(source: JobSource) -> Iterator[str]:
     """Yield a message for each base class of a queue's tasks that is not Celery's own."""
     tasks: dict[str, list[str]] = {}
-    for task in getattr(source, "runnables", {}).values():  # A custom source may have none.
+    for task in source.runnables.values():
         base = task.options.base
         if isinstance(base, type) and not base.__module__.startswith("celery."):
             tasks.setdefault(f"{base.__module__}.{base.__qualname__}", []).append(task.name)

@@ -120,10 +120,10 @@ class Executor(threading.Thread):
 
     def _finish_batches(self, tracker: LeaseTracker) -> None:
         """Enqueue the callbacks that are due, so that a burst runs them before it ends."""
-        if (finish := getattr(tracker.source, "finish_batches", None)) is not None:
+        if (queue := tracker.source.maintained) is not None:
             with tracker.store_connections():
-                tracker.source.archive()
-                if finish():
+                queue.archive()
+                if queue.finish_batches():
                     self._fetcher.wake()
 
     def _run_batch(self, leases: list[Lease], turn: Turn) -> None:

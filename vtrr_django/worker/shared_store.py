@@ -18,7 +18,6 @@ from typing import cast
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.connections.shared import SharedConnections
 from vtrr_django.execution.leases import Lease, LeaseTracker
-from vtrr_django.execution.listening import Watchable
 
 CONNECTIONS = 3
 MAX_JOBS_PER_CALL = 1000
@@ -131,7 +130,7 @@ def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker,
     """Return the shared store of each local queue. A remote queue's long polls would block it."""
     found = {}
     for trackers in stores:
-        if isinstance(trackers[0].hooks, DjangoHooks) and isinstance(trackers[0].source, Watchable):
+        if isinstance(trackers[0].hooks, DjangoHooks) and trackers[0].source.maintained is not None:
             shared = SharedStore()
             for tracker in trackers:
                 found[tracker] = shared

@@ -7,25 +7,25 @@ import math
 import queue
 import threading
 import time
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker
-from vtrr_django.execution.listening import ListenerThread, Watchable
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.maintenance import MAX_FIRING_SECONDS, MaintenanceThread, log_reclaimed
+from vtrr_django.execution.maintenance import MAX_FIRING_SECONDS, MaintenanceThread
 from vtrr_django.execution.run import Runner
+from vtrr_django.execution.source import JobSource
+from vtrr_django.execution.store_threads import StoreThreads, group_by_store
 from vtrr_django.execution.summary import summarize
-from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.executor import Executor, ParentLink
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
-from vtrr_django.worker.lease_renewer import LeaseRenewer
 from vtrr_django.worker.shared_store import share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
+from vtrr_django.worker.slow_batches import SlowBatches
 
 PROGRESS_INTERVAL = 10.0
 START_SECONDS = 1.0
@@ -75,7 +75,7 @@ class Supervisor:
         hooks = trackers[0].hooks
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
-        self._stores = _group_by_store(trackers)
+        self._stores = group_by_store(trackers)
         self._shared_stores = share_stores(self._stores)
         self._executors = [
             Executor(
@@ -91,14 +91,9 @@ class Supervisor:
             )
             for number in range(concurrency)
         ]
-        self._renewers = [LeaseRenewer(store, fetcher, self._executors) for store in self._stores]
-        self._maintenance = [self._maintenance_thread(store, burst) for store in self._stores]
-        self._background: list[BackgroundThread | Watchdog] = [
-            *self._renewers,
-            *self._maintenance,
-            watchdog,
-        ]
-        self._listeners = [] if burst else _listeners(trackers, fetcher)
+        self._watchdog = watchdog
+        self._threads = [self._store_threads(store) for store in self._stores]
+        self._slow_batches = [SlowBatches(one, fetcher, self._executors) for one in self._threads]
         self._flushers: list[Flusher] = []
         self._exited: set[Executor] = set()
         self._failure: BaseException | None = None
@@ -115,10 +110,12 @@ class Supervisor:
         try:
             while True:
                 try:
-                    self._start([*self._background, *self._listeners])
+                    for threads in self._threads:
+                        threads.start(self._start)
+                    self._start(self._watchdog)
                     self._wait_for_first_reclaim()
                     self._wait_for_schedules(FIRST_RECLAIM_SECONDS)
-                    self._start(self._executors)
+                    self._start(*self._executors)
                     self._supervise()
                     self._flush()
                     self._wait_for_schedules(MAX_FIRING_SECONDS)
@@ -136,37 +133,28 @@ class Supervisor:
                 "A worker thread crashed because of an internal error."
             ) from self._failure
 
-    def _maintenance_thread(
-        self, trackers: Sequence[LeaseTracker], burst: bool
-    ) -> MaintenanceThread:
+    def _store_threads(self, trackers: Sequence[LeaseTracker]) -> StoreThreads:
+        maintenance = MaintenanceThread(trackers, self._run_step)
+        maintenance.final_steps = ("archive", "measure")
+        if not self._burst:
+            return StoreThreads(trackers, maintenance=maintenance, on_jobs=self.fetcher.on_jobs)
         # A burst may end before its first scheduled prune, and must run the callbacks that are due.
-        final = ("archive", "measure", "prune") if burst else ("archive", "measure")
-        thread = MaintenanceThread(trackers[0], final, "finish" if burst else "fire")
+        maintenance.final_steps, maintenance.ready_after = ("archive", "measure", "prune"), "finish"
         for tracker in trackers:
-            tracker.monitor.enabled = tracker.grants_grace = True
-            if burst and (contact := getattr(tracker.source, "contact", None)):
-                contact.assume()
-            thread.add_queue(
-                tracker, partial(self._reclaim, tracker), partial(self._finish_batches, tracker)
-            )
-        return thread
+            if tracker.source.contact is not None:
+                tracker.source.contact.assume()
+        return StoreThreads(trackers, maintenance=maintenance)
 
-    # Other threads call the next five methods.
+    # Other threads call the next four methods.
 
-    def _reclaim(self, tracker: LeaseTracker) -> None:
+    def _run_step(self, source: JobSource, step: Callable[[], int]) -> None:
         with self.fetcher.background_call():
-            if count := tracker.source.reclaim():
-                log_reclaimed(logger, count, tracker.log_extra)
-                self.fetcher.wake(tracker)
-
-    def _finish_batches(self, tracker: LeaseTracker, finish: Callable[[], int]) -> None:
-        with self.fetcher.background_call():
-            if finish():
-                self.fetcher.wake(tracker)
+            if step():
+                self.fetcher.wake(next(one for one in self.trackers if one.source is source))
 
     def _on_batch(self, tracker: LeaseTracker) -> None:
-        for renewer in self._renewers:
-            renewer.watch_batch(tracker)
+        for batches in self._slow_batches:
+            batches.watch_batch(tracker)
 
     def _on_exit(self, executor: Executor, failure: BaseException | None) -> None:
         if failure is not None:
@@ -193,7 +181,7 @@ class Supervisor:
         )
         self.mailbox.put(Message.STUCK)
 
-    def _start(self, threads: Iterable[threading.Thread]) -> None:
+    def _start(self, *threads: threading.Thread) -> None:
         for thread in threads:
             if thread is self._starting:
                 # Ctrl-C interrupted start(), so the thread may be starting already.
@@ -210,14 +198,14 @@ class Supervisor:
         The timeout keeps a blocked store from stopping the queues of other stores.
         """
         deadline = time.monotonic() + FIRST_RECLAIM_SECONDS
-        for thread in self._maintenance:
+        for threads in self._threads:
             if not self.fetcher.stopping:
-                thread.ready.wait(max(0.0, deadline - time.monotonic()))
+                threads.maintenance.ready.wait(max(0.0, deadline - time.monotonic()))
 
     def _wait_for_schedules(self, seconds: float) -> None:
         """Let a burst run the jobs that schedules are enqueuing, or at least store them."""
         deadline = time.monotonic() + seconds
-        while self._burst and any(thread.is_firing for thread in self._maintenance):
+        while self._burst and any(one.maintenance.is_firing for one in self._threads):
             if self._stop_requested or self.aborted or time.monotonic() > deadline:
                 return
             self._handle(self._next_message(0.02))
@@ -250,14 +238,15 @@ class Supervisor:
             for executor in self._executors
             if executor not in self._exited or self._failure
         ]
-        return [*self._background, *executors]
+        background = [thread for threads in self._threads for thread in threads.background]
+        return [*background, self._watchdog, *executors]
 
     def _handle(self, message: Message | None) -> None:
         if message is Message.STOP and not self._stop_requested:
             self._stop_requested = True
             self.needs_restart, self._deadline = False, math.inf
-            for renewer in self._renewers:
-                renewer.record_shutdown()
+            for threads in self._threads:
+                threads.renewer.record_shutdown()
             self._stop_leasing()
             logger.info(
                 "Worker %s is stopping. Running jobs (%d) will finish. Send a second signal to "
@@ -280,8 +269,8 @@ class Supervisor:
 
     def _stop_leasing(self) -> None:
         self.fetcher.stop()
-        for renewer in self._renewers:
-            renewer.wake()
+        for threads in self._threads:
+            threads.renewer.wake()
 
     def _is_drained(self) -> bool:
         return all(executor in self._exited or executor.is_stuck for executor in self._executors)
@@ -322,7 +311,7 @@ class Supervisor:
                 for trackers in self._stores
                 if any(tracker.has_pending for tracker in trackers)
             ]
-        self._start(self._flushers)
+        self._start(*self._flushers)
         deadline = time.monotonic() + max(tracker.config.lease_seconds for tracker in self.trackers)
         while not self.aborted and not all(flusher.done for flusher in self._flushers):
             remaining = deadline - time.monotonic()
@@ -351,34 +340,12 @@ class Supervisor:
     def _stop_threads(self) -> None:
         """Stop all threads. Abandon those that are blocked in a store or a job."""
         self.fetcher.stop()
-        background = [*self._background, *(tracker.monitor for tracker in self.trackers)]
-        for thread in background:
-            thread.stop()
-        for listener in self._listeners:
-            listener.stop()
+        background = [thread for threads in self._threads for thread in threads.stop()]
+        self._watchdog.stop()
         timeout = JOIN_ABORTED_SECONDS if self.aborted else JOIN_SECONDS
         flushed = [flusher for flusher in self._flushers if flusher.done]
-        join_all([*self._exited, *background, *flushed], timeout)
-        join_all(self._listeners, JOIN_ABORTED_SECONDS)  # One may be waiting to connect.
+        join_all([*self._exited, *background, self._watchdog, *flushed], timeout)
+        listeners = [thread for threads in self._threads for thread in threads.listeners]
+        join_all(listeners, JOIN_ABORTED_SECONDS)  # One may be waiting to connect.
         for shared in self._shared_stores.values():
             call_hook(shared.close, self._worker_id)
-
-
-def _listeners(trackers: Iterable[LeaseTracker], fetcher: Fetcher) -> list[ListenerThread]:
-    """Return a thread for each store that may be able to report new jobs."""
-    stores: dict[Hashable, list[Watchable]] = {}
-    for tracker in trackers:
-        if isinstance(tracker.source, Watchable):
-            stores.setdefault(tracker.config.place, []).append(tracker.source)
-    return [ListenerThread(queues, fetcher.on_jobs) for queues in stores.values()]
-
-
-def _group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]:
-    """Group queues that share a store and a history database.
-
-    Each group gets its own threads, so a blocked store cannot make other leases expire.
-    """
-    groups: dict[Hashable, list[LeaseTracker]] = {}
-    for tracker in trackers:
-        groups.setdefault((tracker.config.place, tracker.config.database), []).append(tracker)
-    return list(groups.values())

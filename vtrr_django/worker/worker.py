@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Sequence
+from typing import Protocol
 
 from vtrr_django.domain.values import (
     Duration,
@@ -27,6 +28,11 @@ from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.process import exit_hard, handle_signals
 from vtrr_django.worker.supervisor import Message, Supervisor
+
+
+class _Queue(Protocol):
+    @property
+    def source(self) -> JobSource: ...
 
 
 class Worker:
@@ -55,7 +61,7 @@ class Worker:
 
     def __init__(
         self,
-        sources: Sequence[JobSource],
+        sources: Sequence[_Queue],
         *,
         worker_id: Key | None = None,
         concurrency: int = 1,
@@ -71,7 +77,7 @@ class Worker:
     ) -> None:
         if hasattr(sources, "worker"):
             raise TypeError("Worker() takes a list of queues. For one queue, call its worker().")
-        self.sources = tuple(sources)
+        self.sources = tuple(queue.source for queue in sources)
         names = [source.name for source in self.sources]
         if not names or len(set(names)) < len(names):
             raise ConfigurationError(

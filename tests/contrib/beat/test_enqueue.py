@@ -11,9 +11,10 @@ from tests.contrib.beat.tenants import PATH, set_tenants
 from tests.errors import invalid
 from tests.oversized import endless, little_memory
 from vtrr_django.contrib.beat.enqueue import enqueue
+from vtrr_django.core.enqueue import CHUNK
 from vtrr_django.domain import chunks as batches
 from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError, ValidationError
-from vtrr_django.queues.queue import BATCH, Queue
+from vtrr_django.queues.queue import Queue
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -117,7 +118,7 @@ def test_long_names(queue):
 
 @both_engines
 def test_once_per_tenant(queue, monkeypatch):
-    keys = [f"tenant-{number}" for number in range(BATCH + 1)]
+    keys = [f"tenant-{number}" for number in range(CHUNK + 1)]
     set_tenants(monkeypatch, lambda: iter([*keys, "tenant-7"]))
     given = said(queue, partitions=PATH, args=[1])
     ids = enqueue(given, "m1")
@@ -130,7 +131,7 @@ def test_once_per_tenant(queue, monkeypatch):
 
 def test_half_done_and_delivered_again(queue, monkeypatch):
     """The store is lost after some batches; meanwhile a tenant has come."""
-    keys = [f"tenant-{number}" for number in range(BATCH + 1)]
+    keys = [f"tenant-{number}" for number in range(CHUNK + 1)]
     set_tenants(monkeypatch, lambda: keys)
     store, calls = queue.engine.enqueue, iter([True, False])
 
@@ -142,7 +143,7 @@ def test_half_done_and_delivered_again(queue, monkeypatch):
     monkeypatch.setattr(queue.engine, "enqueue", unsteady)
     with pytest.raises(StoreUnavailable):
         enqueue(said(queue, partitions=PATH), "m1")
-    assert queue.stats()["ready"] == BATCH
+    assert queue.stats()["ready"] == CHUNK
     monkeypatch.setattr(queue.engine, "enqueue", store)
     keys.append("new")
     enqueue(said(queue, partitions=PATH), "m1")
@@ -163,10 +164,10 @@ def test_no_tenant(queue, monkeypatch):
 
 @pytest.mark.parametrize("bad", [True, "", "a\nb", "x" * 256, None], ids=range(5))
 def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad):
-    set_tenants(monkeypatch, lambda: [*map(str, range(BATCH + 1)), bad, "good"])
+    set_tenants(monkeypatch, lambda: [*map(str, range(CHUNK + 1)), bad, "good"])
     with pytest.raises(ValidationError) as caught:
         enqueue(said(queue, partitions=PATH), "m1")
-    assert f"{PATH}()[{BATCH + 1}]" in caught.value.path
+    assert f"{PATH}()[{CHUNK + 1}]" in caught.value.path
     assert queue.stats()["ready"] == 0
 
 
@@ -269,7 +270,7 @@ def test_the_number_of_tenants_is_limited(queue, monkeypatch):
 
 
 def test_the_arguments_are_not_copied_for_each_tenant(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.enqueue.store", lambda queue, jobs, on_commit: [])
+    monkeypatch.setattr("vtrr_django.core.enqueue.Insertion.run", lambda insertion: [])
     set_tenants(monkeypatch, lambda: range(100))
     with little_memory():
         enqueue(said(queue, partitions=PATH, args=["x" * 100_000]), "m1")

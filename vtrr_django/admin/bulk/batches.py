@@ -23,8 +23,7 @@ from vtrr_django.admin.search import Selection
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.exceptions import DuplicateJobError, ValidationError, VTRRError
 from vtrr_django.models import BulkAction, FailedJob
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 
 BATCH_SIZE: Final = 250
 REQUEST_SECONDS: Final = 1.0

@@ -31,7 +31,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import get_queue
 from vtrr_django.redact import arguments_for_people, context_for_people, result_for_people
 
 MAX_TEXT_LENGTH: Final = 200_000

@@ -12,21 +12,18 @@ from django.utils.module_loading import autodiscover_modules, import_string
 
 from vtrr_django.conf import get_config
 from vtrr_django.conf.errors import did_you_mean
+from vtrr_django.core.targets import target_of
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.calls.job_options import ITEM_KEYS
-from vtrr_django.domain.calls.messages import decode, encode, refuse_unknown
+from vtrr_django.domain.calls.job_options import Trait, options_without
 from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
-from vtrr_django.tasks.task import Handler, Runnable, Task
+from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.tasks.task import Handler, Runnable
+from vtrr_django.tasks.unique import is_unique_call
 
-_UNSUPPORTED: Final = ("id", "msg_id", "parent_id", "scheduled_at")
-"""These options identify one job or one time, so a recurring job cannot have them."""
-
-_ITEM: Final = tuple(key for key in ITEM_KEYS if key not in _UNSUPPORTED)
-KEYS: Final = ("queue", "task", "partition_key", "partitions", *_ITEM)
+_OPTIONS: Final = options_without(Trait.ONE_JOB)
+KEYS: Final = ("queue", "task", "partition_key", "partitions", "args", "kwargs", *_OPTIONS)
 
 
 def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
@@ -44,10 +41,10 @@ def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
     get_config(name)
     queue = get_queue(name)
     runnable = _find_task(queue, _required_string(options, "task"))
-    item = {key: options[key] for key in _ITEM if key in options}
-    item |= _checked_call(runnable, options.get("args", []), options.get("kwargs", {}))
-    if options.get("unique", runnable.options.unique) or options.get("debounce") is not None:
-        message_id = None  # A unique job cannot have a msg_id.
+    target = target_of(queue, runnable, options.get("args", []), options.get("kwargs", {}))
+    item = target.item | {key: options[key] for key in _OPTIONS if key in options}
+    if is_unique_call(item, runnable):
+        message_id = None
     jobs = [
         (key, item if message_id is None else {**item, "msg_id": _msg_id(message_id, key)})
         for key in _partition_keys(options, runnable)
@@ -78,23 +75,6 @@ def _find_task(queue: Queue, name: str) -> Runnable:
         hint = " Tasks are loaded from the tasks.py of each installed app."
         raise ValidationError("task", problem + did_you_mean(name, known) + hint)
     return found
-
-
-def _checked_call(runnable: Runnable, args: Any, kwargs: Any) -> dict[str, Any]:
-    if not isinstance(args, (list, tuple)):
-        raise ValidationError("args", f"Must be a list, not {checks.describe_kind(args)}.")
-    if not isinstance(kwargs, Mapping):
-        raise ValidationError("kwargs", f"Must be a dict, not {checks.describe_kind(kwargs)}.")
-    if isinstance(runnable, Handler):
-        if args:
-            raise ValidationError(
-                "args", "Must be empty for a handler. Put the message's fields in kwargs."
-            )
-        message: Any = decode(runnable.message_type, dict(kwargs), on_unknown=refuse_unknown)
-        return {"kwargs": encode(message, max_bytes=runnable.owner.config.max_payload_bytes)}
-    if isinstance(runnable, Task):
-        runnable.check_call(args, kwargs, "")
-    return {}
 
 
 def _partition_keys(options: Mapping[str, Any], runnable: Runnable) -> list[str]:

@@ -25,7 +25,7 @@ from django.utils import timezone
 from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, Report, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, Row
-from vtrr_django.core.enqueue import store
+from vtrr_django.core.enqueue import Exempt, store
 from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
 from vtrr_django.db.limits import text_length
 from vtrr_django.db.store import Conflict, Store
@@ -176,8 +176,7 @@ class Importer:
         return {job_id: Status.EXISTS if job_id in existing else Status.NEW for job_id in ids}
 
     def _enqueue(self, jobs: Sequence[NewJob], stored: set[str]) -> None:
-        if jobs:
-            store(self._queue, jobs, on_commit=False)
+        store(self._queue, jobs, on_commit=False, exempt=Exempt.BACKLOG)
         if self._queue.engine.transaction_alias is None:
             stored.update(job.id for job in jobs)
 

@@ -1,29 +1,60 @@
-"""The options of a job. Tasks, the HTTP API, the client and beat all read this list."""
+"""The options of a job. Every way to enqueue derives its options from this declaration."""
 
-from __future__ import annotations
+from collections.abc import Callable, Sequence
+from datetime import date, datetime
+from enum import Flag, auto
+from functools import partial
+from typing import Annotated, Any, Final, TypedDict, get_args
 
-from collections.abc import Sequence
-from datetime import datetime
-from typing import Final, TypedDict
-
-from vtrr_django.domain.calls.unique import Unique
+from vtrr_django.domain import values
+from vtrr_django.domain.calls.unique import Unique, check_unique, check_unique_on
 from vtrr_django.domain.values import Duration, Key, Timestamp
+from vtrr_django.exceptions import ValidationError
+
+
+class Trait(Flag):
+    """What decides where an option is accepted and stored."""
+
+    KEYWORD = auto()
+    """``task.enqueue()`` takes it. Add no more, because tasks may have a parameter of that name."""
+    ONE_JOB = auto()
+    """It identifies one job or one time, so periodic jobs cannot have it."""
+    DELAY = auto()
+    """It makes the job wait, so it conflicts with other delays and with a schedule's spread."""
+    UNIQUE = auto()
+    """It decides which jobs are identical."""
+    PAYLOAD = auto()
+    """Only workers read it. Its check returns JSON, which is stored in the payload's options."""
+
+
+def _check_expires(value: object, path: str) -> float | str:
+    if isinstance(value, datetime):
+        return values.check_due_at(value, path).isoformat()
+    if isinstance(value, str | date):
+        problem = f"Must be seconds, a timedelta or a datetime, not {values.describe(value)}."
+        raise ValidationError(path, problem)
+    return values.check_seconds(value, path, 0.001, values.MAX_DELAY)
+
+
+_IDENTIFIER = Trait.KEYWORD | Trait.ONE_JOB
 
 
 class JobOptions(TypedDict, total=False):
-    """The options accepted when a job is enqueued. ``tasks.validation`` checks their values."""
+    """Each option's type, the function that validates it, and its traits."""
 
-    weight: int
-    priority: int
-    id: Key | None
-    msg_id: Key | None
-    parent_id: Key | None
-    delay: Duration | None
-    scheduled_at: Timestamp | None
-    expires: Duration | datetime | None
-    unique: Unique | None
-    unique_on: Sequence[str] | None
-    debounce: Duration | None
+    weight: Annotated[int, values.check_weight, Trait.KEYWORD]
+    priority: Annotated[int, values.check_priority, Trait.KEYWORD]
+    id: Annotated[Key | None, values.check_job_id, _IDENTIFIER]
+    msg_id: Annotated[Key | None, values.check_msg_id, _IDENTIFIER]
+    parent_id: Annotated[Key | None, values.check_parent_id, _IDENTIFIER]
+    delay: Annotated[Duration | None, values.check_delay, Trait.KEYWORD | Trait.DELAY]
+    scheduled_at: Annotated[Timestamp | None, values.check_due_at, _IDENTIFIER | Trait.DELAY]
+    expires: Annotated[Duration | datetime | None, _check_expires, Trait.PAYLOAD]
+    unique: Annotated[Unique | None, check_unique, Trait.UNIQUE]
+    unique_on: Annotated[
+        Sequence[str] | None, partial(check_unique_on, signature=None), Trait.UNIQUE
+    ]
+    debounce: Annotated[Duration | None, values.check_delay, Trait.UNIQUE | Trait.DELAY]
 
 
 class UsingOptions(JobOptions, total=False):
@@ -33,12 +64,26 @@ class UsingOptions(JobOptions, total=False):
     on_commit: bool | None
 
 
-JOB_OPTIONS: Final = tuple(JobOptions.__annotations__)
+_DECLARED = {name: get_args(hint) for name, hint in JobOptions.__annotations__.items()}
 
-ENQUEUE_KEYWORDS: Final[tuple[str, ...]] = (
-    *("weight", "priority", "id", "msg_id", "parent_id", "delay", "scheduled_at"),
-)
-"""The options that ``task.enqueue()`` takes. Another would hide a task's parameter of that name."""
+CHECKS: Final[dict[str, Callable[[Any, str], Any]]] = {
+    name: check for name, (_, check, _) in _DECLARED.items()
+}
+
+
+def options_with(traits: Trait) -> tuple[str, ...]:
+    """Return the names of the options that have any of these traits."""
+    return tuple(name for name, (_, _, own) in _DECLARED.items() if own & traits)
+
+
+def options_without(traits: Trait) -> tuple[str, ...]:
+    """Return the names of the other options."""
+    return tuple(name for name, (_, _, own) in _DECLARED.items() if not own & traits)
+
+
+JOB_OPTIONS: Final = tuple(_DECLARED)
+ENQUEUE_KEYWORDS: Final = options_with(Trait.KEYWORD)
+USING_ONLY: Final = options_without(Trait.KEYWORD)
 
 ITEM_KEYS: Final = ("args", "kwargs", *JOB_OPTIONS)
 """The valid keys of an item in ``.queue(tasks=[...])``."""

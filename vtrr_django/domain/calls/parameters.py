@@ -7,6 +7,7 @@ import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from vtrr_django.domain.calls.job_options import USING_ONLY
 from vtrr_django.domain.context.current_tenant import CURRENT
 from vtrr_django.domain.values import simplify
 from vtrr_django.exceptions import ValidationError
@@ -98,9 +99,7 @@ class Parameters:
                 for param in self._without_value(args, kwargs)
                 if param.default is param.empty
             )
-            if "expires" in kwargs and "expires" not in self._signature.parameters:
-                hint += " To let the job expire, use task.using(expires=...).enqueue(...)."
-            for name in ("unique", "unique_on", "debounce"):
+            for name in USING_ONLY:
                 if name in kwargs and name not in self._signature.parameters:
                     hint += f" To set the job's option, use task.using({name}=...).enqueue(...)."
             if self._bind and not hint:

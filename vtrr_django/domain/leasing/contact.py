@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import StoreUnavailable
@@ -72,9 +72,3 @@ class Contact:
             RECLAIM_DEADLINE.reset(outer)
         self._reached_at = max(self._reached_at, now)
         return result
-
-
-def with_grace(queue: Any, operation: Callable[[], T]) -> T:
-    """Lease or reclaim through a queue's :class:`Contact`. For a remote queue, its server does."""
-    contact = getattr(queue, "contact", None)
-    return contact.call(queue.config, operation) if isinstance(contact, Contact) else operation()

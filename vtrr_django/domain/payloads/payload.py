@@ -142,6 +142,11 @@ def add_metadata(payload: str, metadata: dict[str, Any]) -> str:
     return f'{payload[:-1]},"metadata":{_encode(metadata)}}}'
 
 
+def read_metadata(payload: str) -> dict[str, Any] | None:
+    """Return what :func:`add_metadata` has added. Most other payloads are not even parsed."""
+    return json.loads(payload).get("metadata") if '"metadata":' in payload else None
+
+
 def add_option(payload: str, name: str, value: str) -> str:
     """Set one of the options of a stored payload."""
     if '"options":' not in payload:

@@ -22,8 +22,8 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.models import Job, JobResult
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import all_queues, get_queue
+from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.queues.registry import all_queues
 from vtrr_django.reports.tenant_lookup import check_tenant
 
 

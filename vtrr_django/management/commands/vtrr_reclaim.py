@@ -45,7 +45,7 @@ class Command(QueueCommand):
         runner = MultiQueueRunner(select_queues(options["queue"]))
         actions: dict[str, tuple[Any, ...]] = {
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
-            "fire": (_fire,),
+            "fire": (lambda queue: queue.scheduler.tick(),),
             "archive": (_archive,),
             "finish": (Queue.finish_batches,),
             "measure": (Queue.measure,),
@@ -67,18 +67,12 @@ def _reclaim(queue: Queue) -> str:
     return f"Reclaimed {pluralize(total, 'expired lease')} in queue {queue.name}."
 
 
-def _fire(queue: Queue) -> None:
-    if queue.scheduler is not None:
-        queue.scheduler.tick()
-
-
 def _wait_for_schedules(queue: Queue) -> None:
-    if (scheduler := queue.scheduler) is not None:
-        deadline = time.monotonic() + MAX_FIRING_SECONDS
-        while scheduler.is_busy and time.monotonic() < deadline:
-            scheduler.tick(renew_only=True)
-            time.sleep(0.2)
-        scheduler.close(0)
+    deadline = time.monotonic() + MAX_FIRING_SECONDS
+    while queue.scheduler.is_busy and time.monotonic() < deadline:
+        queue.scheduler.tick(renew_only=True)
+        time.sleep(0.2)
+    queue.scheduler.close(0)
 
 
 def _archive(queue: Queue) -> None:

@@ -18,8 +18,7 @@ from vtrr_django.management.commands._base import (
     describe_throttle,
     select_queue,
 )
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 
 
 class Command(QueueCommand):

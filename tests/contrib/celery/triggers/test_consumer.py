@@ -17,6 +17,7 @@ from django.test import override_settings
 
 from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.races.waiting import PATIENCE, until
+from tests.worker.fakes import MemorySource
 from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.celery.pool import SoftLimit, SoftTimeLimitExceeded
 from vtrr_django.contrib.celery.triggers import consumer, reclaim, trigger
@@ -142,9 +143,9 @@ def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one():
 
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 def test_reclaim_runs_in_a_process_that_was_forked_during_a_reclaim():
-    queue = mock.Mock(**{"reclaim_and_dispatch.return_value": 0, "measure.side_effect": OSError})
+    queue = mock.Mock(source=MemorySource())
+    queue.source.reclaim_and_dispatch, queue.source.measure = int, mock.Mock(side_effect=OSError)
     child = multiprocessing.get_context("fork").Process(target=reclaim.run, args=[queue])
-    queue.config.reclaim_interval = 10
     reclaim.run(queue)
     with reclaim._steps[queue]["measure"].outage._lock:
         child.start()

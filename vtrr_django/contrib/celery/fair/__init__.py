@@ -24,8 +24,7 @@ from vtrr_django.contrib.celery.fair.tenants import keep_tenant_until_commit
 from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 
 _by_app_name: dict[str | None, FairOptions] = {}
 

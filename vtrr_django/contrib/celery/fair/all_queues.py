@@ -15,8 +15,7 @@ from typing import Any
 from vtrr_django import conf
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_QUEUE_NAME_LENGTH
-from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import Queue, get_queue
 
 
 class AllQueues:

@@ -20,9 +20,9 @@ from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
 from vtrr_django.execution.leases import Lease, drain
-from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import fail, postpone
+from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.worker_id import new_worker_id
 
@@ -44,7 +44,7 @@ class Feeder(BackgroundThread):
         self._wanted = 0
         self._feeds: dict[str, Feed] = {}
         self._leftovers = Leftovers(fair, self.hooks)
-        self._threads: list[BackgroundThread | ListenerThread] = []
+        self._threads: list[StoreThreads] = []
 
     def tick(self) -> float:
         consumer, order, was_closed = self.slots.consumer, self.order, gate.is_closed
@@ -111,15 +111,15 @@ class Feeder(BackgroundThread):
         with self.guard:
             self.slots.release_all()
             self._collect()
-            for thread in self._threads:
-                thread.stop()
+            for threads in self._threads:
+                threads.stop()
             for feed in self._feeds.values():
                 try:
                     feed.tracker.release_all()
                 except Exception as error:  # noqa: BLE001 - the leases expire instead
                     feed.tracker.outage.failed(error)
-                feed.steps["archive"].try_run()
-                feed.steps["measure"].try_run()
+            for threads in self._threads:
+                threads.maintenance.run_now("archive", "measure")
 
     def _consumed(self, consumer: Any) -> dict[str, Feed]:
         """Return the feeds of the Celery queues that the worker consumes, which can change."""
@@ -131,7 +131,7 @@ class Feeder(BackgroundThread):
                 store = queue.config.place, queue.config.database
                 stores.setdefault(store, []).append(Feed(queue, self, self._fair))
         for feeds in stores.values():
-            self._threads += start_threads(feeds, self.wake)
+            self._threads.append(start_threads(feeds, self.wake))
             self._feeds |= {feed.queue.name: feed for feed in feeds}
         return {name: self._feeds[queue.name] for name, queue in queues.items()}
 

@@ -11,12 +11,11 @@ from django.db import connections
 from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.gate import Slot
-from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
+from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
 from vtrr_django.domain.leasing.waits import Wait
 from vtrr_django.execution.leases import Lease, LeaseTracker
-from vtrr_django.execution.listening import ListenerThread
-from vtrr_django.execution.maintenance import MaintenanceThread, Step
+from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
 
@@ -37,16 +36,15 @@ class Feed:
 
     def __init__(self, queue: Queue, feeder: BackgroundThread, fair: FairOptions) -> None:
         self.queue = queue
-        self.tracker = LeaseTracker(queue, feeder.worker_id, feeder.hooks)
+        self.tracker = LeaseTracker(queue.source, feeder.worker_id, feeder.hooks)
         self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
         self.priority: int | None = None
         self.unsaved: list[Slot] = []
-        self.steps: dict[str, Step] = {}
         self._fair = fair
         self.tracker.on_wait = self._on_wait
-        self.tracker.grants_grace = True
+        self.tracker.before_mark = self._refund_starts
 
-    def refund_starts(self, leases: Collection[Lease]) -> None:
+    def _refund_starts(self, leases: Collection[Lease]) -> None:
         """Keep a shutdown from using up the starts of tasks that may run again."""
         renewals = [
             Renewal(job_id=job.id, token=job.token, runtime=0, delivery_count=job.delivery_count)
@@ -54,7 +52,7 @@ class Feed:
             if job.timeouts and self._fair.may_repeat(job.task_name)
         ]
         if renewals:
-            self.queue.renew_many(renewals)
+            self.queue.source.renew_many(renewals)
 
     def _on_wait(self, wait: Wait) -> None:
         self.poll_at = min(self.poll_at, time.monotonic() + max(wait.seconds, MIN_WAIT_SECONDS))
@@ -88,9 +86,7 @@ def consumed_queues(consumer: Any) -> list[str]:
     return names if any(map(source.consuming_from, names)) else []
 
 
-def start_threads(
-    feeds: Sequence[Feed], wake_feeder: Callable[[], object]
-) -> list[BackgroundThread | ListenerThread]:
+def start_threads(feeds: Sequence[Feed], wake_feeder: Callable[[], object]) -> StoreThreads:
     """Start the threads for queues that share a store, so that they share connections too."""
 
     def on_jobs(names: Collection[str]) -> None:
@@ -99,15 +95,13 @@ def start_threads(
                 feed.poll_at = 0.0
         wake_feeder()
 
-    maintenance, renewer = MaintenanceThread(feeds[0].tracker), LeaseRenewer(feeds[0].tracker)
-    for feed in feeds:
-        feed.steps = maintenance.add_queue(feed.tracker, feed.queue.reclaim)
-        renewer.add_queue(feed.tracker, feed.refund_starts)
     alias = feeds[0].queue.engine.transaction_alias
-    start_guarded(maintenance)
-    start_guarded(renewer)
-    if alias is not None and connections[alias].vendor == "sqlite":
-        return [maintenance, renewer]  # A listener would keep its file open while the worker forks.
-    listener = ListenerThread([feed.queue for feed in feeds], on_jobs)
-    listener.start()
-    return [maintenance, renewer, listener]
+    # On SQLite, a listener would keep its file open while the worker forks.
+    listens = alias is None or connections[alias].vendor != "sqlite"
+    threads = StoreThreads(
+        [feed.tracker for feed in feeds],
+        on_jobs=on_jobs if listens else None,
+        is_shutting_down=is_shutting_down,
+    )
+    threads.start(start_guarded)
+    return threads

@@ -62,7 +62,7 @@ class Leftovers:
     def _send(self, queue: Queue, source: str, step: Step) -> None:
         if not has_message_next(queue):
             return
-        queue.contact.call(queue.config, queue.reclaim)
+        queue.source.with_grace(queue.reclaim)
         with acquire_producer(self._fair.app) as producer:
             send = partial(self._publish, source, producer)
             results = list(islice(send_ready(queue, send, self._fair.may_repeat), BATCH))

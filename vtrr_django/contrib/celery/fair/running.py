@@ -26,7 +26,7 @@ from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.limits.throttles import apply_deferred_throttles
-from vtrr_django.queues.registry import get_queue
+from vtrr_django.queues.queue import get_queue
 
 NOT_STARTED: Final = "not started"
 """The result that the main process gets instead of the tracer's."""
@@ -79,7 +79,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
             if run.job is not None:
                 queue = get_queue(run.job.queue)
                 watch_jobs(connections[queue.config.database])
-                queue.job_started(run.job, run.worker_id)
+                queue.source.job_started(run.job, run.worker_id)
             return tracer(name, *args)
     except Exception:
         if is_prefork():

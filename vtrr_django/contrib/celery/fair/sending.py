@@ -25,10 +25,11 @@ from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.core import events
-from vtrr_django.core.enqueue import insert, lock_for_writing
+from vtrr_django.core.enqueue import Insertion
 from vtrr_django.db.store import in_transaction
 from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
+from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import new_job_ids
@@ -93,6 +94,7 @@ class _Holder:
         headers = options.get("headers") or {}
         if "correlation_id" not in options or headers.get(KIND) == TRIGGER:  # Not a task.
             return self.producer.publish(body, **options)
+        warn_if_in_batch(self.name, "it is an ordinary Celery task")
         key = take_tenant(self.fair, headers, self.name, self.args, self.kwargs)
         exchange = getattr(options["exchange"], "name", options["exchange"])
         queue = self.fair.queue_of(self.name, exchange, options["routing_key"])
@@ -153,7 +155,7 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
             raise ValidationError(
                 "retry", "It was requested in a transaction that has locked the queue."
             )
-        lock_for_writing(engine)
+        engine.lock_for_writing()
         _store(queue, job, *read())
         events.enqueued(queue, [job], [job.id], engine.transaction_alias)
         return
@@ -195,10 +197,9 @@ def _read_settings(
 
 
 def _store(queue: Queue, job: NewJob, declared: Declared, limits: Mapping[str, int]) -> None:
-    engine = queue.engine
-    if errors := compare_backlogs(engine, [job], limits):
+    if errors := compare_backlogs(queue.engine, [job], limits):
         raise errors[0]
-    insert(engine, [job], declared)
+    Insertion(queue, [job], declared).write()
 
 
 def _must_join_transaction(alias: str | None) -> bool:

@@ -13,6 +13,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
+from vtrr_django.db.transactions import Callback, wrapping_callbacks
 from vtrr_django.domain.context.current_tenant import has_switched, new_job_tenant, tenant
 from vtrr_django.domain.values import check_partition_key
 
@@ -60,15 +61,14 @@ def keep_tenant_until_commit() -> None:
 def _keeping_tenant(method: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(method)
     def send_on_commit(task: Any, /, *args: Any, **kwargs: Any) -> Any:
-        callbacks = connections[DEFAULT_DB_ALIAS].run_on_commit
-        count, as_tenant = len(callbacks), tenant(new_job_tenant())
-        result = method(task, *args, **kwargs)
-        for index, (savepoints, callback, robust) in enumerate(callbacks[count:], count):
+        as_tenant, has_scope = tenant(new_job_tenant()), get_settings().tenant_scope is not None
+
+        def wrap(callback: Callback) -> Callback:
             send = as_tenant(callback)
-            if get_settings().tenant_scope is not None:
-                send = schemas.in_selected_schema(send)
-            callbacks[index] = (savepoints, send, robust)
-        return result
+            return schemas.in_selected_schema(send) if has_scope else send
+
+        with wrapping_callbacks(connections[DEFAULT_DB_ALIAS], wrap):
+            return method(task, *args, **kwargs)
 
     send_on_commit.vtrr_keeps_tenant = True  # type: ignore[attr-defined]
     return send_on_commit

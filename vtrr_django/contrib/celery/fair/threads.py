@@ -92,11 +92,12 @@ class _Process:
 _process = _Process()
 
 
-def start_guarded(thread: BackgroundThread) -> None:
+def start_guarded(thread: threading.Thread) -> None:
     """Start a thread whose connections no forked process inherits."""
-    thread.guard = guard = ForkGuard()
-    with _process.lock:
-        _process.guards.add(guard)
+    if isinstance(thread, BackgroundThread):  # A listener has no connection of Django's.
+        thread.guard = guard = ForkGuard()
+        with _process.lock:
+            _process.guards.add(guard)
     thread.start()
 
 

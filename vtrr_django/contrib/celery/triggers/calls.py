@@ -13,12 +13,12 @@ from celery.utils.time import maybe_iso8601, maybe_make_aware
 from vtrr_django.connections import DjangoHooks, schemas
 from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
-from vtrr_django.core.enqueue import store_once
+from vtrr_django.core.enqueue import Exempt, enqueue
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
 from vtrr_django.tasks.task import Task, unqueued_job
-from vtrr_django.tasks.validation import new_jobs
+from vtrr_django.tasks.unique import is_unique_call
 
 UNQUEUED: ContextVar[LeasedJob | None] = ContextVar("vtrr_unqueued", default=None)
 """The call that is running outside the queue."""
@@ -106,16 +106,22 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
 
 def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     queue, request = task.vtrr_queue, task.request
-    item = {"task": name, "args": args, "kwargs": kwargs, "msg_id": f"celery/{request.id}"}
-    item["partition_key"] = schema = schemas.of_request(request)
+    schema, retries = schemas.of_request(request), request.retries or 0
+    item = {"task": name, "args": args, "kwargs": kwargs, "partition_key": schema}
+    if not is_unique_call(item, queue.resolve(name)):
+        item["msg_id"] = f"celery/{request.id}"
     if request.expires:
         item["expires"] = maybe_make_aware(maybe_iso8601(request.expires))
-    [job] = new_jobs([item], max_bytes=queue.config.max_payload_bytes)
-    job = job._replace(delivery_count=request.retries or 0)
     if not request.is_eager:
         DjangoHooks().before_store()
     try:
-        [job_id] = store_once(queue, [job], on_commit=False)
+        [job_id] = enqueue(
+            queue,
+            [item],
+            on_commit=False,
+            adjust=lambda job: job._replace(delivery_count=retries),
+            exempt=Exempt.CONTEXT | Exempt.BACKLOG | Exempt.RERUN,
+        )
     except StoreUnavailable as error:
         if request.is_eager:
             raise

@@ -18,7 +18,6 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.hooks import prepare_thread
 from vtrr_django.connections.shared import SharedConnections
 from vtrr_django.contrib.celery.internals import current_app, warn_if_untested, widen_result_pipe
-from vtrr_django.contrib.celery.lease_renewer import LeaseRenewer
 from vtrr_django.contrib.celery.pool import (
     SoftTimeLimitExceeded,
     has_processes,
@@ -33,6 +32,7 @@ from vtrr_django.domain.forks import at_fork
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.maintenance import STOP_SECONDS, MaintenanceThread
+from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.worker_id import new_worker_id
@@ -46,18 +46,16 @@ class CeleryMaintenanceThread(MaintenanceThread):
     """
 
     def __init__(self, queue: Queue, tracker: LeaseTracker) -> None:
-        super().__init__(tracker)
+        super().__init__([tracker])
         self._queue = queue
         self._turn, self._connections = _shared.setdefault(
             (queue.config.place, queue.config.database), (threading.Lock(), SharedConnections())
         )
         self._unsent = 0
         self._resend_at = 0.0
-        steps = self.add_queue(tracker, queue.reclaim_and_dispatch)
         # Pool processes can be short-lived, so these steps first wait for a full interval.
-        for name in ("reclaim", "archive", "stop", "finish", "measure"):
-            steps[name].due = time.monotonic() + steps[name].interval
-        self.archive, self.measure = steps["archive"], steps["measure"]
+        for step in self.steps(("reclaim", "archive", "stop", "finish", "measure")):
+            step.due = time.monotonic() + step.interval
 
     def resend_trigger(self) -> None:
         """Send a trigger as soon as the broker is available."""
@@ -93,13 +91,15 @@ class Consumer:
 
     def __init__(self, queue: Queue) -> None:
         worker_id, hooks = new_worker_id(), _CeleryHooks()
-        self.tracker = LeaseTracker(queue, worker_id, hooks)
+        self.tracker = LeaseTracker(queue.source, worker_id, hooks)
         self.tracker.on_wait = Wakeups(queue).on_wait
         watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
         self.runner, self.shared_runner = CeleryRunner(watchdog()), SharedRunner(watchdog())
-        self.renewer = LeaseRenewer(self.tracker)
-        self.renewer.add_queue(self.tracker)
         self.maintenance = CeleryMaintenanceThread(queue, self.tracker)
+        self._threads = StoreThreads(
+            [self.tracker], maintenance=self.maintenance, is_shutting_down=is_shutting_down
+        )
+        self.renewer = self._threads.renewer
 
     def start(self) -> None:
         """Start the lease renewal and maintenance threads if they are not running."""
@@ -107,23 +107,19 @@ class Consumer:
             return
         with _lock:
             if self.renewer.ident is None:
-                self.tracker.monitor.enabled = self.tracker.grants_grace = True
-                self.renewer.start()
-                self.maintenance.start()
+                self._threads.start()
 
     def stop(self) -> None:
         """Save what is pending and stop the threads."""
         self.flush()
-        self.renewer.stop()
-        self.tracker.monitor.stop()
-        self.maintenance.stop()
+        self._threads.stop()
 
     def flush(self) -> None:
         """Save pending outcomes and statistics."""
         self.tracker.flush()
         if self.tracker.monitor.has_run_members:  # A callback may be due.
-            self.maintenance.archive.try_run()
-        self.maintenance.measure.try_run()
+            self.maintenance.run_now("archive")
+        self.maintenance.run_now("measure")
 
 
 def _on_overdue(lease: Lease) -> None:

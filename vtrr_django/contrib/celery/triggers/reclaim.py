@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, cast
 
-from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY, logger
+from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.periodic.beat_tasks import reclaim_task
-from vtrr_django.execution.maintenance import OPTIONAL_STEPS, Step, create_steps, log_reclaimed
+from vtrr_django.execution.maintenance import OPTIONAL_STEPS, Step, create_steps
 from vtrr_django.queues.queue import Queue
 
 _steps: dict[Queue, dict[str, Step]] = {}
@@ -60,14 +59,11 @@ def run(queue: Queue) -> int:
     """
     steps = _steps.get(queue)
     if steps is None:
-        measure = partial(queue.measure, beat=True)
-        steps = create_steps(queue, reclaim=queue.reclaim_and_dispatch, measure=measure)
+        steps = create_steps(queue.source, beat=True)
         steps["prune"].due = 0.0  # This process may never get another message.
         _steps[queue] = steps
     results = {}
     for name, step in steps.items():
         if name != "prune" or step.is_due:
             results[name] = step.try_run() if name in OPTIONAL_STEPS else step.run()
-    reclaimed = cast("int", results["reclaim"])
-    log_reclaimed(logger, reclaimed, {"queue": queue.name})
-    return reclaimed
+    return cast("int", results["reclaim"])

@@ -214,7 +214,9 @@ def _extend_lease(attempt: Attempt, delay: float) -> None:
     try:
         lease.tracker.hooks.before_store()
         with get_consumer(queue).renewer.lock:  # A concurrent renewal would shorten the lease.
-            [extended] = queue.renew_many([Renewal(job_id=job.id, token=job.token)], delay + grace)
+            [extended] = queue.source.renew_many(
+                [Renewal(job_id=job.id, token=job.token)], delay + grace
+            )
     except StoreUnavailable:
         logger.warning(
             "Could not extend the lease of job %s for its retry. If the lease expires first, the "
@@ -251,7 +253,7 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
     renewal = Renewal(job_id=job.id, token=job.token, delivery_count=retries, new_token=token)
     try:
         tracker.hooks.before_store()
-        [renewed] = queue.renew_many([renewal])
+        [renewed] = queue.source.renew_many([renewal])
     except Exception as error:  # noqa: BLE001 - the message is sent again
         # If the token did change, the new message is ignored and the lease expires.
         task.apply_async(
@@ -283,7 +285,9 @@ def postpone_message(
     job = load_job(message)
     try:
         tracker.hooks.before_store()
-        task.vtrr_queue.renew_many([Renewal(job_id=job.id, token=job.token)], delay + _grace(task))
+        task.vtrr_queue.source.renew_many(
+            [Renewal(job_id=job.id, token=job.token)], delay + _grace(task)
+        )
     except StoreUnavailable as error:
         tracker.outage.failed(error)
     task.signature_from_request(

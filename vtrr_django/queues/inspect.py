@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -12,6 +13,7 @@ from asgiref.sync import sync_to_async
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
+from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.job import JobInfo, JobPage, PartitionStats, QueueStats
 from vtrr_django.domain.job.progress import Progress
 from vtrr_django.domain.job.states import State
@@ -101,7 +103,7 @@ class InspectableQueue(BaseQueue):
 
         This doesn't query the history, so the fields for finished jobs are zero or empty.
         """
-        stats, limiter = self.engine.depth(), self.limiter
+        stats, limiter = self.engine.depth(), self.limits.limiter
         return stats if limiter is None else limiter.add_status(stats)
 
     def stats(self) -> dict[str, Any]:
@@ -151,3 +153,15 @@ def checked_key(partition_key: Key | None) -> str | None:
     if partition_key is None:
         return None
     return checks.check_partition_key(partition_key, "partition_key", required=False)
+
+
+def checked_ids(ids: object) -> list[str]:
+    """Validate one id or several, and return them without repetitions."""
+    # Iterating over bytes would yield integers, and those are valid ids.
+    text = isinstance(ids, (str, bytes, bytearray, memoryview))
+    given = ids if isinstance(ids, Iterable) and not text else [ids]
+    checked = [
+        checks.check_lookup_id(value, f"ids[{index}]")
+        for index, value in enumerate_limited(given, "ids")
+    ]
+    return list(dict.fromkeys(checked))

@@ -1,0 +1,57 @@
+"""Describe a call to a Django task in the terms of a queue."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import fields
+from datetime import datetime
+from functools import cached_property
+from inspect import Signature
+from typing import Any
+
+from vtrr_django.backend.metadata import dump_metadata
+from vtrr_django.backend.results import new_result, project_time
+from vtrr_django.backend.task import Options, call_signature
+from vtrr_django.core.targets import Target
+from vtrr_django.domain.calls.job_options import JOB_OPTIONS
+from vtrr_django.domain.calls.parameters import Parameters
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.payloads.payload import add_metadata
+from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.task import Owner, Runnable
+
+_NAMES = [field.name for field in fields(Options) if field.name in ("partition_key", *JOB_OPTIONS)]
+_NO_OPTIONS = TaskOptions()
+
+
+class _Description(Runnable):
+    def __init__(self, queue: Owner, task: Any) -> None:
+        super().__init__(queue, task.module_path, _NO_OPTIONS)
+        self._task, self.atomic = task, getattr(task, "atomic", False)
+
+    @cached_property
+    def call_signature(self) -> Signature:  # type: ignore[override]
+        return call_signature(self._task)  # It is slow, and most jobs don't need it.
+
+
+class DjangoTarget(Target):
+    """The task of a new ``TaskResult``, with the options that ``using()`` gave it."""
+
+    def __init__(self, queue: Owner, result: Any) -> None:
+        self._task = task = result.task
+        item = {"task": task.module_path, "args": result.args, "kwargs": result.kwargs}
+        item |= {"priority": int(task.priority), "scheduled_at": task.run_after}
+        item |= {name: value for name in _NAMES if (value := getattr(task, name, None)) is not None}
+        super().__init__(task.queue_name, item, _Description(queue, task))
+
+    @classmethod
+    def checked(
+        cls, queue: Owner, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> DjangoTarget:
+        """Return the target of a later call, or raise a ValidationError for its arguments."""
+        Parameters(task.module_path, call_signature(task), (), bind=False).check(args, kwargs, "")
+        return cls(queue, new_result(task, "", args, kwargs, datetime.min))  # noqa: DTZ901 - unused
+
+    def prepare(self, job: NewJob, now: datetime) -> NewJob:
+        metadata = dump_metadata(self._task, self._task.backend, project_time(now))
+        return job._replace(payload=add_metadata(job.payload, metadata))

@@ -1,0 +1,39 @@
+"""The batch whose ``with`` block is running."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from contextvars import ContextVar
+from typing import Any, Protocol
+
+from vtrr_django.domain.job import NewJob
+
+logger = logging.getLogger("vtrr_django.queue")
+
+
+class OpenBatch(Protocol):
+    """Collects the jobs that are enqueued in its block. ``left_out`` names the tasks it can't."""
+
+    id: str
+    is_open: bool
+    left_out: set[str]
+
+    def add(self, queue: Any, jobs: Sequence[NewJob]) -> list[str]: ...
+
+
+OPEN_BATCH: ContextVar[OpenBatch | None] = ContextVar("vtrr_batch", default=None)
+
+
+def warn_if_in_batch(task_name: str, reason: str) -> None:
+    """Log once for each block that a task will not become a member."""
+    if (batch := OPEN_BATCH.get()) and batch.is_open and task_name not in batch.left_out:
+        batch.left_out.add(task_name)
+        logger.warning(
+            "Task %s is not part of batch %s, because %s. It was sent immediately, and the "
+            "batch will not wait for it. Send it outside the block, or enqueue a queue's task.",
+            task_name,
+            batch.id,
+            reason,
+            extra={"task_name": task_name},
+        )

@@ -1,0 +1,67 @@
+"""The background threads that every runner needs for the queues of one store."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+from typing import Any
+
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.listening import ListenerThread
+from vtrr_django.execution.maintenance import MaintenanceThread
+from vtrr_django.execution.renewal import LeaseRenewer
+from vtrr_django.execution.threads import BackgroundThread
+
+
+def group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]:
+    """Group queues that share a store and a history database.
+
+    Each group gets its own threads, so a blocked store cannot make other leases expire.
+    """
+    groups: dict[Hashable, list[LeaseTracker]] = {}
+    for tracker in trackers:
+        groups.setdefault((tracker.config.place, tracker.config.database), []).append(tracker)
+    return list(groups.values())
+
+
+class StoreThreads:
+    """Creates, starts and stops the threads for one result of :func:`group_by_store`.
+
+    Args:
+        trackers: The queues.
+        maintenance: Replaces the default maintenance thread.
+        on_jobs: Called with the names of queues that may have new jobs, if the store reports them.
+        is_shutting_down: See :class:`LeaseRenewer`.
+    """
+
+    def __init__(
+        self,
+        trackers: Sequence[LeaseTracker],
+        *,
+        maintenance: MaintenanceThread | None = None,
+        on_jobs: Callable[[Collection[str]], object] | None = None,
+        is_shutting_down: Callable[[], bool] | None = None,
+    ) -> None:
+        self.trackers = trackers
+        self.renewer = LeaseRenewer(trackers)
+        self.renewer.is_shutting_down = is_shutting_down
+        self.maintenance = maintenance or MaintenanceThread(trackers)
+        self.background: list[BackgroundThread] = [self.renewer, self.maintenance]
+        sources = [one.source for one in trackers if one.source.maintained is not None]
+        self.listeners = [ListenerThread(sources, on_jobs)] if sources and on_jobs else []
+
+    def start(self, start: Callable[[Any], object] = threading.Thread.start) -> None:
+        """Pass each thread to ``start``. A tracker's monitor starts when a job first needs it."""
+        for tracker in self.trackers:
+            tracker.monitor.enabled = tracker.grants_grace = True
+        for thread in (*self.background, *self.listeners):
+            start(thread)
+
+    def stop(self) -> list[BackgroundThread]:
+        """Ask the threads to exit, and return those that may still save something."""
+        threads = [*self.background, *(tracker.monitor for tracker in self.trackers)]
+        for thread in threads:
+            thread.stop()
+        for listener in self.listeners:
+            listener.stop()
+        return threads

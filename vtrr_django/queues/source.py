@@ -1,0 +1,202 @@
+"""What workers call on a queue whose store this process can reach."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from itertools import compress
+from typing import TYPE_CHECKING, cast
+
+from vtrr_django.core import events, integrations, lost_replies, scope
+from vtrr_django.core.atomic import Call
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.core.unique import start_unique
+from vtrr_django.db.store import Store
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain import values as checks
+from vtrr_django.domain.context.propagation import Propagator
+from vtrr_django.domain.job import (
+    LeasedJob,
+    Outcome,
+    Renewal,
+)
+from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.leasing.contact import Contact
+from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.leasing.waits import wait_of, with_wait
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.values import Duration
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.source import JobSource, Maintained
+from vtrr_django.limits.throttles import apply_deferred_throttles
+from vtrr_django.tasks.task import Runnable
+
+if TYPE_CHECKING:
+    from vtrr_django.core.running_jobs import RunningJobs
+
+MAX_LEASE_ATTEMPTS = 20
+"""How often :meth:`LocalSource.lease` tries again if it only gets unique jobs that must wait."""
+
+
+class LocalSource(JobSource):
+    """Leases and finishes jobs, with the queue's rate, statistics and signals."""
+
+    contact: Contact
+
+    def __init__(self, queue: BaseQueue, maintained: Maintained) -> None:
+        self.queue, self.name, self.maintained = queue, queue.name, maintained
+        self.contact = Contact(self._grant_grace)
+
+    def _grant_grace(self, seconds: float, gap: float) -> None:
+        self.queue.engine.grant_grace(seconds, gap)
+
+    @property
+    def config(self) -> QueueConfig:
+        return self.queue.config
+
+    @property
+    def propagators(self) -> Sequence[Propagator]:
+        return self.queue.propagators
+
+    @property
+    def runnables(self) -> Mapping[str, Runnable]:
+        return self.queue.runnables
+
+    def open_listener(self, sources: Sequence[LocalSource]) -> Listener | None:
+        engines = [one.queue.engine for one in sources if one.config.notify]
+        return engines[0].open_listener(engines) if engines else None
+
+    def lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
+        """Lease up to ``n`` jobs that may start."""
+        for _ in range(MAX_LEASE_ATTEMPTS):
+            leased = self._lease(n, worker_id, seconds)
+            if (jobs := self.startable(leased)) or not leased:
+                break
+        return jobs
+
+    def _lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
+        if (limiter := self.queue.limits.limiter) is None:
+            jobs = self.queue.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
+        else:
+            _, jobs = limiter.finish_and_lease([], n, worker_id=worker_id, lease_seconds=seconds)
+        self.contact.begin()
+        self.queue.recorder.leased(jobs, worker_id, seconds)
+        return jobs
+
+    def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
+        """Return the leased jobs that may start, and postpone the unique jobs that must wait."""
+        started = [self.start_unique(job) for job in jobs]
+        if postponed := [one for one in started if isinstance(one, Outcome)]:
+            self.finish(postponed)
+        return with_wait([one for one in started if isinstance(one, LeasedJob)], wait_of(jobs))
+
+    def lease_seconds(self, given: Duration | None) -> float:
+        """Validate the length of a lease, which defaults to ``LEASE_SECONDS``."""
+        if given is None:
+            return self.config.lease_seconds
+        return checks.check_seconds(given, "lease_seconds", 1, checks.MAX_DELAY)
+
+    def renew_many(
+        self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
+    ) -> list[bool]:
+        """Renew several leases in one transaction."""
+        seconds = (
+            self.config.lease_seconds if lease_seconds is None else checks.as_seconds(lease_seconds)
+        )
+        done = self.queue.engine.renew(renewals, lease_seconds=seconds)
+        self.queue.recorder.renewed(renewals, done, seconds)
+        return done
+
+    def finish_and_lease(
+        self,
+        outcomes: Sequence[Outcome],
+        n: int,
+        *,
+        worker_id: str,
+        lease_seconds: Duration | None = None,
+    ) -> tuple[list[bool], list[LeasedJob]]:
+        """Save outcomes and lease up to ``n`` more jobs in one transaction."""
+        seconds = self.lease_seconds(lease_seconds)
+        engine = self.queue.engine
+        source = (engine.config.rate and self.queue.limits.limiter) or engine
+        unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
+        done, jobs = source.finish_and_lease(
+            outcomes, n, worker_id=worker_id, lease_seconds=seconds
+        )
+        if not all(done):
+            done = lost_replies.confirm(self.queue, outcomes, done, worker_id)
+        if engine.config.rate is not None:
+            self._refund(outcomes, done)
+        ended = self.queue.recorder.finished(outcomes, done)
+        self.queue.recorder.leased(jobs, worker_id, seconds)
+        events.finished(self.queue, outcomes, done, ended, unknown, worker_id=worker_id)
+        return done, jobs
+
+    def _refund(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
+        """Keep prefetched jobs that were released from using up the queue's ``RATE``."""
+        tokens = [one.token for one in compress(outcomes, done) if one.is_unstarted]
+        if tokens and (limiter := self.queue.limits.limiter) is not None:
+            limiter.refund([self.queue.recorder.age(token) for token in tokens])
+
+    def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
+        """Send Celery triggers for jobs that can run now that these leases have ended.
+
+        :meth:`finish_and_lease` doesn't do this, because its caller may run those jobs itself.
+        """
+        ended = [outcome for outcome, accepted in zip(outcomes, done, strict=True) if accepted]
+        if not ended or (dispatcher := self.queue.dispatcher) is None:
+            return
+        alias = self.queue.engine.transaction_alias
+        # Any outcome may have brought a tenant below its concurrency limit.
+        after_commit(alias, partial(dispatcher.dispatch, len(ended)))
+        for delay in sorted({outcome.delay for outcome in ended if outcome.delay}):
+            after_commit(alias, partial(dispatcher.wake, delay))
+
+    def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
+        """Save outcomes for a caller that will not run more jobs."""
+        engine = self.queue.engine
+        unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
+        done = engine.finish(outcomes)
+        if engine.config.rate is not None:
+            self._refund(outcomes, done)
+        ended = self.queue.recorder.finished(outcomes, done)
+        events.finished(self.queue, outcomes, done, ended, unknown, worker_id="")
+        self.dispatch_after(outcomes, done)
+        return done
+
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
+        self.queue.engine.mark_stopping(leases, stopping)
+
+    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+        """Return what runs a job, or None. Django's tasks are imported instead of registered."""
+        if job.metadata is None:
+            return self.queue.resolve(job.task_name)
+        return cast("Runnable", integrations.django_tasks().TaskRun(self.queue, job))
+
+    def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
+        return start_unique(self.queue.engine, job)
+
+    def call_in_scope(self, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
+        try:
+            return scope.call_in_scope(self.queue, lease, call, atomic=atomic)
+        finally:
+            apply_deferred_throttles(lease.job)
+
+    def job_started(self, job: LeasedJob, worker_id: str) -> None:
+        events.started(self.queue, job, worker_id)
+
+    def members_ended(self, batch_ids: Iterable[str]) -> None:
+        self.queue.engine.changed_batches.update(batch_ids)
+
+    def save_progress(self, reports: Sequence[Report]) -> None:
+        self.running_jobs().save_progress(reports)
+
+    def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
+        return self.running_jobs().requests()
+
+    def running_jobs(self) -> RunningJobs:
+        """Return the rows of progress and stop requests."""
+        from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
+
+        return RunningJobs(self.queue.engine, Store(self.config.database))
