@@ -141,7 +141,7 @@ def test_a_silent_listener_is_replaced(site, monkeypatch):
     relayed = connections.settings["postgres"] | {"HOST": "127.0.0.1", "PORT": site.relay.port}
     monkeypatch.setitem(connections.settings, "postgres", relayed)
     reports = SimpleQueue()
-    listener = ListenerThread([site.queue], reports.put)
+    listener = ListenerThread([site.queue.source], reports.put)
     listener.start()
     try:
         reports.get(timeout=SECONDS)
