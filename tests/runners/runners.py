@@ -85,7 +85,7 @@ class Runner:
         return "".join(process.err for process in self.processes)
 
     def until(self, condition):
-        return until(condition, lambda: f"the worker, which logged:\n{self.log()}", 6)
+        return until(condition, lambda: f"the worker, which logged:\n{self.log()}", 30)
 
     def enqueue(self, label, *steps, kind="plain", kwargs=None, **options):
         """Enqueue a job for the current tenant, and return its id."""

@@ -260,7 +260,7 @@ def test_a_batch_is_rejected(runner):
 def test_a_running_job_shows_its_progress_until_it_is_stopped(runner, key):
     job_id = runner.enqueue(key, ["report"])
     progress = runner.until(lambda: runner.queue.find(job_id).progress)
-    assert (progress.percent, progress.text) == (50, "Half")
+    assert (progress.percent, progress.text) == (50, "Half\ufffd")
     assert runner.queue.stop(job_id) == "requested"
     assert (runner.finished(job_id).stopped, len(runner.attempts(key))) == (True, 1)
 
@@ -324,27 +324,30 @@ def test_a_job_knows_its_id_and_tenant(runner, key):
     assert (seen(runner, key, "id"), seen(runner, key, "tenant")) == ([job.id], [f"own {key}"])
 
 
-@supported("Signals")
+@supported("job_started")
+def test_job_started_is_sent_before_the_job_runs(runner, key):
+    job = runner.run(key)
+    events = [one.what for one in runner.journal.entries() if one.words[0] in (job.id, key)]
+    assert events[:2] == ["job_started", "start"]
+
+
+@supported("job_finished and job_retried")
 @pytest.mark.parametrize(
     ("steps", "expected"),
     [
-        ([], ["started", "completed"]),
-        ([DISCARD], ["started", "failed"]),
-        pytest.param(
-            [FAIL, SNOOZE],
-            ["started"] * 3 + ["retry", "snooze", "completed"],
-            marks=supported("RETRY"),
-        ),
+        ([], ["completed"]),
+        ([DISCARD], ["failed"]),
+        pytest.param([FAIL, SNOOZE], ["completed", "retry", "snooze"], marks=supported("RETRY")),
     ],
 )
-def test_signals_follow_a_job(runner, key, steps, expected):
+def test_each_outcome_sends_a_signal(runner, key, steps, expected):
     job_id = runner.enqueue(key, *steps)
 
     def sent():
-        return [event for one, event in runner.journal.said("signal") if one == job_id]
+        return [event for one, event in runner.journal.said("outcome") if one == job_id]
 
     runner.until(lambda: len(sent()) >= len(expected))
-    assert sorted(sent()) == sorted(expected)  # Different processes may send them.
+    assert sorted(sent()) == expected  # Different processes may send them.
 
 
 @supported("Schedules")

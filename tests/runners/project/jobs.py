@@ -104,12 +104,18 @@ def record(what, *words):
 
 
 def record_signals(queue_name):
-    for signal in (signals.job_started, signals.job_retried, signals.job_finished):
-        signal.connect(_record_signal, sender=get_queue(queue_name))
+    queue = get_queue(queue_name)
+    signals.job_started.connect(_record_start, sender=queue)
+    signals.job_retried.connect(_record_outcome, sender=queue)
+    signals.job_finished.connect(_record_outcome, sender=queue)
 
 
-def _record_signal(job=None, job_id=None, kind=None, status=None, **details):
-    record("signal", job_id or job.id, kind or status or "started")
+def _record_start(job, **details):
+    record("job_started", job.id)
+
+
+def _record_outcome(job_id, kind=None, status=None, **details):
+    record("outcome", job_id, kind or status)
 
 
 def act(self, label, *steps, **returned):
@@ -158,7 +164,7 @@ STEPS = {
     "retry": lambda self: self.retry(countdown=0),
     "wait": lambda self, path: until(Path(path).exists, "the test"),
     "sleep": lambda self, seconds: time.sleep(seconds),
-    "report": lambda self: until(lambda: self.progress(1, 2, "Half"), "JobStopped"),
+    "report": lambda self: until(lambda: self.progress(1, 2, "Half\ud800"), "JobStopped"),
     "report once": lambda self: current_job().progress(1),
     "write": _write,
     "stop": _stop,

@@ -29,7 +29,6 @@ def work(plan, kind):
 
 django.setup()
 logging.basicConfig()
-jobs.record_signals(jobs.Plan.current().queue_name("plain"))
 for kind in jobs.KINDS.keys() - {"atomic"}:
     threading.Thread(target=work, args=(jobs.Plan.current(), kind)).start()
 threading.Event().wait()  # Async jobs can't start threads once the main thread has ended.
