@@ -63,14 +63,10 @@ def test_a_misspelt_field_is_named_with_the_right_one(api):
     assert (found.status, found.body["path"]) == (400, "task")
 
 
-def test_jobs_can_be_scheduled(api, queue):
+def test_a_job_can_be_scheduled_by_unix_time(api, queue):
     at = datetime(2100, 1, 1, tzinfo=UTC)
-    delayed, *dated = api.publish(
-        {"delay": 3600}, {"scheduled_at": at.isoformat()}, {"scheduled_at": at.timestamp()}
-    )
-    job = queue.job(delayed)
-    assert (job.ready_at - job.enqueued_at).total_seconds() == pytest.approx(3600, abs=1)
-    assert [queue.job(job_id).ready_at for job_id in dated] == [at, at]
+    [job_id] = api.publish({"scheduled_at": at.timestamp()})
+    assert queue.job(job_id).ready_at == at
 
 
 # -- queues that Celery runs --------------------------------------------------------

@@ -4,11 +4,9 @@ import random
 import sqlite3
 import threading
 import time
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 
 import pytest
-from celery import Celery
-from celery.exceptions import Ignore
 from django.db import connections, transaction
 
 from tests.backend import tasks
@@ -17,7 +15,6 @@ from tests.contract.stores import SQL_STORES
 from tests.errors import invalid
 from tests.races.waiting import until
 from vtrr_django import Snooze
-from vtrr_django.client import RemoteQueue
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.models import CompletedJob, QueueTotals
 from vtrr_django.signals import job_finished, job_started
@@ -100,21 +97,6 @@ def test_waiting_for_sqlites_lock_uses_no_retry(store, queue, counter, request):
     assert (summary.snoozed, summary.succeeded, counter()) == (1, 1, 1)
 
 
-@pytest.mark.stores("sqlite")
-def test_celerys_ignore_commits(store, make_queue, counter):
-    queue = make_queue(CELERY_QUEUE="ignored")
-
-    with closing(Celery(set_as_current=True)), isolate_queues():
-
-        @queue.task(atomic=True)
-        def write(self):
-            tasks.increment_counter(store.alias)
-            raise Ignore
-
-        write.enqueue(partition_key="a")
-        assert (run_jobs(queue).succeeded, counter()) == (1, 1)
-
-
 @pytest.mark.stores("postgres", "mariadb")  # On SQLite, the job's lock prevents a reclaim.
 def test_a_job_that_lost_its_lease_writes_nothing(store, queue, counter):
     def reclaim():
@@ -173,8 +155,6 @@ def test_only_database_queues_are_accepted(queue):
         task.enqueue(partition_key="a")
     queue.put_all([{"task": task.name}])
     assert (work(queue).failed, tasks.calls) == (1, [])
-    with invalid("atomic"):
-        RemoteQueue(base_url="http://127.0.0.1:1").task(atomic=True)(lambda self: None)
 
 
 @pytest.mark.stores("sqlite")

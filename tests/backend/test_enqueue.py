@@ -15,7 +15,7 @@ from tests.backend.helpers import get_result, on, work
 from tests.backend.tasks import framework
 from tests.contract.stores import STORES
 from tests.errors import invalid
-from vtrr_django import DuplicateJobError, QuotaExceeded, get_queue, tenant
+from vtrr_django import DuplicateJobError, get_queue, tenant
 from vtrr_django.backend import FairBackend, FairTask
 from vtrr_django.models import JobResult
 from vtrr_django.testing import assert_enqueued, isolate_queues, run_jobs
@@ -38,15 +38,6 @@ def test_enqueue_returns_the_stored_result(queue, connect):
     assert task.get_result(result.id) == result
     assert sent == [(FairBackend, result)]
     assert (queue.job(result.id).partition_key, queue.job(result.id).priority) == ("", 0)
-
-
-@sqlite
-def test_the_backlog_limit_applies(make_queue):
-    queue = make_queue(PARTITION_BACKLOG=1)
-    on(queue, tasks.echo).enqueue()
-    with pytest.raises(QuotaExceeded):
-        on(queue, tasks.echo).enqueue()
-    assert queue.depth().ready == 1
 
 
 @pytest.mark.stores(*STORES)

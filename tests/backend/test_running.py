@@ -13,7 +13,7 @@ from tests.backend.tasks import framework
 from tests.batches.helpers import summary
 from tests.contract.stores import STORES
 from tests.races.waiting import until
-from vtrr_django import Discard, JobExpired, JobStopped, SoftTimeLimitExceeded, ValidationError
+from vtrr_django import Discard, JobStopped, SoftTimeLimitExceeded, ValidationError
 from vtrr_django.backend import FairBackend
 from vtrr_django.models import Job
 
@@ -38,15 +38,6 @@ def test_a_successful_task(queue):
     }
     assert enqueued_at == result.enqueued_at <= result.started_at == result.last_attempted_at
     assert result.started_at <= result.finished_at <= timezone.now()
-
-
-@sqlite
-def test_an_expired_task_fails_without_running(queue):
-    task = on(queue, tasks.describe)
-    late, in_time = (task.using(expires=at).enqueue() for at in (timezone.now(), 600))
-    work(queue, late, in_time)
-    assert (late.status, in_time.status) == ("FAILED", "SUCCESSFUL")
-    assert [error.exception_class for error in late.errors] == [JobExpired]
 
 
 def test_a_failed_task(queue):

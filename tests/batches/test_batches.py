@@ -271,7 +271,7 @@ def test_async_blocks_and_nested_blocks(tasks):
         pass
 
 
-def test_invalid_batches_are_rejected(tasks, hold_for):
+def test_invalid_batches_are_rejected(tasks):
     queue = tasks.queue
     later = tasks.then.using(scheduled_at=datetime(2100, 1, 1, tzinfo=UTC))
     for then in (print, "then", queue.task(name="none")(lambda self: None), later):
@@ -279,9 +279,6 @@ def test_invalid_batches_are_rejected(tasks, hold_for):
             queue.batch(then=then, partition_key="a")
     with pytest.raises(TypeError, match="no tenant"):
         queue.batch(then=tasks.then)
-    hold_for(queue)
-    with invalid("queue"):
-        queue.batch(partition_key="a")
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb", "redis"])

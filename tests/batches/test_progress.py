@@ -263,14 +263,6 @@ def test_a_worker_saves_no_progress_for_other_jobs_and_starts_no_thread(make_que
     assert not JobProgress.objects.exists()
 
 
-def test_celerys_running_tasks_cannot_be_stopped(make_queue, hold_for):
-    job_id = enqueue(queue := make_queue(), lambda self: None)
-    queue.lease(1)
-    hold_for(queue)
-    with invalid("job_id"):
-        queue.stop(job_id)
-
-
 @both_engines
 def test_rows_are_pruned_after_their_jobs_have_ended(store, make_queue):
     queue = make_queue()

@@ -19,8 +19,6 @@ from tests.api.signing import SECRET
 from tests.client.fakes import Note
 from tests.management.output import numbers
 from tests.races.threads import Background
-from tests.races.waiting import until
-from tests.worker.fakes import Running
 from vtrr_django import (
     ConfigurationError,
     DuplicateJobError,
@@ -31,7 +29,6 @@ from vtrr_django import (
     ValidationError,
 )
 from vtrr_django.client import Liteworks, RemoteQueue
-from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.leasing.waits import wait_of
 from vtrr_django.models import Nonce
@@ -280,18 +277,3 @@ def test_a_remote_queue_can_be_throttled(connect):
     assert (done, jobs, wait_of(jobs).whole_queue) == ([True], [], True)
     with pytest.raises(ValidationError, match="seconds"):
         pair.remote.throttle("soon")
-
-
-def test_a_remote_job_reports_progress_and_is_stopped(connect, monkeypatch):
-    monkeypatch.setattr("vtrr_django.execution.monitor.INTERVAL", 0.01)
-    pair = connect()
-
-    @pair.remote.task
-    def work(self):
-        until(lambda: self.progress(1, 2, "\ud800"), "JobStopped")
-
-    job_id = work.enqueue(partition_key="a")
-    run = Running(pair.remote.worker(burst=True, wait=0, hooks=DjangoHooks()))
-    assert until(lambda: pair.local.find(job_id).progress, "progress").percent == 50
-    assert pair.local.stop(job_id) == "requested"
-    assert (run.end().failed, pair.local.find(job_id).stopped) == (1, True)

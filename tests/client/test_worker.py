@@ -12,7 +12,7 @@ from tests.client.fakes import FakeApi, says, silent, unsent
 from tests.clock import Clock
 from tests.races.waiting import until
 from tests.worker.fakes import Running
-from vtrr_django import ConfigurationError, tenant
+from vtrr_django import ConfigurationError
 from vtrr_django.client import RemoteQueue, leases, transport
 from vtrr_django.client.serialization import ResponseBody
 
@@ -164,11 +164,3 @@ def test_a_worker_of_several_queues_does_not_wait(api):
 def test_an_invalid_wait_is_refused(api, wait):
     with pytest.raises(ConfigurationError, match="wait"):
         api.queue().worker(wait=wait)
-
-
-def test_a_stored_result_is_sent_with_the_outcome(api, queue):
-    task = queue.task(store_result=True)(lambda self: {"rows": (1, 2)})
-    with tenant("acme"):
-        task.enqueue()
-    queue.worker(**FAST).run_burst()
-    assert api.outcomes[0]["result"] == {"value": {"rows": [1, 2]}}

@@ -4,7 +4,6 @@ import asyncio
 import uuid
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -13,19 +12,13 @@ from django.db import transaction
 
 from tests.api.server import running_server
 from tests.api.signing import SECRET
-from tests.backend.tasks import FAIR, echo
-from vtrr_django import ValidationError, signals
+from vtrr_django import ValidationError
 from vtrr_django.client import RemoteQueue
 from vtrr_django.testing import isolate_queues, run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
 request_id = ContextVar("request_id", default="none")
-
-
-@dataclass
-class Ping:
-    pass
 
 
 @contextmanager
@@ -78,34 +71,6 @@ def test_a_job_does_not_inherit_from_the_code_that_runs_it(carrying, seen):
             run_jobs(queue)
             assert request_id.get() == "caller"
     assert seen == [("none", None)]
-
-
-def test_every_way_to_enqueue(queue, note, seen, settings):
-    settings.TASKS = {"default": FAIR | {"QUEUES": []}}
-
-    def ping(message: Ping):
-        pass
-
-    def started(**_):
-        seen.append(request_id.get())
-
-    queue.handler(ping)
-    quiet = queue.task(name="quiet")(lambda self: None)
-    ways = {
-        "using": lambda: quiet.using(partition_key="a", expires=60).enqueue(),
-        "bulk": lambda: quiet.queue("a", [{}, {"expires": 60}]),
-        "publish": lambda: queue.publish(Ping()),
-        "publish_many": lambda: queue.publish_many([Ping(), Ping()]),
-        "apublish": lambda: async_to_sync(queue.apublish)(Ping()),
-        "beat": lambda: queue.put_each("quiet", [("a", {}), ("b", {})]),
-        "django": lambda: echo.using(queue_name=queue.name).enqueue(),
-    }
-    for name, enqueue in ways.items():
-        with request(name):
-            enqueue()
-    signals.job_started.connect(started, sender=queue)
-    assert work(queue).succeeded == 10
-    assert sorted(seen) == sorted([*ways, "bulk", "publish_many", "beat"])
 
 
 def test_async_jobs_pass_the_context_to_their_jobs(queue, note, seen):

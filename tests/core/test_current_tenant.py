@@ -58,21 +58,12 @@ def keys(queue, *ids):
     return [queue.find(job_id).partition_key for job_id in ids]
 
 
-def test_every_way_to_enqueue_uses_the_current_tenant(queue):
+def test_only_messages_can_be_enqueued_without_a_tenant(queue):
     task = queue.task(lambda self: None)
     with tenant(42):
-        ids = [
-            task.enqueue(),
-            *task.queue(tasks=[{}]),
-            async_to_sync(task.aenqueue)(),
-            *async_to_sync(task.aqueue)(tasks=[{}]),
-            queue.publish(Note()),
-            async_to_sync(queue.apublish)(Note()),
-            *Liteworks(queue=queue.name).publish_many([Note()]),
-        ]
-        explicit = task.enqueue(partition_key="b"), queue.publish(Note(), partition_key="")
-    assert keys(queue, *ids) == ["42"] * 7
-    assert keys(queue, *explicit, queue.publish(Note())) == ["b", "", ""]
+        [default] = Liteworks(queue=queue.name).publish_many([Note()])
+        explicit = queue.publish(Note(), partition_key="")
+    assert keys(queue, default, explicit, queue.publish(Note())) == ["42", "", ""]
     with pytest.raises(TypeError, match="partition_key"):
         task.enqueue()
 

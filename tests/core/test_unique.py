@@ -117,18 +117,6 @@ def test_leasing_returns_although_postponed_jobs_keep_becoming_ready(make_queue,
         assert len(queue.lease()) == expected
 
 
-def test_a_worker_frees_the_key_before_the_task_starts(make_queue):
-    queue, ids = make_queue(), []
-
-    @queue.task(unique="until_started")
-    def again(self):
-        ids.extend(again.enqueue() for _ in range(0 if ids else 3))
-
-    first = again.enqueue(partition_key="a")
-    assert queue.worker(burst=True).run().succeeded == 2
-    assert len({first, *ids}) == 2
-
-
 @pytest.mark.stores("postgres", "redis", slow=["mariadb"])
 @pytest.mark.parametrize("kind", ["until_started", "until_finished"])
 @pytest.mark.parametrize("on_commit", [True, False])

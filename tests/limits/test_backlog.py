@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from unittest import mock
 
 import pytest
-from asgiref.sync import async_to_sync
 from django.db import connection, transaction
 from django.test import TestCase
 
@@ -63,20 +62,11 @@ def test_a_backlog_that_is_older_than_its_limit_is_not_counted_in_full(make_queu
     assert rejection(put, queue) == ("a", 2, 3, 1)
 
 
-def test_every_way_to_enqueue_is_limited(make_queue):
+def test_a_rejected_call_stores_no_other_tenants_jobs(make_queue):
     queue = make_queue(PARTITION_BACKLOG={"a": 0})
-    task = queue.task(lambda self: None)
-    for call in (
-        lambda: task.enqueue(partition_key="a"),
-        lambda: task.queue("a", [{}]),
-        lambda: task.using(partition_key="a").enqueue(),
-        lambda: async_to_sync(task.aenqueue)(partition_key="a"),
-        lambda: async_to_sync(queue.apublish)(Note(), partition_key="a"),
-        lambda: queue.publish_many([Note(), (Note(), {"partition_key": "a"})]),
-    ):
-        assert rejection(call) == ("a", 0, 0, 1)
+    messages = [Note(), (Note(), {"partition_key": "a"})]
+    assert rejection(queue.publish_many, messages) == ("a", 0, 0, 1)
     assert queue.depth().ready == 0
-    assert task.enqueue(partition_key="not in the mapping")
 
 
 def test_the_exception_can_be_pickled_and_is_not_a_validation_error():

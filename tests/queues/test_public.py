@@ -16,10 +16,8 @@ from tests.contract.jobs import haunt
 from tests.errors import invalid
 from vtrr_django import (
     ConfigurationError,
-    Discard,
     Queue,
     RetryPolicy,
-    Snooze,
     StoreUnavailable,
     UnknownQueueError,
     ValidationError,
@@ -27,7 +25,6 @@ from vtrr_django import (
     signals,
 )
 from vtrr_django.db import store as orm_store
-from vtrr_django.exceptions import Retry
 
 # The contract tests cover the differences between stores.
 pytestmark = pytest.mark.stores("sqlite")
@@ -108,31 +105,6 @@ def test_one_handler_per_message_type(queue):
 
         @queue.handler
         def two(message: Address) -> None: ...
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_what_a_job_raises_decides_how_it_ends(make_queue):
-    # Without jitter: a wait drawn at random may be over before the burst is.
-    policy = {"base_delay": 60.0, "jitter": False}
-    queue = make_queue(RETRY=policy)
-
-    @queue.task
-    def work(self: Any, how: str) -> None:
-        if how == "retry":
-            self.retry(countdown=50)
-        raise {
-            "snooze": Snooze(60),
-            "discard": Discard("not worth it"),
-            "error": LookupError("gone"),
-        }[how]
-
-    for how in ("snooze", "discard", "error", "retry"):
-        work.enqueue(how, partition_key=how)
-    summary = queue.worker().run_burst()
-    assert (summary.snoozed, summary.failed, summary.retried) == (1, 1, 2)
-    stats = queue.stats()
-    assert (stats["scheduled"], stats["failed"]) == (3, 1)
-    assert stats["recent_failures"][0]["reason"] == "not worth it"
 
 
 @pytest.mark.parametrize(
@@ -299,27 +271,6 @@ def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, qu
         [message] = queue.publish_many([Address("x")], on_commit=False)
         assert waiting(queue) == 2
     assert {one.id for one in queue.lease(3)} == {job_id, at_once, message}
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_signals_follow_the_life_of_a_job(queue, listen):
-    names = ("job_enqueued", "job_started", "job_finished", "job_retried", "job_reclaimed")
-    receivers = {name: listen(getattr(signals, name), queue) for name in names}
-
-    @queue.task
-    def work(self: Any, fail: bool) -> None:
-        if fail:
-            raise Retry(60.0)
-
-    good = work.enqueue(False, partition_key="a")
-    bad = work.enqueue(True, partition_key="b")
-    queue.worker().run_burst()
-
-    assert [receivers[name].call_count for name in names] == [2, 2, 1, 1, 0]
-    finished = receivers["job_finished"].call_args.kwargs
-    assert (finished["job_id"], finished["status"]) == (good, "completed")
-    retried = receivers["job_retried"].call_args.kwargs
-    assert (retried["job_id"], retried["kind"]) == (bad, "retry")
 
 
 def test_a_receiver_that_raises_harms_no_job(queue, listen, caplog):

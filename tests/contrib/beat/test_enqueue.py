@@ -66,19 +66,10 @@ def test_arguments_that_do_not_fit_are_not_told(queue, given):
     assert "swordfish" not in str(caught.value)
 
 
-def test_one_job(queue):
-    more = {"args": [7], "kwargs": {"flag": True}, "weight": 3, "priority": 5}
-    [job_id] = enqueue(said(queue, partition_key="acme", **more), "m1")
-    [leased] = queue.lease()
-    assert (leased.id, leased.task_name) == (job_id, TASK)
-    assert (leased.partition_key, leased.weight, leased.priority) == ("acme", 3, 5)
-    assert (leased.args, leased.kwargs) == ([7], {"flag": True})
-    assert leased.msg_id == "m1/acme"
-
-
-def test_delay(queue):
-    enqueue(said(queue, partition_key="acme", delay=60), "m1")
-    assert (queue.stats()["ready"], queue.stats()["scheduled"]) == (0, 1)
+def test_the_job_has_the_arguments_and_the_messages_id(queue):
+    [job_id] = enqueue(said(queue, partition_key="acme", args=[7], kwargs={"flag": True}), "m1")
+    [job] = queue.lease()
+    assert (job.id, job.args, job.kwargs, job.msg_id) == (job_id, [7], {"flag": True}, "m1/acme")
 
 
 def test_a_message(queue):

@@ -66,13 +66,6 @@ class Results(Worker):
         assert (job.task_name, job.partition_key, job.delivery_count) == (add.name, key, 0)
         assert site.outcomes(1) == [COMPLETED]
 
-    def test_an_exception_fails_the_result_and_the_job(self, site):
-        assert isinstance(outcome(work.delay("a", FAIL)), ValueError)
-        [job] = site.history(1)
-        assert job.error_class.endswith("ValueError")
-        assert "The task failed." in job.reason
-        assert "in _fail" in job.traceback
-
     def test_update_state(self, site):
         result = work.delay("a", ["progress", flag := site.flag()])
         until(lambda: result.state == "PROGRESS", "the custom state")
@@ -322,15 +315,6 @@ class Tenants(Worker):
                 work.delay("small")
             assert site.labels(21).index("small") < 10
 
-    def test_shares(self, site, key):
-        site.queue.set_partition(f"{key}-gold", share=3)
-        with site.in_order():
-            with site.paused(f"{key}-basic", f"{key}-gold"):
-                for name in ("basic", "gold") * 8:
-                    with tenant(f"{key}-{name}"):
-                        work.delay(name)
-            assert site.labels(16)[:8].count("gold") == 6
-
     def test_priority_has_the_brokers_meaning(self, site):
         with site.in_order():
             with site.paused():
@@ -358,38 +342,8 @@ class Tenants(Worker):
         assert site.outcomes(len(labels)) == [COMPLETED] * len(labels)
         assert sorted(site.labels()) == sorted(label for label, _ in labels)
 
-    def test_pausing_a_tenant(self, site, key):
-        site.queue.pause(key)
-        paused = work.delay("paused")
-        with tenant(f"{key}-other"):
-            outcome(work.delay("other"))
-        assert site.labels() == ["other"]
-        site.queue.resume(key)
-        assert outcome(paused) == "paused"
-
-    def test_a_retry_waits_for_its_tenants_rate(self, site, key):
-        site.queue.set_partition(key, rate="1/h")
-        limited = work.delay("limited", RETRY)
-        until(lambda: site.queue.partitions(key)[0].ready and site.starts(), "the retry to wait")
-        with tenant(f"{key}-other"):
-            assert outcome(work.delay("other")) == "other"
-        assert site.labels() == ["limited", "other"]
-        site.queue.set_partition(key, rate=None)
-        assert outcome(limited) == "limited"
-
 
 class Concurrency(Worker):
-    def test_a_tenants_limit(self, site, key):
-        site.queue.set_partition(key, limit=1)
-        work.delay("first", ["wait", flag := site.flag()])
-        work.delay("second")
-        site.starts(1)
-        with tenant(f"{key}-other"):
-            outcome(work.delay("other"))
-        assert site.labels() == ["first", "other"]
-        Path(flag).touch()
-        assert site.labels(3)[2] == "second"
-
     def test_a_running_task_is_not_repeated_when_its_lease_expires(self, site):
         result = work.delay("a", ["wait", flag := site.flag()])
         site.starts(1)

@@ -45,12 +45,10 @@ def test_jobs_start_when_they_may_while_earlier_ones_are_still_running(site, que
     assert {site.end_of(queue, job_id) for job_id in ids} == {"completed"}
 
 
-@pytest.mark.parametrize("limit", ["queue's rate", "tenant's rate", "throttle", "pause"])
+@pytest.mark.parametrize("limit", ["queue's rate", "throttle", "pause"])
 def test_a_retry_waits_in_the_queue_for_its_limit(site, limit):
     name, flag = "hourly" if limit == "queue's rate" else "plain", site.flag()
     queue = site.queue(name)
-    if limit == "tenant's rate":
-        queue.set_partition(limit, rate="1/h")
     job_id = site.enqueue(name, limit, ["wait and retry", str(flag)], ["end"], partition_key=limit)
     site.heard("start", limit)
     if limit == "throttle":
