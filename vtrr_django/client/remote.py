@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
-from typing import Any, Self, Unpack
+from typing import Any, Self
 
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.leases import RemoteLeases
@@ -13,9 +13,7 @@ from vtrr_django.client.options import check_base_url, check_http_options, check
 from vtrr_django.client.serialization import batches, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
-from vtrr_django.domain.calls.job_options import JobOptions
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
-from vtrr_django.domain.context.current_tenant import CURRENT
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
 from vtrr_django.domain.http.protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.job import NewJob
@@ -31,6 +29,7 @@ from vtrr_django.domain.values import (
 )
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
 from vtrr_django.limits.throttles import check_throttle
+from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
 
@@ -140,21 +139,10 @@ class RemoteQueue(RemoteLeases):
         """Close the sync connections, and those of this event loop before it ends."""
         await self._transport.connections.aclose()
 
-    def publish(
-        self, message: object, *, partition_key: Key = CURRENT, **options: Unpack[JobOptions]
-    ) -> str:
-        """Enqueue a dataclass instance and return the job's id.
-
-        See :meth:`Queue.publish` for the options and exceptions. This also raises
-        ``ConfigurationError`` if the server rejects the secret.
-        """
-        item = message_item(message, {"partition_key": partition_key, **options}, MAX_PAYLOAD_BYTES)
-        return self.put_all([item])[0]
-
     async def apublish(self, message: object, **options: Any) -> str:
         """Asynchronous version of :meth:`publish`."""
         item = message_item(message, options, MAX_PAYLOAD_BYTES)
-        return (await self._transport.arun(self._enqueue([item], "")))[0]
+        return (await self._transport.arun(self._enqueue([item])))[0]
 
     async def apublish_many(
         self, messages: Iterable[object], *, on_commit: bool | None = None, **options: Any
@@ -163,39 +151,19 @@ class RemoteQueue(RemoteLeases):
         items = message_items(messages, options, MAX_PAYLOAD_BYTES)
         return await self._transport.arun(self._enqueue(items, "messages", on_commit))
 
-    def put(
-        self,
-        task: Task,
-        items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
-        *,
-        path: str = "",
-        on_commit: bool | None = None,
-    ) -> list[str]:
-        flow = self._enqueue(items, path, on_commit, task, partition_key)
-        return self._transport.run(flow)
+    def put(self, task: Task | None, items: Items, partition_key: Key, **options: Any) -> list[str]:
+        return self._transport.run(self._enqueue(items, task=task, key=partition_key, **options))
 
     async def aput(
-        self,
-        task: Task,
-        items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
-        *,
-        path: str = "",
-        on_commit: bool | None = None,
+        self, task: Task | None, items: Items, partition_key: Key, **options: Any
     ) -> list[str]:
-        flow = self._enqueue(items, path, on_commit, task, partition_key)
+        flow = self._enqueue(items, task=task, key=partition_key, **options)
         return await self._transport.arun(flow)
-
-    def put_all(
-        self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
-    ) -> list[str]:
-        return self._transport.run(self._enqueue(items, path, on_commit))
 
     def _enqueue(
         self,
-        items: Sequence[Mapping[str, Any]],
-        path: str,
+        items: Items,
+        path: str = "",
         on_commit: bool | None = None,
         task: Task | None = None,
         key: Key = "",

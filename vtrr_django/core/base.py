@@ -19,15 +19,10 @@ from vtrr_django.core import events
 from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
 from vtrr_django.db.store import Store
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.domain.job import (
-    Reclaimed,
-)
+from vtrr_django.domain.job import Reclaimed
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import (
-    ConfigurationError,
-    UnknownQueueError,
-)
+from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
 from vtrr_django.limits.controls import Limits
 from vtrr_django.limits.plans import look_up_plans
 from vtrr_django.stats.recorder import Recorder

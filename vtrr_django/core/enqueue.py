@@ -6,7 +6,7 @@ that writes them in its own transaction uses :class:`Insertion`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from enum import Flag, auto
 from typing import Any
@@ -30,6 +30,7 @@ from vtrr_django.execution.logs import job_label
 from vtrr_django.limits.backlog import backlog_errors, check_backlog
 from vtrr_django.limits.pending import PendingEnqueue
 from vtrr_django.limits.plans import Declared, read_declared
+from vtrr_django.tasks.items import Items
 
 CHUNK = 500
 """The number of jobs that ``Exempt.ALL_OR_NONE`` stores at a time."""
@@ -53,7 +54,7 @@ class Exempt(Flag):
 
 def enqueue(
     queue: BaseQueue,
-    items: Sequence[Mapping[str, Any]],
+    items: Items,
     *,
     on_commit: bool | None = None,
     exempt: Exempt = Exempt.NOTHING,

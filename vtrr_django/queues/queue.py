@@ -8,7 +8,7 @@ from datetime import tzinfo
 from decimal import Decimal
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Literal, Unpack
+from typing import TYPE_CHECKING, Any, Literal
 
 from asgiref.sync import sync_to_async
 
@@ -19,14 +19,10 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.core.enqueue import Exempt, enqueue, store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.calls.job_options import JobOptions
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.context.propagation import Propagator
-from vtrr_django.domain.job import (
-    LeasedJob,
-    Outcome,
-)
+from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.job.ids import new_job_id, new_job_ids
@@ -36,9 +32,7 @@ from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key, check_queue_name
 from vtrr_django.engines.base import UNSET, Unset
-from vtrr_django.exceptions import (
-    ValidationError,
-)
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.maintenance import BATCH_SECONDS
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.limits.throttles import check_throttle
@@ -49,7 +43,7 @@ from vtrr_django.queues.source import LocalSource
 from vtrr_django.schedules.schedule import Schedule
 from vtrr_django.schedules.scheduler import Scheduler
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
-from vtrr_django.tasks.messages import message_item
+from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.task import Task
 from vtrr_django.worker.worker import Worker
 
@@ -114,39 +108,8 @@ class Queue(InspectableQueue, FinishMixin):
 
     # Enqueuing
 
-    def publish(
-        self,
-        message: object,
-        *,
-        partition_key: Key = CURRENT,
-        on_commit: bool | None = None,
-        **options: Unpack[JobOptions],
-    ) -> str:
-        """Enqueue a dataclass instance for its handler and return the job's id.
-
-        Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
-        See :meth:`Task.enqueue` and :meth:`Task.using` for the options and the exceptions.
-        """
-        given = {"partition_key": partition_key, **options}
-        item = message_item(message, given, self.config.max_payload_bytes)
-        return enqueue(self, [item], on_commit=on_commit)[0]
-
-    async def apublish(self, message: object, **options: Any) -> str:
-        """Asynchronous version of :meth:`publish`."""
-        return await sync_to_async(self.publish)(message, **options)
-
-    def put(
-        self,
-        task: Task,
-        items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
-        *,
-        path: str = "",
-        on_commit: bool | None = None,
-    ) -> list[str]:
-        return enqueue(
-            self, items, path=path, task=task, partition_key=partition_key, on_commit=on_commit
-        )
+    def put(self, task: Task | None, items: Items, partition_key: Key, **options: Any) -> list[str]:
+        return enqueue(self, items, task=task, partition_key=partition_key, **options)
 
     def put_each(self, name: str, items: Sequence[tuple[str, Mapping[str, Any]]]) -> list[str]:
         """Validate jobs for many tenants, enqueue them in batches and return their ids.
@@ -163,11 +126,6 @@ class Queue(InspectableQueue, FinishMixin):
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
         return enqueue(self, named, exempt=Exempt.ALL_OR_NONE)
-
-    def put_all(
-        self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
-    ) -> list[str]:
-        return enqueue(self, items, path=path, on_commit=on_commit)
 
     def take_over(self, task_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Import a vtrr-queue job for tenant ``""`` immediately and return its id.

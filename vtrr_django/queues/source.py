@@ -16,11 +16,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
-from vtrr_django.domain.job import (
-    LeasedJob,
-    Outcome,
-    Renewal,
-)
+from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing.contact import Contact
 from vtrr_django.domain.leasing.listener import Listener

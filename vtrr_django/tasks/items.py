@@ -15,6 +15,8 @@ from vtrr_django.domain.payloads.payload import payload_size
 from vtrr_django.domain.values import Key, child_path, describe
 from vtrr_django.exceptions import ValidationError
 
+Items = Sequence[Mapping[str, Any]]
+
 _ITEM_KEYS = frozenset(ITEM_KEYS)
 
 

@@ -5,18 +5,21 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from typing import Any, Concatenate, Literal, overload
+from typing import Any, Concatenate, Literal, Unpack, overload
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.domain.calls.job_options import JobOptions
 from vtrr_django.domain.calls.parameters import warn_unless_self
+from vtrr_django.domain.context.current_tenant import CURRENT
 from vtrr_django.domain.context.propagation import Propagator, capturing
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Key, describe
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.tasks.messages import message_items
+from vtrr_django.tasks.items import Items
+from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
 from vtrr_django.tasks.using import P, R
@@ -46,7 +49,7 @@ class TaskRegistry(ABC):
     @contextmanager
     def build(
         self,
-        items: Sequence[Mapping[str, Any]],
+        items: Items,
         *,
         path: str = "",
         task: Task | None = None,
@@ -81,34 +84,16 @@ class TaskRegistry(ABC):
             )
 
     @abstractmethod
-    def put(
-        self,
-        task: Task,
-        items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
-        *,
-        path: str = "",
-        on_commit: bool | None = None,
-    ) -> list[str]:
-        """Validate and enqueue jobs of one task; :meth:`Task.queue` and ``enqueue`` call it."""
+    def put(self, task: Task | None, items: Items, partition_key: Key, **options: Any) -> list[str]:
+        """Enqueue the jobs that :meth:`build` describes. See :meth:`put_all` for the options."""
 
     async def aput(
-        self,
-        task: Task,
-        items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
-        *,
-        path: str = "",
-        on_commit: bool | None = None,
+        self, task: Task | None, items: Items, partition_key: Key, **options: Any
     ) -> list[str]:
         """Asynchronous version of :meth:`put`."""
-        put = sync_to_async(self.put)
-        return await put(task, items, partition_key, path=path, on_commit=on_commit)
+        return await sync_to_async(self.put)(task, items, partition_key, **options)
 
-    @abstractmethod
-    def put_all(
-        self, items: Sequence[Mapping[str, Any]], *, path: str = "", on_commit: bool | None = None
-    ) -> list[str]:
+    def put_all(self, items: Items, *, path: str = "", on_commit: bool | None = None) -> list[str]:
         """Enqueue jobs for any tasks and tenants, and return their ids.
 
         This is atomic on a local queue. A remote queue sends atomic batches of up to 500 jobs or
@@ -125,6 +110,28 @@ class TaskRegistry(ABC):
             DuplicateJobError: An ``id`` belongs to a different job.
             StoreUnavailable: The database or Redis is unavailable.
         """
+        return self.put(None, items, "", path=path, on_commit=on_commit)
+
+    def publish(
+        self,
+        message: object,
+        *,
+        partition_key: Key = CURRENT,
+        on_commit: bool | None = None,
+        **options: Unpack[JobOptions],
+    ) -> str:
+        """Enqueue a dataclass instance for its handler and return the job's id.
+
+        Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
+        See :meth:`Task.enqueue` and :meth:`Task.using` for the options and the exceptions.
+        """
+        given = {"partition_key": partition_key, **options}
+        item = message_item(message, given, self.config.max_payload_bytes)
+        return self.put_all([item], on_commit=on_commit)[0]
+
+    async def apublish(self, message: object, **options: Any) -> str:
+        """Asynchronous version of :meth:`publish`."""
+        return await sync_to_async(self.publish)(message, **options)
 
     def publish_many(
         self, messages: Iterable[object], *, on_commit: bool | None = None, **options: Any

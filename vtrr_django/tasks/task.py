@@ -25,6 +25,7 @@ from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.items import (
+    Items,
     achecked_items,
     atask_tenant,
     checked_items,
@@ -43,27 +44,11 @@ class Owner(Protocol):
     @property
     def config(self) -> QueueConfig: ...
 
-    def put(
-        self,
-        task: Task,
-        items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
-        *,
-        path: str = "",
-        on_commit: bool | None = None,
-    ) -> list[str]:
-        """Validate and enqueue jobs of one task; return their ids, in order."""
+    def put(self, task: Task, items: Items, partition_key: Key, **options: Any) -> list[str]: ...
 
     async def aput(
-        self,
-        task: Task,
-        items: Sequence[Mapping[str, Any]],
-        partition_key: Key,
-        *,
-        path: str = "",
-        on_commit: bool | None = None,
-    ) -> list[str]:
-        """Asynchronous version of :meth:`put`."""
+        self, task: Task, items: Items, partition_key: Key, **options: Any
+    ) -> list[str]: ...
 
 
 class _QueueLimit:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -17,6 +17,7 @@ from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.domain.payloads.payload import dump_payload, pack_context
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.task import Runnable, Task
 from vtrr_django.tasks.unique import with_unique_key
 
@@ -27,7 +28,7 @@ _REQUIRED = ("weight", "priority")
 
 
 def new_jobs(
-    items: Sequence[Mapping[str, Any]],
+    items: Items,
     *,
     max_bytes: int,
     path: str = "",

@@ -13,6 +13,10 @@ def log_coverage(fair: FairOptions) -> None:
     """Log a warning for everything that the worker will not run fairly."""
     _log_queues(fair)
     _warn_of_undeclared_queues(fair)
+    for queue in fair.queues().values():
+        if queue.config.time_limit or queue.config.soft_time_limit:
+            message = "The time limits of queue %s don't apply to Celery tasks. Set Celery's own."
+            logger.warning(message, queue.name)
     if names := sorted(filter(fair.needs_broker, fair.app.tasks)):
         logger.warning(
             "These tasks have their own Strategy, so they stay in the broker and are not fair: %s.",

@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import partial
-from typing import Any, Final
+from functools import cache, partial
+from typing import Any, Final, cast
 
 from billiard.einfo import ExceptionInfo
 from django.db import connections
@@ -24,6 +24,7 @@ from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
+from vtrr_django.domain.job.progress import LISTENERS, Listener
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.queue import get_queue
@@ -56,6 +57,21 @@ class Run:
     valid_until: float = 0.0
 
 
+class _NoProgress:
+    """Receives the calls of ``current_job().progress()``, which a Celery task cannot use."""
+
+    def report(self, job: LeasedJob, values: object) -> bool:
+        if values is not None:
+            _warn_of_progress(job.task_name)
+        return False
+
+
+@cache
+def _warn_of_progress(task_name: str) -> None:
+    message = "The progress() of Celery task %s is not saved. Use Celery's update_state()."
+    logger.warning(message, task_name, extra={"task_name": task_name})
+
+
 def submit(target: Any, run: Run, pool: Any, tracer: Any, *, args: Any, **options: Any) -> Any:
     """Make the pool call ``target``, which takes the arguments of :func:`run_task`."""
     # If a process dies, Celery sends the task's errbacks from the main process.
@@ -77,6 +93,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
     try:
         with tenant(run.key):
             if run.job is not None:
+                LISTENERS[run.job.token] = cast("Listener", _NoProgress())
                 queue = get_queue(run.job.queue)
                 watch_jobs(connections[queue.config.database])
                 queue.source.job_started(run.job, run.worker_id)
@@ -89,6 +106,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
         CURRENT_JOB.reset(tokens[0])
         _UNSCOPED.reset(tokens[1])
         if run.job is not None:
+            LISTENERS.pop(run.job.token, None)
             apply_deferred_throttles(run.job)
 
 

@@ -172,7 +172,8 @@ def make_run_method(queue: Queue, runnable: Runnable) -> Callable[..., object]:
         return registered.run(self, job)
 
     function = getattr(runnable, "function", None)
-    run.__name__ = getattr(function, "__name__", "handler")
+    name = getattr(function, "__name__", "")
+    run.__name__ = name if name.isidentifier() else "handler"  # Celery compiles a def with it.
     run.__qualname__ = getattr(function, "__qualname__", run.__name__)
     run.__module__ = getattr(function, "__module__", run.__module__)
     run.__doc__ = getattr(function, "__doc__", None)

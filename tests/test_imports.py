@@ -1,0 +1,26 @@
+"""import-linter cannot see the modules that are imported by name."""
+
+import re
+from pathlib import Path
+
+import grimp
+
+import vtrr_django
+
+BY_NAME = re.compile(r'import_(?:string|module)\(\s*"(vtrr_django[\w.]*)"')
+
+
+def test_no_import_cycle_hides_in_a_string():
+    graph, root = (
+        grimp.build_graph("vtrr_django", cache_dir=None),
+        Path(vtrr_django.__file__).parent,
+    )
+    imports = [
+        (".".join(path.relative_to(root.parent).with_suffix("").parts), name)
+        for path in root.rglob("*.py")
+        for name in BY_NAME.findall(path.read_text())
+    ]
+    assert imports
+    for importer, name in imports:
+        imported = name if name in graph.modules else name.rpartition(".")[0]
+        assert not graph.chain_exists(imported, importer.removesuffix(".__init__")), name
