@@ -5,12 +5,12 @@ from __future__ import annotations
 import logging
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import pytest
 
 from tests.api.api_client import Api
 from tests.clock import Clock
+from tests.worker.fakes import MemorySource
 from vtrr_django.api import maintenance
 from vtrr_django.api.maintenance import RequestMaintenance
 from vtrr_django.exceptions import StoreUnavailable
@@ -52,20 +52,13 @@ def test_statistics_are_saved_at_shutdown(api, queue):
 # -- the rules by themselves -------------------------------------------------------
 
 
-class Fake:
+class Fake(MemorySource):
     """A queue that notes what is done, and does not answer when it is told not to."""
 
-    name = "fake"
-
     def __init__(self) -> None:
+        super().__init__("fake", reclaim_interval=5.0)
         self.done: list[str] = []
         self.away = False
-
-    @property
-    def config(self) -> Any:
-        return self
-
-    reclaim_interval = 5.0
 
     def _do(self, what: str) -> None:
         self.done.append(what)
@@ -78,7 +71,7 @@ class Fake:
     def reclaim_and_dispatch(self) -> None:
         self._do("reclaim")
 
-    def measure(self) -> None:
+    def measure(self, worker_id, beat) -> None:
         self._do("measure")
 
     def prune(self) -> None:

@@ -58,8 +58,8 @@ def test_three_workers_are_killed_across_a_clock_change(make_queue, clock, monke
 
     monkeypatch.setattr(run, "BATCH", 20)
     monkeypatch.setattr(run, "_MAX_PAUSE", 0)
-    for function in ("load", "_store", "_save_batch"):
-        monkeypatch.setattr(run.Run, function, dying_after(getattr(run.Run, function)))
+    for owner, function in ((run.Run, "load"), (run.Insertion, "write"), (run.Run, "_save_batch")):
+        monkeypatch.setattr(owner, function, dying_after(getattr(owner, function)))
     monkeypatch.setattr(scheduler._RunThread, "start", lambda self: self.work())
     workers = [new_worker() for _ in range(3)]
     for half_hour in range(49):
