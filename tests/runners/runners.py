@@ -57,6 +57,7 @@ class Runner:
         self.queues = {kind: get_queue(self.plan.queue_name(kind)) for kind in jobs.KINDS}
         self.queue = self.queues["plain"]
         stack.callback(self.queue.schedules.clear)  # The system checks would report it.
+        self.fire_schedule()  # A running worker can take five seconds to notice this.
         self.start()
 
     def settings(self):
@@ -125,7 +126,8 @@ class Runner:
         return self.running(name := uuid.uuid4().hex, partition_key=name)
 
     def fire_schedule(self):
-        self.queue.schedules["yearly"].run_now()
+        for schedule in self.queue.schedules.values():
+            schedule.run_now()
 
 
 class Worker(Runner):
