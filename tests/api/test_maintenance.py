@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import pytest
 
@@ -121,7 +122,7 @@ def test_an_outage_is_logged_once_and_backs_off(clock, caplog):
 @pytest.mark.parametrize("broken", ["reclaim_and_dispatch", "archive", "measure", "prune"])
 def test_a_failing_step_does_not_block_the_others(clock, caplog, broken):
     queue = Fake()
-    setattr(queue, broken, None)
+    setattr(queue, broken, Mock(side_effect=TypeError))
     runner = RequestMaintenance(queue)
     for _ in range(200):
         runner.run_due()
