@@ -67,6 +67,14 @@ def pytest_make_collect_report(collector: pytest.Collector):
     return report
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Apply the ``pytestmark`` list of a conftest.py to all tests in and below its folder."""
+    for folder in item.path.parents:
+        conftest = item.config.pluginmanager.get_plugin(str(folder / "conftest.py"))
+        for mark in getattr(conftest, "pytestmark", ()):
+            item.add_marker(mark)
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]):
     """Start the long files first, so that all processes finish at about the same time."""

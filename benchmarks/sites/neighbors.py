@@ -116,9 +116,13 @@ def _declare_schedule(n: int, spread: int) -> Schedule:
         jobs.stamp()
         return [f"tenant {tenant}" for tenant in range(n)]
 
+    def stamp(record: logging.LogRecord) -> bool:
+        jobs.stamp()
+        return True
+
     logger = logging.getLogger("vtrr_django.schedules")
     logger.setLevel(logging.INFO)
-    logger.addFilter(lambda record: jobs.stamp() or True)
+    logger.addFilter(stamp)
     return queue.schedule("yearly", periodic, every=365 * 86400, tenants=tenants, spread=spread)
 
 

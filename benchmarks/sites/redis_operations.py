@@ -49,7 +49,7 @@ def lease_and_ack(blocks: int, batch: int) -> Pairs:
     """Return the rates of leased jobs and of empty scripts on the same client."""
     _flush()
     fill("default", (blocks + 1) * BLOCK, tenants=20)
-    client = queue.engine.commands.client  # type: ignore[attr-defined]
+    client = queue.engine.commands.client
     digest = client.script_load("return 1")
     leased = queue.lease(batch)
 

@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 from django.apps import apps
 from django.contrib.auth import get_user_model
@@ -166,7 +167,7 @@ def _runs() -> list[fairness_report.Run]:
         )
     }
     # A model can't be imported until site.prepare() has set up Django.
-    completed_job = apps.get_model("vtrr_django", "CompletedJob")
+    completed_job: Any = apps.get_model("vtrr_django", "CompletedJob")
     jobs = completed_job.objects.filter(
         queue="uploads", partition_key__in=list(names), task_name__endswith=".process_upload"
     )

@@ -7,7 +7,7 @@ from example_project.uploads.models import Upload
 
 
 @admin.register(Upload)
-class UploadAdmin(admin.ModelAdmin):
+class UploadAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
     """Uploads are looked at and deleted here; only the job changes them."""
 
     list_display = ["original_name", "owner", "state", "content_type", "size", "created_at"]

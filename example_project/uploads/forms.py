@@ -22,9 +22,9 @@ class MultipleFileField(forms.FileField):
     widget = MultipleFileInput
 
     def clean(
-        self, data: Sequence[UploadedFile] | UploadedFile | None, initial: Any = None
-    ) -> list[UploadedFile]:
-        files = list(data) if isinstance(data, list | tuple) else [data]
+        self, data: Sequence[UploadedFile[Any]] | UploadedFile[Any] | None, initial: Any = None
+    ) -> list[UploadedFile[Any]]:
+        files: list[Any] = list(data) if isinstance(data, list | tuple) else [data]
         if not files:
             files = [None]  # FileField's own "this field is required"
         _check_number(len(files))
@@ -50,10 +50,10 @@ def _check_number(number: int) -> None:
         )
 
 
-def _check_size(file: UploadedFile | None) -> None:
+def _check_size(file: UploadedFile[Any] | None) -> None:
     if file is not None and (file.size or 0) > settings.UPLOADS_MAX_FILE_BYTES:
         raise ValidationError(
-            f"“{file.name}” is {filesizeformat(file.size)}. "
+            f"“{file.name}” is {filesizeformat(file.size or 0)}. "
             f"The limit per file is {filesizeformat(settings.UPLOADS_MAX_FILE_BYTES)}."
         )
 
@@ -67,7 +67,7 @@ def _check_total(total: int) -> None:
 
 
 class UploadForm(forms.Form):
-    files = MultipleFileField(
+    files = MultipleFileField(  # type: ignore[assignment]
         label="Files",
         allow_empty_file=True,
         error_messages={"required": "Please choose at least one file."},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from django.contrib.auth.models import AbstractBaseUser
 from django.core.files.storage import default_storage
@@ -20,7 +21,7 @@ def weight_of(size: int) -> int:
     return max(1, -(-size // MIB))
 
 
-def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile]) -> list[Upload]:
+def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[Upload]:
     """Store ``files`` of ``owner`` and enqueue a batch with one job for each.
 
     A failure leaves no rows or files. A database queue stores the jobs in the same transaction as
@@ -44,7 +45,7 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile]) -> list[Uploa
     return uploads
 
 
-def _store(owner: AbstractBaseUser, file: UploadedFile) -> Upload:
+def _store(owner: AbstractBaseUser, file: UploadedFile[Any]) -> Upload:
     upload = Upload(owner=owner, original_name=_as_text(file.name), size=file.size or 0)
     upload.file = default_storage.save(original_path(upload), file)
     return upload

@@ -42,7 +42,7 @@ def index(request: HttpRequest) -> HttpResponse:
         if wants_json:
             return JsonResponse({"errors": form.errors["files"]}, status=400)
         return _page(request, form, status=400)
-    uploads = services.accept(request.user, form.cleaned_data["files"])
+    uploads = services.accept(request.user, form.cleaned_data["files"])  # type: ignore[arg-type]
     if wants_json:
         return JsonResponse({"created": [upload.pk for upload in uploads]}, status=201)
     count = "1 file was" if len(uploads) == 1 else f"{len(uploads)} files were"
@@ -65,7 +65,7 @@ def _list(request: HttpRequest) -> dict[str, Any]:
     page = presentation.page_of(uploads, request.GET.get("page"))
     return {
         "page": page,
-        "batches": presentation.batches_of(request.user.pk),
+        "batches": presentation.batches_of(request.user.pk),  # type: ignore[arg-type]
         "counts": presentation.counts_of(uploads),
         "rows": presentation.rows_of(uploads, list(page)),
     }

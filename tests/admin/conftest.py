@@ -6,6 +6,8 @@ from django.test import override_settings
 
 from tests.admin.helpers import LIMITS, log_in
 
+pytestmark = [pytest.mark.admin_versions]
+
 
 @pytest.fixture(autouse=True, scope="module")
 def _urls():

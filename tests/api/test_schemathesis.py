@@ -6,7 +6,7 @@ from tests import services
 from tests.api.fuzzing import STRESS, configured, expect_no_problem
 from tests.api.signing import SECRET
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def check(store, make_queue, serve, settings):
     return run
 
 
-@pytest.mark.stores("sqlite", "redis", *(["postgres", "mariadb"] if STRESS else []))
+@pytest.mark.stores("redis", slow=["sqlite", *(["postgres", "mariadb"] if STRESS else [])])
 def test_with_the_secret(check, store):
     # Boundary values mostly test validation, which doesn't depend on the store.
     check(auth=True, small=store.name != "sqlite" and not STRESS)

@@ -2,6 +2,8 @@ import pytest
 
 from tests.backend import tasks
 
+pytestmark = [pytest.mark.all_versions, pytest.mark.django_6_0]
+
 
 @pytest.fixture(autouse=True)
 def _fair_backend(settings):

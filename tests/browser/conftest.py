@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,16 +12,11 @@ from tests.browser.site_process import Site
 from tests.own_redis import PROGRAM, OwnRedis
 from vtrr_django import get_queue
 
+pytestmark = [pytest.mark.extended]
+
 QUEUES = {"orm": "orders", "redis": "uploads"}
 
 SECRET = "CANARY-of-the-settings"
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    for item in items:
-        if item.path.is_relative_to(Path(__file__).parent):
-            item.add_marker(pytest.mark.slow)
 
 
 @pytest.fixture(autouse=True, scope="module")

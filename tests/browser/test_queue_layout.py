@@ -2,12 +2,16 @@
 
 from uuid import UUID
 
+import pytest
+
 from tests.admin.helpers import all_urls, fill
 from tests.browser import urls
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import put
 from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import PartitionSample, WorkerSighting
+
+pytestmark = pytest.mark.admin_versions
 
 _BOXES = """
 return [...document.querySelectorAll(arguments[0])].map((x) => x.getBoundingClientRect().toJSON())

@@ -146,7 +146,8 @@ def _drain(store: Store, queue: Queue, journaled: JournaledQueue) -> None:
                 journaled.end(OutcomeKind.ACK, job)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.stores("postgres", slow=["sqlite", "mariadb", "redis"])
 def test_everything_adds_up(store, make_queue, make_process_group, seed, seconds):
     rng = random.Random(seed)
     config, kills = rng.choice(CONFIGS), rng.random() < 0.7

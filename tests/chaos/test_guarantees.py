@@ -6,8 +6,10 @@ from tests import launcher, services
 from tests.chaos.scenarios import SCENARIOS
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    "name", [pytest.param(n, marks=() if n == "redis" else pytest.mark.slow) for n in SCENARIOS]
+)
 def test_no_accepted_job_is_lost(name):
     for program in SCENARIOS[name].missing_programs():
         services.need_program(program)

@@ -23,6 +23,7 @@ COMMANDS = {
     "remote": ("-c", SETUP + "w = queue.worker(); w.install_signal_handlers(); w.run()"),
 }
 QUICK = {("sentry", runner, "sqlite") for runner in ("vtrr_worker", "triggers", "fair")}
+QUICK |= {("opentelemetry", "remote", "sqlite")}
 CASES = [
     (sdk, runner, store)
     for sdk in ("sentry", "opentelemetry")
@@ -39,7 +40,7 @@ CASES = [
 def test_only_the_projects_code_is_traced(tmp_path, request, sdk, runner, store):
     if sdk == "sentry":
         services.need_package("sentry_sdk")
-    else:  # These packages would downgrade the SDK, so no dependency group has them.
+    else:
         for name in ("", ".sqlite3", ".redis", ".httpx"):
             services.need_package(f"opentelemetry.instrumentation{name}")
     queue = {"LEASE_SECONDS": 2, "RECLAIM_INTERVAL": 0.25}

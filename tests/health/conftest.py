@@ -19,6 +19,8 @@ from vtrr_django.db.store import Store
 from vtrr_django.health import Finding, check_health
 from vtrr_django.models import QueueTotals, WorkerSighting
 
+pytestmark = [pytest.mark.server_side_binding]
+
 
 def findings(queue: Queue) -> dict[str, Finding]:
     """Return what a check finds of a queue, by what was looked at."""

@@ -13,7 +13,11 @@ from vtrr_django.db import deadlines, sessions
 from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.models.tables import BUCKET, JOB
 
-pytestmark = [pytest.mark.stores("postgres", "mariadb"), pytest.mark.extended]
+pytestmark = [
+    pytest.mark.mysqlclient,
+    pytest.mark.stores("postgres", "mariadb"),
+    pytest.mark.extended,
+]
 postgres = pytest.mark.stores("postgres")
 
 SLEEP = {"postgres": "SELECT pg_sleep({})", "mariadb": "SELECT SLEEP({})"}

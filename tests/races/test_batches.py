@@ -27,9 +27,9 @@ def work(part):
     part.queue.worker(concurrency=2, poll_interval=0.05, backoff_interval=0.05).run()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("retention", [0, 1000])
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
+@pytest.mark.extended
+@pytest.mark.parametrize("retention", [0, pytest.param(1000, marks=pytest.mark.slow)])
+@pytest.mark.stores("redis", slow=["sqlite", "postgres", "mariadb"])
 def test_a_batch_calls_back_once_with_the_right_counts(make_queue, make_process_group, retention):
     size, kills = 1000, 20
     queue = make_queue(

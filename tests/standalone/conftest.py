@@ -2,6 +2,8 @@ import pytest
 
 from tests.standalone.programs import Programs
 
+pytestmark = [pytest.mark.console_script]
+
 
 @pytest.fixture
 def programs(tmp_path):

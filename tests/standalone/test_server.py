@@ -16,7 +16,7 @@ from vtrr_django import UnknownQueueError
 from vtrr_django.client import RemoteQueue
 from vtrr_django.liteworks import Liteworks
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 SECRET = "s3cret"
 WITH_SECRET = ("--host", "127.0.0.1", "--secret", SECRET)

@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[2]
 SAMPLE = Path(__file__).with_name("typed_sample.py")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_mypy_reports_exactly_the_marked_mistakes():
     # The project's configuration and cache make this quick after "make lint".
     command = [sys.executable, "-m", "mypy", str(SAMPLE)]

@@ -4,7 +4,7 @@ import pytest
 
 from tests.docs.test_examples import shell
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 FILES = {
     "settings.py": """

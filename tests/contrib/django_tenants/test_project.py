@@ -13,7 +13,7 @@ from tests.contrib.django_tenants.reports import read_reports
 from tests.docs.pages import example
 from tests.races.waiting import until
 
-pytestmark = [pytest.mark.extended, pytest.mark.service("postgres")]
+pytestmark = [pytest.mark.oldest_celery, pytest.mark.extended, pytest.mark.service("postgres")]
 
 ACME, GLOBEX, PUBLIC = ("acme", "acme"), ("globex", "globex"), ("public", "")
 SWITCHES = {

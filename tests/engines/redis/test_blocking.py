@@ -16,7 +16,7 @@ from vtrr_django.domain.job import NewJob, Renewal
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True)]
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
 LIMIT = 4_500
 """The most commands that one call may run, and the most elements that it may change."""

@@ -16,6 +16,8 @@ from tests.redis_setups import FAST_SYNC, send, wait_for_replica
 from vtrr_django.engines.redis import checks
 from vtrr_django.engines.redis.client import connect
 
+pytestmark = pytest.mark.redis_py_versions
+
 QUIET = {"socket_timeout": 5}
 
 

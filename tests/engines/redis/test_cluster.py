@@ -24,7 +24,11 @@ from vtrr_django.engines.redis import codec, routing
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.scripts import load
 
-pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
+pytestmark = [
+    pytest.mark.redis_py_versions,
+    pytest.mark.extended,
+    pytest.mark.django_db(transaction=True),
+]
 
 CONFIG = {"requirepass": "p@ss", "masterauth": "p@ss", "appendonly": "yes"}
 

@@ -10,6 +10,8 @@ from tests.redis_setups import send
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 
+pytestmark = pytest.mark.redis_py_versions
+
 
 @pytest.fixture
 def server(disposable_redis):

@@ -18,7 +18,7 @@ from vtrr_django.engines.redis import codec, commands
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.health import check_health
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.redis_py_versions, pytest.mark.django_db(transaction=True)]
 
 ONE_REPLICA = {"MIN_REPLICAS": 1}
 

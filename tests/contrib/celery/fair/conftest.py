@@ -14,6 +14,8 @@ from tests.contrib.celery.project import celery_app
 from vtrr_django import tenant
 from vtrr_django.contrib.celery.fair import threads
 
+pytestmark = [pytest.mark.oldest_celery]
+
 # Collecting a module that imports a @shared_task finalizes the current app, which is this one.
 # Unless it is closed, the tasks of unrelated tests are then registered on it.
 celery_app.close()

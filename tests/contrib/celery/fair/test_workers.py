@@ -8,7 +8,6 @@ import signal
 import socket
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from importlib.util import find_spec
 from pathlib import Path
 
 import celery
@@ -39,8 +38,6 @@ class Worker:
     @pytest.fixture(scope="class")
     @classmethod
     def site(cls, open_site):
-        if cls.pool == "gevent" and find_spec("gevent") is None:
-            pytest.skip("gevent is not installed")
         vtrr = {"TENANT_SCOPE": f"{tasks.__name__}.scope"}
         # Jobs that are leased ahead keep their order. With few of them, a small backlog is enough.
         config = {"MAX_TIMEOUTS": MAX_TIMEOUTS, "PREFETCH": 2}
@@ -488,7 +485,6 @@ class TestPrefork(Results, Canvas, Scheduling, Tenants, Concurrency, Processes):
             assert site.labels() == ["a"]
 
 
-@pytest.mark.slow
 class TestThreads(Results, Canvas, Scheduling, Tenants, Concurrency):
     broker, store, pool = "rabbitmq", "redis", "threads"
 

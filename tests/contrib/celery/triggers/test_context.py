@@ -19,10 +19,13 @@ def django_structlog(monkeypatch):
     before_task_publish.disconnect(receiver)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("store_name", "broker", "pool"),
-    [("redis", "redis", "prefork"), ("postgres", "rabbitmq", "threads")],
+    [
+        ("redis", "redis", "prefork"),
+        pytest.param("postgres", "rabbitmq", "threads", marks=pytest.mark.slow),
+    ],
 )
 def test_jobs_do_not_log_other_users(open_site, django_structlog, store_name, broker, pool):
     with open_site(store_name, broker, QUEUES) as site:

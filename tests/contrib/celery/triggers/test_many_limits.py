@@ -9,7 +9,7 @@ from tests.contrib.celery.triggers.test_workers import OK, RETRIED, SOFT
 from tests.races.waiting import until
 from vtrr_django.domain.job import LEASE_TIMEOUT
 
-pytestmark = [pytest.mark.slow, pytest.mark.django_db(transaction=True, databases="__all__")]
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 
 def test_a_task_that_is_registered_after_the_worker_started(open_site):
@@ -21,9 +21,12 @@ def test_a_task_that_is_registered_after_the_worker_started(open_site):
         assert site.starts(job) == RETRIED
 
 
-@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent", "eventlet"])
+@pytest.mark.parametrize(
+    "pool",
+    ["prefork", "threads", "solo", "gevent", pytest.param("eventlet", marks=pytest.mark.slow)],
+)
 def test_the_workers_limits_apply_only_to_tasks_without_their_own(open_site, pool):
-    if pool in ("gevent", "eventlet") and find_spec(pool) is None:
+    if pool == "eventlet" and find_spec(pool) is None:
         pytest.skip(f"{pool} is not installed.")
     with open_site("redis", "redis", {"plain": {}}) as site:
         limits = ("--soft-time-limit", "0.5", "--time-limit", "1.5")

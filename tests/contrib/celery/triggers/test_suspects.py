@@ -51,7 +51,7 @@ def only(site, queue):
     ],
 )
 def test_only_the_job_that_crashes_fails(open_site, pool, store_name, options):
-    if pool != "threads" and find_spec(pool) is None:
+    if pool == "eventlet" and find_spec(pool) is None:
         pytest.skip(f"{pool} is not installed.")
     options = {"MAX_TIMEOUTS": 3, "MAX_CONCURRENCY": 4, **options}
     queues = {"plain": options, "plain-2": options}

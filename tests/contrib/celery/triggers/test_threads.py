@@ -18,7 +18,7 @@ from tests.contrib.celery.triggers.test_workers import (
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 class TestThreadsOnRedis(AnyPool, ConcurrentPool, SingleProcessPool):
     deployment = "redis", "redis", "threads"
 

@@ -1,0 +1,3 @@
+import pytest
+
+pytestmark = [pytest.mark.server_side_binding]
