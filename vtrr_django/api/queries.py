@@ -7,6 +7,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from vtrr_django.api.endpoint import ApiCall, logger
+from vtrr_django.api.response_schemas import RESPONSE_SCHEMAS
 from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http.protocol import with_unix_times
@@ -19,18 +20,13 @@ from vtrr_django.redact import redact_result
 from vtrr_django.reports.overview import Overview, overviews
 from vtrr_django.reports.tenant_lookup import tenant_names
 
-JOB_FIELDS: Final = (
-    *("id", "queue", "status", "partition_key", "delivery_count", "timeouts", "worker_id"),
-    *("enqueued_at", "started_at", "finished_at", "has_result", "error_class"),
-    *("stop_requested", "stopped", "batch_id"),
-)
-MINUTE_FIELDS: Final = (
-    *("at", "leases", "completed", "failed", "ready", "leased", "scheduled", "oldest_wait"),
-    "waiting",
-)
-
-
 HIDDEN: Final = "(hidden: requires the see_payloads permission)"
+
+
+def _fields(schema: str, source: object, **values: Any) -> dict[str, Any]:
+    """Return the fields that a schema declares. Those not in ``values`` come from ``source``."""
+    names = RESPONSE_SCHEMAS[schema]["properties"]
+    return {name: values[name] if name in values else getattr(source, name) for name in names}
 
 
 def queues(call: ApiCall) -> Any:
@@ -80,15 +76,15 @@ def job(call: ApiCall) -> Any:
     found = call.queue.find(call.data["id"])
     if found is None:
         raise ApiError(404, f"Job {call.data['id']} was not found in queue {call.queue.name}.")
-    data = {name: getattr(found, name) for name in JOB_FIELDS} | {"task": found.task_name}
-    data |= {"progress": _progress(call, found)}
+    data = _fields(
+        "JobStatus", found, task=found.task_name, progress=_progress(call, found), result=None
+    )
     if not call.may_see_payloads:
         hidden = {"reason": found.reason and HIDDEN, "result": HIDDEN if found.has_result else None}
         return data | hidden
-    result = None
     if found.result_json is not None:
-        result = redact_result(found.task_name, load_result(found.result_json)["value"])
-    return data | {"reason": found.reason, "result": result}
+        data["result"] = redact_result(found.task_name, load_result(found.result_json)["value"])
+    return data
 
 
 def _progress(call: ApiCall, job: JobStatus) -> dict[str, Any] | None:
@@ -115,5 +111,5 @@ def partitions(call: ApiCall) -> Any:
 def minutes(call: ApiCall) -> Any:
     """Return every minute of the last hour, oldest first."""
     rows = call.queue.figures.minutes()
-    data = [{name: getattr(row, name) for name in MINUTE_FIELDS} for row in rows]
+    data = [_fields("Minute", row) for row in rows]
     return {"minutes": data} | _names(key for row in rows for key in row.waiting)
