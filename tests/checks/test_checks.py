@@ -662,4 +662,4 @@ def test_w026_a_rate_that_no_queue_names(settings):
 
 def test_w026_accepts_the_parsed_settings_of_standalone_queues(settings):
     settings.VTRR = conf.parse({})
-    assert check_rates() == []
+    assert list(check_rates()) == []

@@ -11,6 +11,7 @@ from typing import Any
 
 from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.targets import target_of
+from vtrr_django.domain.calls.job_options import Trait, options_with
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, COUNTS, BatchStatus
 from vtrr_django.domain.payloads.payload import add_option, with_arguments
@@ -18,7 +19,7 @@ from vtrr_django.domain.values import MAX_PRIORITY, describe
 from vtrr_django.exceptions import UnknownQueueError, ValidationError
 from vtrr_django.tasks.using import TaskWithOptions
 
-_IGNORED = ("id", "msg_id", "parent_id", "priority", "unique", "unique_on")
+_IGNORED = ("id", "msg_id", "parent_id", "priority", *options_with(Trait.UNIQUE))
 
 
 def check_supported(queue: BaseQueue, other: BaseQueue, path: str) -> None:
@@ -47,7 +48,7 @@ def dump_callback(queue: BaseQueue, then: object, key: str) -> dict[str, Any]:
     given = then.options if isinstance(then, TaskWithOptions) else {}
     if ignored := [name for name in _IGNORED if given.get(name)]:
         message = (
-            "The callback %s ignores %s. It has its batch's id, and runs first for its tenant."
+            "The callback %s ignores %s. It has its batch's id, is never merged, and runs first."
         )
         logger.warning(
             message, target.item["task"], ", ".join(ignored), extra={"queue": queue.name}

@@ -6,10 +6,8 @@ Redis, or run ``manage.py check --database ALIAS`` to connect to a database.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from django.core import checks
-from django.core.checks import CheckMessage, Tags
+from django.core.checks import Tags
 
 from vtrr_django.checks.beat import check_beat_rows, check_beat_scheduler
 from vtrr_django.checks.celery import check_celery_app, check_celery_queues
@@ -26,7 +24,7 @@ TAG = "vtrr"
 
 def register() -> None:
     """Register all checks; ``AppConfig.ready()`` calls it."""
-    offline: tuple[Callable[..., list[CheckMessage]], ...] = (
+    offline = (
         check_settings,
         check_secrets,
         check_engines,

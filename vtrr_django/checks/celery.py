@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from importlib.util import find_spec
 from typing import Any
 
@@ -15,102 +16,86 @@ SHORT_VISIBILITY = 660.0
 """The longest backoff of Celery's ``autoretry_for`` (600 seconds), plus a minute."""
 
 
-def check_celery_queues(**kwargs: Any) -> list[CheckMessage]:
+def check_celery_queues(**kwargs: Any) -> Iterator[CheckMessage]:
     """E010: Two queues share a Celery queue. E014: Celery is not installed."""
-    messages: list[CheckMessage] = []
     owners: dict[str, str] = {}
     for name, config in configured_queues():
         celery_queue = config.celery_queue
         if celery_queue is None:
             continue
         if find_spec("celery") is None:
-            messages.append(
-                Error(
-                    f"Queue {name!r} has a CELERY_QUEUE, but Celery is not installed.",
-                    hint=(
-                        'Install it with "pip install celery packaging" (the vtrr-django[celery] '
-                        'extra), or remove CELERY_QUEUE and run "manage.py vtrr_worker --queue '
-                        f'{name}".'
-                    ),
-                    obj=queue_path(name, "CELERY_QUEUE"),
-                    id="vtrr.E014",
-                )
+            yield Error(
+                f"Queue {name!r} has a CELERY_QUEUE, but Celery is not installed.",
+                hint=(
+                    'Install it with "pip install celery packaging" (the vtrr-django[celery] '
+                    'extra), or remove CELERY_QUEUE and run "manage.py vtrr_worker --queue '
+                    f'{name}".'
+                ),
+                obj=queue_path(name, "CELERY_QUEUE"),
+                id="vtrr.E014",
             )
         first = owners.setdefault(celery_queue, name)
         if first != name:
-            messages.append(
-                Error(
-                    f"Queues {first!r} and {name!r} use the same Celery queue, {celery_queue!r}, "
-                    "so their triggers would be mixed up.",
-                    hint="Give each queue its own CELERY_QUEUE.",
-                    obj=queue_path(name, "CELERY_QUEUE"),
-                    id="vtrr.E010",
-                )
+            yield Error(
+                f"Queues {first!r} and {name!r} use the same Celery queue, {celery_queue!r}, "
+                "so their triggers would be mixed up.",
+                hint="Give each queue its own CELERY_QUEUE.",
+                obj=queue_path(name, "CELERY_QUEUE"),
+                id="vtrr.E010",
             )
-    return messages
 
 
-def check_celery_app(**kwargs: Any) -> list[CheckMessage]:
+def check_celery_app(**kwargs: Any) -> Iterator[CheckMessage]:
     """E015, W005, W012, W013: The Celery app is missing or misconfigured."""
     queues = {
         name: config for name, config in configured_queues() if config.celery_queue is not None
     }
     if not queues or find_spec("celery") is None:
-        return []
+        return
     try:
         facts = import_string("vtrr_django.contrib.celery.inspect.app_info")()
     except Exception as error:  # noqa: BLE001 - broker clients raise many kinds of error
-        return [
-            checks.Error(
-                f"Celery cannot use its broker settings. {type(error).__name__}: {error}",
-                hint=(
-                    "Install the broker's client library, or correct CELERY_BROKER_URL and its "
-                    "options."
-                ),
-                obj="settings.CELERY_BROKER_URL",
-                id="vtrr.E015",
-            )
-        ]
-    messages: list[CheckMessage] = []
+        yield checks.Error(
+            f"Celery cannot use its broker settings. {type(error).__name__}: {error}",
+            hint=(
+                "Install the broker's client library, or correct CELERY_BROKER_URL and its options."
+            ),
+            obj="settings.CELERY_BROKER_URL",
+            id="vtrr.E015",
+        )
+        return
     if facts.fallback:
-        return [
-            checks.Warning(
-                "No Celery app is loaded, so triggers would be sent to Celery's default broker, "
-                "amqp://localhost.",
-                hint=(
-                    'Add "from .celery import app as celery_app" to the __init__.py of your '
-                    "project package."
-                ),
-                obj="settings.VTRR['QUEUES']",
-                id="vtrr.W005",
-            )
-        ]
+        yield checks.Warning(
+            "No Celery app is loaded, so triggers would be sent to Celery's default broker, "
+            "amqp://localhost.",
+            hint=(
+                'Add "from .celery import app as celery_app" to the __init__.py of your '
+                "project package."
+            ),
+            obj="settings.VTRR['QUEUES']",
+            id="vtrr.W005",
+        )
+        return
     for name, config in queues.items():
         if config.celery_queue == facts.default_queue:
-            messages.append(
-                checks.Warning(
-                    f"Queue {name!r} uses Celery's default queue, {facts.default_queue!r}. Other "
-                    "tasks waiting there are counted as triggers, so jobs may be delayed.",
-                    hint=(
-                        "Use a dedicated CELERY_QUEUE, and pass its name to the Celery worker with "
-                        "-Q."
-                    ),
-                    obj=queue_path(name, "CELERY_QUEUE"),
-                    id="vtrr.W012",
-                )
+            yield checks.Warning(
+                f"Queue {name!r} uses Celery's default queue, {facts.default_queue!r}. Other "
+                "tasks waiting there are counted as triggers, so jobs may be delayed.",
+                hint=(
+                    "Use a dedicated CELERY_QUEUE, and pass its name to the Celery worker with -Q."
+                ),
+                obj=queue_path(name, "CELERY_QUEUE"),
+                id="vtrr.W012",
             )
         if facts.visibility_timeout is not None and facts.visibility_timeout < SHORT_VISIBILITY:
-            messages.append(
-                checks.Warning(
-                    f"The broker's visibility timeout is only {facts.visibility_timeout:g} s. A "
-                    "job that is retried after a longer delay moves to the end of its tenant's "
-                    "backlog.",
-                    hint=(
-                        "Raise visibility_timeout in CELERY_BROKER_TRANSPORT_OPTIONS above your "
-                        "longest retry delay. The default is 3600 for Redis and 1800 for SQS."
-                    ),
-                    obj="settings.CELERY_BROKER_TRANSPORT_OPTIONS",
-                    id="vtrr.W013",
-                )
+            yield checks.Warning(
+                f"The broker's visibility timeout is only {facts.visibility_timeout:g} s. A "
+                "job that is retried after a longer delay moves to the end of its tenant's "
+                "backlog.",
+                hint=(
+                    "Raise visibility_timeout in CELERY_BROKER_TRANSPORT_OPTIONS above your "
+                    "longest retry delay. The default is 3600 for Redis and 1800 for SQS."
+                ),
+                obj="settings.CELERY_BROKER_TRANSPORT_OPTIONS",
+                id="vtrr.W013",
             )
-    return messages

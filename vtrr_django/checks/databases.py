@@ -28,25 +28,21 @@ _SETS_WAL = re.compile(r"journal_mode\s*=\s*['\"]?wal\b", re.IGNORECASE)
 _BUSY_SECONDS = 1
 
 
-def check_databases(**kwargs: Any) -> list[CheckMessage]:
+def check_databases(**kwargs: Any) -> Iterator[CheckMessage]:
     """E002, E005 to E007, W001: A database's settings are unsuitable. No server is queried."""
-    messages: list[CheckMessage] = []
     known: dict[str, None] = {}
     for name, config in configured_queues():
         if config.database in connections:
             known[config.database] = None
         else:
-            messages.append(_unknown_database(name, config.database))
-    return [*messages, *(found for alias in known for found in _check_database(alias))]
-
-
-def _unknown_database(name: str, alias: str) -> CheckMessage:
-    return Error(
-        f"The database {alias!r} is not in DATABASES.",
-        hint=f"Use one of these aliases: {', '.join(map(repr, sorted(connections)))}.",
-        obj=queue_path(name, "DATABASE"),
-        id="vtrr.E002",
-    )
+            yield Error(
+                f"The database {config.database!r} is not in DATABASES.",
+                hint=f"Use one of these aliases: {', '.join(map(repr, sorted(connections)))}.",
+                obj=queue_path(name, "DATABASE"),
+                id="vtrr.E002",
+            )
+    for alias in known:
+        yield from _check_database(alias)
 
 
 def _check_database(alias: str) -> Iterator[CheckMessage]:
@@ -130,10 +126,9 @@ def _is_wal(path: Path, driver: Any) -> bool:
 
 def check_database_versions(
     *, databases: Sequence[str] | None = None, **kwargs: Any
-) -> list[CheckMessage]:
+) -> Iterator[CheckMessage]:
     """E008: The MariaDB or MySQL server is too old."""
     used = {config.database for _, config in configured_queues()}
-    messages: list[CheckMessage] = []
     for alias in databases or ():
         if alias not in used or connections[alias].vendor != "mysql":
             continue
@@ -141,52 +136,42 @@ def check_database_versions(
         mariadb = connection.mysql_is_mariadb
         title, oldest = ("MariaDB", OLDEST_MARIADB) if mariadb else ("MySQL", OLDEST_MYSQL)
         if connection.mysql_version < oldest:
-            messages.append(
-                Error(
-                    f"Queues require {title} {_dotted(oldest)} or later, but the server runs "
-                    f"{title} {_dotted(connection.mysql_version)}.",
-                    hint="Upgrade the server, or set the queue's DATABASE to another alias.",
-                    obj=_database_path(alias),
-                    id="vtrr.E008",
-                )
+            yield Error(
+                f"Queues require {title} {_dotted(oldest)} or later, but the server runs "
+                f"{title} {_dotted(connection.mysql_version)}.",
+                hint="Upgrade the server, or set the queue's DATABASE to another alias.",
+                obj=_database_path(alias),
+                id="vtrr.E008",
             )
-    return messages
 
 
-def check_router(**kwargs: Any) -> list[CheckMessage]:
+def check_router(**kwargs: Any) -> Iterator[CheckMessage]:
     """E011: A router prevents the tables from being created. W006: VTRRRouter is missing."""
     if not configured_queues():
-        return []
+        return
     used = queue_databases() & set(connections)
-    messages: list[CheckMessage] = [
-        Error(
-            f"A queue uses database {alias!r}, but DATABASE_ROUTERS prevents the vtrr_django "
-            "tables from being created there.",
-            hint=f"Put {_ROUTER!r} first in DATABASE_ROUTERS.",
-            obj="settings.DATABASE_ROUTERS",
-            id="vtrr.E011",
-        )
-        for alias in sorted(used)
-        if not router.allow_migrate_model(alias, Job)
-    ]
+    for alias in sorted(used):
+        if not router.allow_migrate_model(alias, Job):
+            yield Error(
+                f"A queue uses database {alias!r}, but DATABASE_ROUTERS prevents the vtrr_django "
+                "tables from being created there.",
+                hint=f"Put {_ROUTER!r} first in DATABASE_ROUTERS.",
+                obj="settings.DATABASE_ROUTERS",
+                id="vtrr.E011",
+            )
     routed_to = router.db_for_read(Job)
     if used and routed_to not in used and not _is_routed():
-        messages.append(
-            checks.Warning(
-                f"The vtrr_django models are routed to database {routed_to!r}, but the queues use "
-                f"{', '.join(map(repr, sorted(used)))}.",
-                hint=(
-                    f"Add DATABASE_ROUTERS = [{_ROUTER!r}] to your settings, then run "
-                    + " and ".join(
-                        f'"manage.py migrate --database={alias}"' for alias in sorted(used)
-                    )
-                    + "."
-                ),
-                obj="settings.DATABASE_ROUTERS",
-                id="vtrr.W006",
-            )
+        yield checks.Warning(
+            f"The vtrr_django models are routed to database {routed_to!r}, but the queues use "
+            f"{', '.join(map(repr, sorted(used)))}.",
+            hint=(
+                f"Add DATABASE_ROUTERS = [{_ROUTER!r}] to your settings, then run "
+                + " and ".join(f'"manage.py migrate --database={alias}"' for alias in sorted(used))
+                + "."
+            ),
+            obj="settings.DATABASE_ROUTERS",
+            id="vtrr.W006",
         )
-    return messages
 
 
 def _is_routed() -> bool:

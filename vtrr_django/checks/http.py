@@ -17,23 +17,21 @@ _SECRET_PATH = "settings.VTRR['SECRET']"
 _GOOD_SECRET = 'Use at least 32 random characters. Generate them with "openssl rand -hex 32".'
 
 
-def check_secrets(**kwargs: Any) -> list[CheckMessage]:
+def check_secrets(**kwargs: Any) -> Iterator[CheckMessage]:
     """E016, W016: A secret is unsafe or weak. The messages never include it."""
     secrets = _secrets()
-    messages = [message for item in secrets for message in _check_secret(*item)]
+    for item in secrets:
+        yield from _check_secret(*item)
     if len({secret for _, secret in secrets}) < len(secrets):
-        messages.append(
-            checks.Warning(
-                "The two secrets are identical.",
-                hint=(
-                    "To rotate the secret, list the new one and the old one. Remove the old one "
-                    "when no client uses it."
-                ),
-                obj=_SECRET_PATH,
-                id="vtrr.W016",
-            )
+        yield checks.Warning(
+            "The two secrets are identical.",
+            hint=(
+                "To rotate the secret, list the new one and the old one. Remove the old one "
+                "when no client uses it."
+            ),
+            obj=_SECRET_PATH,
+            id="vtrr.W016",
         )
-    return messages
 
 
 def _check_secret(path: str, secret: str) -> Iterator[CheckMessage]:
@@ -68,20 +66,18 @@ def _secrets() -> list[tuple[str, str]]:
     return [(f"{_SECRET_PATH}[{index}]", item) for index, item in enumerate(found)]
 
 
-def check_loopback(**kwargs: Any) -> list[CheckMessage]:
+def check_loopback(**kwargs: Any) -> Iterator[CheckMessage]:
     """W017: Any local process can use the HTTP API."""
     try:
         parsed = conf.get_settings()
     except ConfigurationError:
-        return []
+        return
     if parsed.secret is not None or not parsed.allow_loopback:
-        return []
-    return [
-        checks.Warning(
-            "ALLOW_LOOPBACK is on and SECRET is not set, so any local process has full access to "
-            "the HTTP API. A proxy on this machine can extend that access to anyone.",
-            hint=f"Set SECRET and remove ALLOW_LOOPBACK. {_GOOD_SECRET}",
-            obj="settings.VTRR['ALLOW_LOOPBACK']",
-            id="vtrr.W017",
-        )
-    ]
+        return
+    yield checks.Warning(
+        "ALLOW_LOOPBACK is on and SECRET is not set, so any local process has full access to "
+        "the HTTP API. A proxy on this machine can extend that access to anyone.",
+        hint=f"Set SECRET and remove ALLOW_LOOPBACK. {_GOOD_SECRET}",
+        obj="settings.VTRR['ALLOW_LOOPBACK']",
+        id="vtrr.W017",
+    )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from importlib.util import find_spec
 from typing import Any
 
@@ -20,68 +21,64 @@ SHORT_LEASE = 5.0
 """Below this many seconds, a brief pause of a process or store can let a lease expire."""
 
 
-def check_leases(**kwargs: Any) -> list[CheckMessage]:
+def check_leases(**kwargs: Any) -> Iterator[CheckMessage]:
     """W002: Leases are too short to renew reliably. W003: Reclaim runs too rarely."""
-    messages: list[CheckMessage] = []
     for name, config in configured_queues():
         if config.heartbeat and config.lease_seconds < SHORT_LEASE:
-            messages.append(
-                checks.Warning(
-                    f"Leases last only {config.lease_seconds:g} s and are renewed every "
-                    f"{config.lease_seconds / 3:.1f} s. A brief delay can let a lease expire, so "
-                    "its job would run twice.",
-                    hint=f"Set LEASE_SECONDS to at least {SHORT_LEASE:g}. The default is 60.",
-                    obj=queue_path(name, "LEASE_SECONDS"),
-                    id="vtrr.W002",
-                )
+            yield checks.Warning(
+                f"Leases last only {config.lease_seconds:g} s and are renewed every "
+                f"{config.lease_seconds / 3:.1f} s. A brief delay can let a lease expire, so "
+                "its job would run twice.",
+                hint=f"Set LEASE_SECONDS to at least {SHORT_LEASE:g}. The default is 60.",
+                obj=queue_path(name, "LEASE_SECONDS"),
+                id="vtrr.W002",
             )
         if config.reclaim_interval > config.lease_seconds:
-            messages.append(
-                checks.Warning(
-                    f"Leases last {config.lease_seconds:g} s, but expired leases are reclaimed "
-                    f"only every {config.reclaim_interval:g} s. If a worker dies, its jobs can "
-                    f"wait up to {config.lease_seconds + config.reclaim_interval:g} s.",
-                    hint="Use a RECLAIM_INTERVAL shorter than LEASE_SECONDS.",
-                    obj=queue_path(name, "RECLAIM_INTERVAL"),
-                    id="vtrr.W003",
-                )
+            yield checks.Warning(
+                f"Leases last {config.lease_seconds:g} s, but expired leases are reclaimed "
+                f"only every {config.reclaim_interval:g} s. If a worker dies, its jobs can "
+                f"wait up to {config.lease_seconds + config.reclaim_interval:g} s.",
+                hint="Use a RECLAIM_INTERVAL shorter than LEASE_SECONDS.",
+                obj=queue_path(name, "RECLAIM_INTERVAL"),
+                id="vtrr.W003",
             )
-    return messages
 
 
-def check_limits(**kwargs: Any) -> list[CheckMessage]:
+def check_limits(**kwargs: Any) -> Iterator[CheckMessage]:
     """W004: ``PARTITION_LIMIT`` can never be reached."""
-    messages: list[CheckMessage] = []
     for name, config in configured_queues():
         limit, maximum = config.partition_limit, config.max_concurrency - config.reserve
         # Without RESERVE, MAX_CONCURRENCY only limits the number of waiting Celery triggers.
         if config.reserve and isinstance(limit, int) and limit > maximum:
-            messages.append(
-                checks.Warning(
-                    f"No tenant can reach the concurrency limit of {limit}, because "
-                    f"MAX_CONCURRENCY ({config.max_concurrency}) minus RESERVE ({config.reserve}) "
-                    f"is {maximum}.",
-                    hint=(
-                        f"Set PARTITION_LIMIT to {maximum} or less, raise MAX_CONCURRENCY, or "
-                        "lower RESERVE."
-                    ),
-                    obj=queue_path(name, "PARTITION_LIMIT"),
-                    id="vtrr.W004",
-                )
+            yield checks.Warning(
+                f"No tenant can reach the concurrency limit of {limit}, because "
+                f"MAX_CONCURRENCY ({config.max_concurrency}) minus RESERVE ({config.reserve}) "
+                f"is {maximum}.",
+                hint=(
+                    f"Set PARTITION_LIMIT to {maximum} or less, raise MAX_CONCURRENCY, or "
+                    "lower RESERVE."
+                ),
+                obj=queue_path(name, "PARTITION_LIMIT"),
+                id="vtrr.W004",
             )
-    return messages
 
 
-def check_time_limits() -> list[CheckMessage]:
+def check_time_limits() -> Iterator[CheckMessage]:
     """E009: Without a heartbeat, a task can outlive its lease and run twice."""
-    unrenewed = [(name, config) for name, config in configured_queues() if not config.heartbeat]
-    return [
-        _time_limit_error(name, config, task, soft, hard)
-        for name, config in unrenewed
-        for task in _tasks(name)
-        for hard, soft in [_limits(config, task)]
-        if soft is None or hard is None or not soft < hard < config.lease_seconds
-    ]
+    for name, config in configured_queues():
+        for task in () if config.heartbeat else _tasks(name):
+            hard, soft = _limits(config, task)
+            if soft is None or hard is None or not soft < hard < config.lease_seconds:
+                yield Error(
+                    f"Task {task.name} may outlive its lease and run twice. It needs "
+                    f"soft_time_limit < time_limit < LEASE_SECONDS, but the values are {soft}, "
+                    f"{hard}, {config.lease_seconds:g}.",
+                    hint=f"HEARTBEAT is False for queue {name!r}, so leases are not renewed. Set "
+                    "both time limits on the task or the queue, raise LEASE_SECONDS, or set "
+                    "HEARTBEAT to True.",
+                    obj=queue_path(name, "HEARTBEAT"),
+                    id="vtrr.E009",
+                )
 
 
 def _tasks(name: str) -> list[Runnable]:
@@ -100,18 +97,3 @@ def _limits(config: QueueConfig, task: Runnable) -> tuple[float | None, float | 
         "vtrr_django.contrib.celery.inspect.limits"
     )(task)
     return found
-
-
-def _time_limit_error(
-    name: str, config: QueueConfig, task: Runnable, soft: float | None, hard: float | None
-) -> CheckMessage:
-    return Error(
-        f"Task {task.name} may outlive its lease and run twice. It needs soft_time_limit < "
-        f"time_limit < LEASE_SECONDS, but the values are {soft}, {hard}, {config.lease_seconds:g}.",
-        hint=(
-            f"HEARTBEAT is False for queue {name!r}, so leases are not renewed. Set both time "
-            "limits on the task or the queue, raise LEASE_SECONDS, or set HEARTBEAT to True."
-        ),
-        obj=queue_path(name, "HEARTBEAT"),
-        id="vtrr.E009",
-    )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from django.core import checks
@@ -18,17 +18,18 @@ from vtrr_django.reports import orphans
 
 def check_orphans_in_databases(
     *, databases: Sequence[str] | None = None, **kwargs: Any
-) -> list[CheckMessage]:
+) -> Iterator[CheckMessage]:
     """W018: A database has orphaned jobs. ``migrate`` also runs this check."""
     if not databases or not configured_queues():
-        return []
-    return _messages(orphans.in_databases(filter(_is_migrated, databases)))
+        return
+    yield from _messages(orphans.in_databases(filter(_is_migrated, databases)))
 
 
-def check_orphans_in_stores(**kwargs: Any) -> list[CheckMessage]:
+def check_orphans_in_stores(**kwargs: Any) -> Iterator[CheckMessage]:
     """W018: Redis has orphaned jobs."""
     queues = [get_queue(name) for name, _ in configured_queues()]
-    return _messages(orphans.in_stores(queues)) if queues else []
+    if queues:
+        yield from _messages(orphans.in_stores(queues))
 
 
 def _is_migrated(alias: str) -> bool:
@@ -38,13 +39,11 @@ def _is_migrated(alias: str) -> bool:
         return False
 
 
-def _messages(found: list[OrphanedJobs]) -> list[CheckMessage]:
-    return [
-        checks.Warning(
+def _messages(found: list[OrphanedJobs]) -> Iterator[CheckMessage]:
+    for sentence in orphans.warnings(found):
+        yield checks.Warning(
             sentence,
             hint="vtrr_stats and the Queues page in the admin also list orphaned jobs.",
             obj="settings.VTRR['QUEUES']",
             id="vtrr.W018",
         )
-        for sentence in orphans.warnings(found)
-    ]

@@ -21,55 +21,50 @@ _REDIS_KEYS = ("CACHE", "URL", "HASH_TAG", "MIN_REPLICAS")
 _CELERY_KEYS = ("DRAIN_SECONDS", "RECLAIM_QUEUE")
 
 
-def check_settings(**kwargs: Any) -> list[CheckMessage]:
+def check_settings(**kwargs: Any) -> Iterator[CheckMessage]:
     """E001: ``settings.VTRR`` is invalid."""
     try:
         conf.get_settings()
     except ConfigurationError as error:
-        return [
-            Error(message, hint="Correct the setting.", obj="settings.VTRR", id="vtrr.E001")
-            for message in errors.split(error)
-        ]
-    return []
+        for message in errors.split(error):
+            yield Error(message, hint="Correct the setting.", obj="settings.VTRR", id="vtrr.E001")
+        return
 
 
-def check_unused(**kwargs: Any) -> list[CheckMessage]:
+def check_unused(**kwargs: Any) -> Iterator[CheckMessage]:
     """W009: A setting has no effect on this kind of queue."""
-    return [
-        message for name, config in configured_queues() for message in _check_unused(name, config)
-    ]
+    for name, config in configured_queues():
+        yield from _check_unused(name, config)
 
 
-def check_middleware(**kwargs: Any) -> list[CheckMessage]:
+def check_middleware(**kwargs: Any) -> Iterator[CheckMessage]:
     """W009: ``REQUEST_TENANT`` is set, but its middleware is not installed."""
     value = getattr(settings, "VTRR", None)
     if not (isinstance(value, Mapping) and value.get("REQUEST_TENANT")):
-        return []
-    warning = checks.Warning(
-        "REQUEST_TENANT has no effect because its middleware is not installed.",
-        hint=f'Add "{_MIDDLEWARE}" to MIDDLEWARE.',
-        obj="settings.VTRR['REQUEST_TENANT']",
-        id="vtrr.W009",
-    )
-    return [] if _MIDDLEWARE in settings.MIDDLEWARE else [warning]
+        return
+    if _MIDDLEWARE not in settings.MIDDLEWARE:
+        yield checks.Warning(
+            "REQUEST_TENANT has no effect because its middleware is not installed.",
+            hint=f'Add "{_MIDDLEWARE}" to MIDDLEWARE.',
+            obj="settings.VTRR['REQUEST_TENANT']",
+            id="vtrr.W009",
+        )
 
 
-def check_rates(**kwargs: Any) -> list[CheckMessage]:
+def check_rates(**kwargs: Any) -> Iterator[CheckMessage]:
     """W026: No queue names an entry of ``RATES``."""
     value = getattr(settings, "VTRR", None)
     if not (isinstance(value, Mapping) and (queues := configured_queues())):
-        return []
+        return
     used = {config.rate.bucket for _, config in queues if config.rate is not None}
-    return [
-        checks.Warning(
-            f"The rate {name!r} limits nothing because no queue names it.",
-            hint=f"Set a queue's RATE to {name!r}, or remove the rate.",
-            obj=f"settings.VTRR['RATES'][{name!r}]",
-            id="vtrr.W026",
-        )
-        for name, rate in value.get("RATES", {}).items()
-        if f"rate:{name}" not in used and parsers.rate(rate, "RATES") is not None
-    ]
+    for name, rate in value.get("RATES", {}).items():
+        if f"rate:{name}" not in used and parsers.rate(rate, "RATES") is not None:
+            yield checks.Warning(
+                f"The rate {name!r} limits nothing because no queue names it.",
+                hint=f"Set a queue's RATE to {name!r}, or remove the rate.",
+                obj=f"settings.VTRR['RATES'][{name!r}]",
+                id="vtrr.W026",
+            )
 
 
 def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:

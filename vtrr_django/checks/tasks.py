@@ -33,18 +33,19 @@ from vtrr_django.worker import celery_bases
 
 def check_tasks(
     app_configs: Sequence[AppConfig] | None = None, **kwargs: Any
-) -> list[CheckMessage]:
+) -> Iterator[CheckMessage]:
     """Run the checks that need the tasks. This is one check because Django's have no order."""
-    messages: list[CheckMessage] = []
     wanted = "vtrr.W022" not in settings.SILENCED_SYSTEM_CHECKS
     if wanted or not all(config.heartbeat for _, config in configured_queues()):
         for app in app_configs or apps.get_app_configs():
-            messages += _import_tasks(app)
+            yield from _import_tasks(app)
     if wanted:
-        messages += _check_queues()
-    messages += check_fair_celery()
-    messages += check_schedules()
-    return [*messages, *_check_bases(), *_check_backport(), *check_time_limits()]
+        yield from _check_queues()
+    yield from check_fair_celery()
+    yield from check_schedules()
+    yield from _check_bases()
+    yield from _check_backport()
+    yield from check_time_limits()
 
 
 def _import_tasks(app: AppConfig) -> Iterator[CheckMessage]:

@@ -172,6 +172,19 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
             stop += body.get_list("stop", bool, len(batch))
         return stop
 
+    def reclaim(self) -> int:
+        """Do nothing. The server does all maintenance."""
+        return 0
+
+    def archive(self) -> None:
+        """Do nothing."""
+
+    def prune(self) -> None:
+        """Do nothing."""
+
+    def measure(self, worker_id: str) -> None:
+        """Do nothing."""
+
     def _claim(self, n: int, worker_id: str, lease_seconds: Duration | None) -> dict[str, Any]:
         return {
             "worker_id": worker_id,

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import logging
-import threading
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from weakref import WeakSet
 
 from django.apps import apps
 from django.utils.module_loading import import_string
@@ -18,7 +16,7 @@ from vtrr_django import conf
 from vtrr_django.core import events
 from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
 from vtrr_django.db.store import Store
-from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.job import Reclaimed
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
@@ -34,17 +32,6 @@ logger = logging.getLogger("vtrr_django.queue")
 _unattached: dict[BaseQueue, None] = {}
 """Queues whose tasks were registered before the apps were ready."""
 
-_queues: WeakSet[BaseQueue] = WeakSet()
-
-
-def _reset_locks() -> None:
-    """Replace locks that another thread may have held during a fork."""
-    for queue in list(_queues):
-        queue._lock = threading.Lock()
-
-
-at_fork(after_in_child=_reset_locks)
-
 
 class BaseQueue(TaskRegistry):
     """The part of ``Queue`` that creates its engine and dispatcher on first use."""
@@ -54,13 +41,12 @@ class BaseQueue(TaskRegistry):
         self._fixed_config = config
         self._engine: Engine | None = None
         self._dispatcher: Dispatcher | None = None
-        self._lock = threading.Lock()
+        self._lock = fork_safe_lock()
         self.has_django_tasks = False  # Set when this process enqueues one, or a trigger finds one.
         self.recorder = Recorder()
         self.limits = Limits(self)
         self._holds_for: Callable[[], str] | None = None
         self._held_config: tuple[QueueConfig, QueueConfig] | None = None
-        _queues.add(self)
 
     def __repr__(self) -> str:
         return f"<Queue {self.name!r}>"
@@ -90,7 +76,7 @@ class BaseQueue(TaskRegistry):
             with self._lock:
                 engine = self._engine
                 if engine is None or engine.config is not config:
-                    engine = self._set_engine(_engine_class(config.engine)(self.name, config))
+                    engine = self._set_engine(engine_class(config.engine)(self.name, config))
         return engine
 
     @abstractmethod
@@ -183,7 +169,8 @@ def attach_all() -> None:
             queue.attach()
 
 
-def _engine_class(name: str) -> type[Engine]:
+def engine_class(name: str) -> type[Engine]:
+    """Import the class that an ``ENGINE`` setting names, or raise a ConfigurationError."""
     try:
         found = import_string(conf.ENGINES.get(name, name))
     except ImportError as error:

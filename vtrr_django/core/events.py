@@ -87,7 +87,7 @@ def finished(
     ended: EndedLeases,
     unknown: Mapping[str, JobInfo | None],
     *,
-    worker_id: str,
+    worker_id: str = "",
 ) -> None:
     """Send ``job_finished`` or ``job_retried`` for each outcome the store accepted."""
     send_finished = signals.job_finished.has_listeners(queue)

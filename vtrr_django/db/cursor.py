@@ -6,10 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from typing import Any, Literal, TypeVar
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.utils import (
-    DataError,
-    OperationalError,
-)
+from django.db.utils import DataError, OperationalError
 
 from vtrr_django.db import planner
 from vtrr_django.db.deadlines import allow_for

@@ -16,13 +16,7 @@ from typing import Any, Final, TypeVar
 from django.conf import settings
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.utils import (
-    Error,
-    InterfaceError,
-    InternalError,
-    OperationalError,
-    ProgrammingError,
-)
+from django.db.utils import Error, InterfaceError, InternalError, OperationalError, ProgrammingError
 from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property

@@ -23,7 +23,7 @@ from typing import Any, cast
 from asgiref.sync import async_to_sync
 
 from vtrr_django.domain.context.current_job import CURRENT_JOB
-from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import JobStopped
 from vtrr_django.execution.interruptions import can_raise
@@ -133,7 +133,7 @@ class _ThreadState:
 
 
 _threads: dict[int, _ThreadState] = {}
-_interrupting = threading.Lock()
+_interrupting = fork_safe_lock()
 """Only watchdog threads take this lock, and they are never interrupted."""
 
 
@@ -224,10 +224,4 @@ def _skip_join_at_exit() -> None:
             registered.pop(thread, None)
 
 
-def _reset_after_fork() -> None:
-    global _interrupting  # noqa: PLW0603 - another thread may have held it during the fork
-    _interrupting = threading.Lock()
-    _threads.clear()
-
-
-at_fork(after_in_child=_reset_after_fork)
+at_fork(after_in_child=_threads.clear)

@@ -26,6 +26,7 @@ from vtrr_django.domain.values import Duration
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.source import JobSource, Maintained
 from vtrr_django.limits.throttles import apply_deferred_throttles
+from vtrr_django.stats.recorder import EndedLeases
 from vtrr_django.tasks.task import Runnable
 
 if TYPE_CHECKING:
@@ -122,18 +123,19 @@ class LocalSource(JobSource):
         )
         if not all(done):
             done = lost_replies.confirm(self.queue, outcomes, done, worker_id)
-        if engine.config.rate is not None:
-            self._refund(outcomes, done)
-        ended = self.queue.recorder.finished(outcomes, done)
+        ended = self._record(outcomes, done)
         self.queue.recorder.leased(jobs, worker_id, seconds)
         events.finished(self.queue, outcomes, done, ended, unknown, worker_id=worker_id)
         return done, jobs
 
-    def _refund(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
-        """Keep prefetched jobs that were released from using up the queue's ``RATE``."""
-        tokens = [one.token for one in compress(outcomes, done) if one.is_unstarted]
-        if tokens and (limiter := self.queue.limits.limiter) is not None:
-            limiter.refund([self.queue.recorder.age(token) for token in tokens])
+    def _record(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
+        """Count saved outcomes. Jobs that were released unstarted don't use up the ``RATE``."""
+        recorder = self.queue.recorder
+        if self.config.rate is not None and (limiter := self.queue.limits.limiter) is not None:
+            unstarted = [one for one in compress(outcomes, done) if one.is_unstarted]
+            if unstarted:
+                limiter.refund([recorder.age(one.token) for one in unstarted])
+        return recorder.finished(outcomes, done)
 
     def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
         """Send Celery triggers for jobs that can run now that these leases have ended.
@@ -154,10 +156,7 @@ class LocalSource(JobSource):
         engine = self.queue.engine
         unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
         done = engine.finish(outcomes)
-        if engine.config.rate is not None:
-            self._refund(outcomes, done)
-        ended = self.queue.recorder.finished(outcomes, done)
-        events.finished(self.queue, outcomes, done, ended, unknown, worker_id="")
+        events.finished(self.queue, outcomes, done, self._record(outcomes, done), unknown)
         self.dispatch_after(outcomes, done)
         return done
 

@@ -41,22 +41,11 @@ def connect() -> None:
             signal.disconnect(receiver)
 
 
-def on_enqueued(
-    *,
-    queue: Queue,
-    ids: Sequence[str],
-    task_names: Sequence[str],
-    partition_keys: Sequence[str],
-    **more: Any,
-) -> None:
+def on_enqueued(*, ids: Sequence[str], queue: Queue, **more: Any) -> None:
     """Log each new job."""
-    for job_id, task_name, partition_key in zip(ids, task_names, partition_keys, strict=True):
-        logger.debug(
-            "Job %s was enqueued on queue %s.",
-            job_label(job_id, task_name, partition_key),
-            queue.name,
-            extra=_extra(queue, job_id, task_name, partition_key),
-        )
+    for job_id, name, key in zip(ids, more["task_names"], more["partition_keys"], strict=True):
+        job, extra = _describe(queue=queue, job_id=job_id, task_name=name, partition_key=key)
+        logger.debug("Job %s was enqueued on queue %s.", job, queue.name, extra=extra)
 
 
 def on_started(*, queue: Queue, job: LeasedJob, worker_id: str, **more: Any) -> None:
@@ -73,7 +62,8 @@ def on_finished(*, status: str, reason: str, error_class: str, worker_id: str, *
     """Log that a job completed or failed outside a worker. Workers log their own jobs."""
     if worker_id or error_class == LEASE_TIMEOUT:  # on_reclaimed() logs a timeout.
         return
-    job, extra = _label_and_extra(**more)
+    job, extra = _describe(**more)
+    job += f" on queue {extra['queue']}"
     extra["error_class"] = error_class
     if status == "failed":
         logger.warning("Job %s failed: %s", job, reason, extra=extra)
@@ -87,7 +77,8 @@ def on_retried(
     """Log that a job was retried, snoozed or released outside a worker."""
     if worker_id:
         return
-    job, extra = _label_and_extra(**more)
+    job, extra = _describe(**more)
+    job += f" on queue {extra['queue']}"
     if kind == "retry":
         # Logging filters use error_class to find the records that quote an exception.
         extra["error_class"] = error_class
@@ -99,53 +90,23 @@ def on_retried(
         logger.debug("Job %s was released.", job, extra=extra)
 
 
-def _label_and_extra(
-    *,
-    queue: Queue,
-    job_id: str,
-    task_name: str | None = None,
-    partition_key: str | None = None,
-    **more: Any,
-) -> tuple[str, dict[str, str | None]]:
-    extra = _extra(queue, job_id, task_name, partition_key)
-    return f"{job_label(job_id, task_name, partition_key)} on queue {queue.name}", extra
-
-
-def on_reclaimed(
-    *,
-    queue: Queue,
-    job_id: str,
-    partition_key: str,
-    task_name: str,
-    timeouts: int,
-    dead: bool,
-    **more: Any,
-) -> None:
+def on_reclaimed(*, timeouts: int, dead: bool, **more: Any) -> None:
     """Log a timeout: an expired lease, or one that was ended because its process died."""
-    extra = _extra(queue, job_id, task_name, partition_key)
+    job, extra = _describe(**more)
     if dead:
-        logger.error(
+        message = (
             "Job %s failed: It reached MAX_TIMEOUTS (%d). Check whether it crashes its worker or "
-            "exceeds its hard time limit.",
-            job_label(job_id, task_name, partition_key),
-            timeouts,
-            extra=extra,
+            "exceeds its hard time limit."
         )
+        logger.error(message, job, timeouts, extra=extra)
     else:
-        logger.warning(
-            "Job %s will run again because it was reclaimed (timeouts so far: %d).",
-            job_label(job_id, task_name, partition_key),
-            timeouts,
-            extra=extra,
-        )
+        message = "Job %s will run again because it was reclaimed (timeouts so far: %d)."
+        logger.warning(message, job, timeouts, extra=extra)
 
 
-def _extra(
-    queue: Queue, job_id: str, task_name: str | None, partition_key: str | None
-) -> dict[str, str | None]:
-    return {
-        "queue": queue.name,
-        "job_id": job_id,
-        "task_name": task_name,
-        "partition_key": partition_key,
+def _describe(*, queue: Queue, **details: Any) -> tuple[str, dict[str, Any]]:
+    """Return the label of a signal's job, and the ``extra`` of its log record."""
+    job: dict[str, Any] = {
+        key: details.get(key) for key in ("job_id", "task_name", "partition_key")
     }
+    return job_label(**job), {"queue": queue.name, **job}

@@ -30,18 +30,18 @@ class Tenant(NamedTuple):
         return cls(hashlib.sha256(f"{schedule}\0{key}".encode()).hexdigest()[:32], key, zone)
 
 
-def tenants_function(value: object) -> Any:
+def tenants_function(value: object, path: str = "tenants") -> Any:
     """Return a function, importing it if it is a dotted path."""
     try:
         function = import_string(value) if isinstance(value, str) else value
     except ImportError as error:
-        raise ValidationError("tenants", f"Could not import {value!r}: {error}.") from error
+        raise ValidationError(path, f"Could not import {value!r}: {error}.") from error
     if inspect.iscoroutinefunction(function):
-        raise ValidationError("tenants", "Must not be an async function.")
+        raise ValidationError(path, "Must not be an async function.")
     if not callable(function):
         kind = type(function).__name__  # The repr() of a QuerySet would run its query.
         raise ValidationError(
-            "tenants", f'Must be a function or its dotted path. Put "lambda:" before the {kind}.'
+            path, f'Must be a function or its dotted path. Put "lambda:" before the {kind}.'
         )
     return function
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -13,7 +12,7 @@ from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.engines.base import Engine
@@ -26,15 +25,7 @@ from vtrr_django.worker.worker import Worker
 MAX_QUEUES: Final = 100
 """The server's limit. Each of its threads keeps a connection to each queue's file."""
 
-_setup_lock = threading.Lock()
-
-
-def _reset_lock() -> None:
-    global _setup_lock  # noqa: PLW0603 - a thread of the parent process may hold it
-    _setup_lock = threading.Lock()
-
-
-at_fork(after_in_child=_reset_lock)
+_setup_lock = fork_safe_lock()
 
 
 def _path(data_dir: Path, name: str) -> Path:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-import inspect
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from django.apps import apps
-from django.utils.module_loading import autodiscover_modules, import_string
+from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config
 from vtrr_django.conf.errors import did_you_mean
@@ -19,6 +18,7 @@ from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.schedules.tenants import tenants_function
 from vtrr_django.tasks.task import Handler, Runnable
 from vtrr_django.tasks.unique import is_unique_call
 
@@ -118,16 +118,7 @@ def _import_function(path: str) -> Any:
             f"{checks.describe(path)} is not in an installed app. Use the dotted path of a "
             "function in one of the INSTALLED_APPS.",
         )
-    try:
-        found = import_string(path)
-    except ImportError as error:
-        raise ValidationError("partitions", f"Could not import {path!r}: {error}.") from error
-    if not callable(found) or inspect.iscoroutinefunction(found):
-        raise ValidationError(
-            "partitions",
-            f"{path} must be a synchronous function.",
-        )
-    return found
+    return tenants_function(path, "partitions")
 
 
 def _msg_id(message_id: str, partition_key: str) -> str:

@@ -101,6 +101,28 @@ class QueueCommand(BaseCommand):
             )
 
 
+class TenantCommand(QueueCommand):
+    """A command for one queue or one of its tenants."""
+
+    needs_tenant = False
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        add_queue_argument(parser)
+        parser.add_argument(
+            "--partition",
+            metavar="KEY",
+            required=self.needs_tenant,
+            help='The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
+            + (" Required." if self.needs_tenant else " Default: the whole queue."),
+        )
+
+    def select(self, options: dict[str, Any]) -> tuple[Queue, Any]:
+        """Return the queue and the tenant's key, if any."""
+        queue, key = select_queue(options["queue"]), options["partition"]
+        self.warn_if_unknown(queue, key, options)
+        return queue, key
+
+
 def _number(kind: type[Number], text: str) -> Number:
     try:
         return parse_number(text, kind)
@@ -169,17 +191,6 @@ def add_queue_argument(parser: CommandParser) -> None:
         "--queue",
         metavar="NAME",
         help="The queue's name. Required if more than one queue is configured.",
-    )
-
-
-def add_partition_argument(parser: CommandParser, *, required: bool = False) -> None:
-    """Add ``--partition``."""
-    parser.add_argument(
-        "--partition",
-        metavar="KEY",
-        required=required,
-        help='The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
-        + (" Required." if required else " Default: the whole queue."),
     )
 
 

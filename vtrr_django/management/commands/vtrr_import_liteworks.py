@@ -14,11 +14,7 @@ from vtrr_django.contrib.liteworks.report import Report, Status, import_warnings
 from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.domain.values import check_partition_key, pluralize
-from vtrr_django.management.commands._base import (
-    QueueCommand,
-    add_queue_argument,
-    select_queue,
-)
+from vtrr_django.management.commands._base import QueueCommand, add_queue_argument, select_queue
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
 

@@ -4,19 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.core.management.base import CommandParser
-
-from vtrr_django.management.commands._base import (
-    QueueCommand,
-    add_partition_argument,
-    add_queue_argument,
-    describe_backlog,
-    describe_scope,
-    select_queue,
-)
+from vtrr_django.management.commands._base import TenantCommand, describe_backlog, describe_scope
 
 
-class Command(QueueCommand):
+class Command(TenantCommand):
     """Pause a queue or one tenant."""
 
     progress = ("", "paused")
@@ -25,13 +16,8 @@ class Command(QueueCommand):
         "run vtrr_resume. Jobs can still be enqueued."
     )
 
-    def add_arguments(self, parser: CommandParser) -> None:
-        add_queue_argument(parser)
-        add_partition_argument(parser)
-
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = select_queue(options["queue"]), options["partition"]
-        self.warn_if_unknown(queue, key, options)
+        queue, key = self.select(options)
         queue.pause(key)
         self.info(
             f"Paused {describe_scope(key, queue)}. Running jobs will finish. No new jobs will "

@@ -8,17 +8,14 @@ from django.core.management.base import CommandParser
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import (
-    QueueCommand,
+    TenantCommand,
     add_noinput_argument,
-    add_partition_argument,
-    add_queue_argument,
     count_waiting,
     describe_scope,
-    select_queue,
 )
 
 
-class Command(QueueCommand):
+class Command(TenantCommand):
     """Delete the waiting jobs of a queue or one tenant."""
 
     progress = ("job", "deleted")
@@ -28,13 +25,11 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_queue_argument(parser)
-        add_partition_argument(parser)
+        super().add_arguments(parser)
         add_noinput_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = select_queue(options["queue"]), options["partition"]
-        self.warn_if_unknown(queue, key, options)
+        queue, key = self.select(options)
         if options["interactive"]:
             ready, scheduled = count_waiting(queue, key)
             if not ready + scheduled:

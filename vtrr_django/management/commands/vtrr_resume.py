@@ -6,22 +6,17 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from django.core.management.base import CommandParser
-
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.management.commands._base import (
-    QueueCommand,
-    add_partition_argument,
-    add_queue_argument,
+    TenantCommand,
     describe_backlog,
     describe_scope,
     describe_throttle,
-    select_queue,
 )
 from vtrr_django.queues.queue import Queue, get_queue
 
 
-class Command(QueueCommand):
+class Command(TenantCommand):
     """Resume a queue or one tenant."""
 
     progress = ("", "resumed")
@@ -30,13 +25,8 @@ class Command(QueueCommand):
         "that were paused or throttled individually. Rates still apply."
     )
 
-    def add_arguments(self, parser: CommandParser) -> None:
-        add_queue_argument(parser)
-        add_partition_argument(parser)
-
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = select_queue(options["queue"]), options["partition"]
-        self.warn_if_unknown(queue, key, options)
+        queue, key = self.select(options)
         queue.resume(key)
         self.info(f"Resumed {describe_scope(key, queue)}. {describe_backlog(queue, key)}", options)
         with suppress(StoreUnavailable):  # Resuming succeeded, and these hints are optional.

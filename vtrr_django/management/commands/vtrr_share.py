@@ -7,21 +7,15 @@ from typing import Any
 from django.core.management.base import CommandParser
 
 from vtrr_django.exceptions import count_progress
-from vtrr_django.management.commands._base import (
-    QueueCommand,
-    add_partition_argument,
-    add_queue_argument,
-    describe_throttle,
-    quoted,
-    select_queue,
-)
+from vtrr_django.management.commands._base import TenantCommand, describe_throttle, quoted
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.tenant_lookup import idle_tenants
 
 
-class Command(QueueCommand):
+class Command(TenantCommand):
     """Show or change a tenant's share, concurrency limit and rate."""
 
+    needs_tenant = True
     progress = ("", "saved")
     help = (
         "Shows or changes a tenant's share, concurrency limit and rate. Changes also apply to "
@@ -29,8 +23,7 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_queue_argument(parser)
-        add_partition_argument(parser, required=True)
+        super().add_arguments(parser)
         share = parser.add_mutually_exclusive_group()
         share.add_argument(
             "--share",
@@ -76,8 +69,7 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = select_queue(options["queue"]), options["partition"]
-        self.warn_if_unknown(queue, key, options)
+        queue, key = self.select(options)
         changes = {
             name: None if options[f"unset_{name}"] else options[name]
             for name in ("share", "limit", "rate")

@@ -50,7 +50,7 @@ def test_rows_that_are_disabled_or_anothers_are_not_missing():
 def test_it_asks_only_the_database_of_the_rows(app, monkeypatch):
     with queues(uploads=UPLOADS):
         assert run_checks(tags=["vtrr"]) == []
-        assert check_beat_rows(databases=None) == check_beat_rows(databases=["elsewhere"]) == []
+        assert [*check_beat_rows(databases=None), *check_beat_rows(databases=["elsewhere"])] == []
         assert len(rows("default")) == 1
         monkeypatch.setattr(connection.introspection, "table_names", list)
         assert rows("default") == [], "migrate will say so"

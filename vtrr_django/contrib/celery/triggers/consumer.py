@@ -28,7 +28,7 @@ from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import SharedRunner
 from vtrr_django.contrib.celery.triggers.wakeups import Wakeups
-from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.maintenance import STOP_SECONDS, MaintenanceThread
@@ -141,7 +141,7 @@ def _on_overdue(lease: Lease) -> None:
 
 _consumers: dict[Queue, Consumer] = {}
 _shared: dict[Hashable, tuple[threading.Lock, SharedConnections]] = {}
-_lock = threading.Lock()
+_lock = fork_safe_lock()
 
 
 def get_consumer(queue: Queue) -> Consumer:
@@ -155,13 +155,6 @@ def get_consumer(queue: Queue) -> Consumer:
                     consumer.stop()
                 consumer = _consumers[queue] = Consumer(queue)
     return consumer
-
-
-def _reset_after_fork() -> None:
-    global _lock  # noqa: PLW0603 - another thread may have held it during the fork
-    _lock = threading.Lock()
-    _consumers.clear()
-    _shared.clear()
 
 
 def _on_process_init(**kwargs: object) -> None:
@@ -194,7 +187,8 @@ def _on_shutdown(**kwargs: object) -> None:
         )
 
 
-at_fork(after_in_child=_reset_after_fork)
+at_fork(after_in_child=_consumers.clear)
+at_fork(after_in_child=_shared.clear)
 signals.worker_process_init.connect(_on_process_init, weak=False)
 signals.worker_ready.connect(_on_ready, weak=False)
 signals.worker_process_shutdown.connect(_on_shutdown, weak=False)

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import math
-import threading
 import time
 from abc import ABC, abstractmethod
 from typing import Any, Final
-from weakref import WeakSet
 
 from celery.exceptions import CeleryError
 
@@ -25,23 +23,12 @@ from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.triggers import redis_triggers
 from vtrr_django.core.dispatch import MAX_WAKE_DELAY
-from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.queues.queue import Queue
 
 COUNT_INTERVAL: Final = 1.0
 ERROR_LOG_INTERVAL: Final = 10.0
-
-_senders: WeakSet[TriggerSender] = WeakSet()
-
-
-def _reset_locks() -> None:
-    """Replace locks that another thread may have held during a fork."""
-    for sender in list(_senders):
-        sender._lock = threading.Lock()
-
-
-at_fork(after_in_child=_reset_locks)
 
 
 class TriggerSender(ABC):
@@ -61,8 +48,7 @@ class TriggerSender(ABC):
         self._wakeups: dict[int, None] = {}
         self._next_error_log = 0.0
         self._suppressed_errors = 0
-        self._lock = threading.Lock()
-        _senders.add(self)
+        self._lock = fork_safe_lock()
 
     @property
     def app(self) -> Any:
