@@ -104,7 +104,7 @@ def _fixed_limits(queue: Queue) -> dict[str, int]:
     config = queue.config
     limits = {key: config.effective_limit(LIMITS.get(key)) for key in OPEN}
     if config.reserve:
-        limits |= dict.fromkeys(STEERED, config.default_limit)
+        limits |= dict.fromkeys(STEERED, config.effective_limit(None))
     return {key: limit for key, limit in limits.items() if limit is not None}
 
 

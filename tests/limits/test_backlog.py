@@ -96,7 +96,7 @@ def test_duplicates_are_exempt(make_queue):
     assert rejection(put, queue, 3, msg_id="new") == ("a", 2, 2, 1)
 
 
-def test_retries_requeues_copies_and_imports_are_exempt(make_queue):
+def test_retries_requeues_and_copies_are_exempt(make_queue):
     queue = make_queue(PARTITION_BACKLOG=2)
     put(queue, 2, "")
     retried, failed = queue.lease(2)
@@ -105,8 +105,7 @@ def test_retries_requeues_copies_and_imports_are_exempt(make_queue):
     queue.fail(failed, "reason")
     queue.copy(failed.id)
     queue.requeue(failed.id)
-    queue.take_over("t", [], {})
-    assert queue.depth().ready == 6
+    assert queue.depth().ready == 5
 
 
 @pytest.mark.stores("redis", "postgres")

@@ -230,16 +230,10 @@ class RemoteQueue(RemoteLeases):
         wait: Duration = DEFAULT_WAIT,
         **options: Any,
     ) -> RemoteWorker:
-        """Return a worker for this queue.
+        """Return a :class:`~vtrr_django.worker.Worker` for this queue, with these arguments.
 
-        Args:
-            concurrency: The number of jobs to run at once, each in its own thread.
-            poll_interval: Seconds between polls while the queue is empty.
-            backoff_interval: Seconds between polls after ``max_empty`` empty ones.
-            max_empty: See ``backoff_interval``.
-            wait: Seconds to long-poll, from 0 to 20. A stopping worker finishes its poll.
-            options: Other arguments of ``Worker``. If jobs use Django's ORM, pass
-                ``hooks=vtrr_django.connections.DjangoHooks()``.
+        It long-polls for ``wait`` seconds, from 0 to 20, and finishes its poll before it stops. If
+        jobs use Django's ORM, pass ``hooks=vtrr_django.connections.DjangoHooks()``.
 
         Raises:
             ConfigurationError: An argument is invalid.

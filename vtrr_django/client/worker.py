@@ -18,7 +18,11 @@ A stopping worker finishes its poll, because cancelling it could strand jobs tha
 
 
 class RemoteWorker(Worker):
-    """A ``Worker`` that long-polls for ``wait`` seconds, except in burst mode."""
+    """A ``Worker`` that long-polls for ``wait`` seconds, except in burst mode.
+
+    It waits out server outages. If the server rejects the secret or the queue's name at the start
+    of a run, it raises ``ConfigurationError``.
+    """
 
     def __init__(self, source: RemoteLeases, *, wait: float, **options: Any) -> None:
         super().__init__([source], **options)
@@ -32,18 +36,7 @@ class RemoteWorker(Worker):
                 extra={"queue": source.name},
             )
 
-    def run(self) -> WorkerSummary:
-        """Run jobs as :meth:`Worker.run` does, waiting out server outages.
-
-        Raises:
-            ConfigurationError: At startup, the server rejects the secret or the queue's name.
-        """
+    def _run(self, burst: bool) -> WorkerSummary:
         self._source.check_access()
-        self._source.wait = 0.0 if self.burst else self._wait
-        return super().run()
-
-    def run_burst(self) -> WorkerSummary:
-        """Run jobs until none are ready."""
-        self._source.check_access()
-        self._source.wait = 0.0
-        return super().run_burst()
+        self._source.wait = 0.0 if burst else self._wait
+        return super()._run(burst)

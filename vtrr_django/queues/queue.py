@@ -127,15 +127,6 @@ class Queue(InspectableQueue, FinishMixin):
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
         return enqueue(self, named, exempt=Exempt.ALL_OR_NONE)
 
-    def take_over(self, task_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        """Import a vtrr-queue job for tenant ``""`` immediately and return its id.
-
-        Raises:
-            ValidationError: The arguments cannot be stored as JSON.
-        """
-        item = {"task": task_name, "args": args, "kwargs": kwargs}
-        return enqueue(self, [item], on_commit=False, exempt=Exempt.BACKLOG)[0]
-
     # Batches
 
     def batch(self, *, then: object = None, partition_key: Key = CURRENT) -> BatchBlock:
@@ -404,15 +395,7 @@ class Queue(InspectableQueue, FinishMixin):
         max_empty: int = 4,
         **more: Any,
     ) -> Worker:
-        """Return a worker for this queue.
-
-        Args:
-            concurrency: The number of threads that run jobs.
-            poll_interval: Seconds between polls while the queue is empty.
-            backoff_interval: Seconds between polls after ``max_empty`` empty polls.
-            max_empty: The number of empty polls before the worker slows down.
-            more: Other arguments for :class:`~vtrr_django.worker.worker.Worker`.
-        """
+        """Return a :class:`~vtrr_django.worker.Worker` for this queue, with these arguments."""
         more.setdefault("hooks", DjangoHooks())
         return Worker(
             [self],

@@ -78,11 +78,6 @@ class QueueConfig:
         where = [self.options.get(key) for key in ("CACHE", "URL")]
         return (self.engine, *(where if any(where) else [self.database]))
 
-    @property
-    def default_limit(self) -> int | None:
-        """The concurrency limit of a partition without its own, or None for no limit."""
-        return self.effective_limit(None)
-
     def effective_limit(self, own: int | None, declared: int | None = None) -> int | None:
         """Return the limit in force for a partition, given its own limit and that of its plan."""
         default = self.partition_limit
