@@ -89,6 +89,9 @@ class FakeApi:
         transport = httpx.MockTransport(self.handle)
         return RemoteQueue(name, http_options={"transport": transport}, **options)
 
+    def waits(self) -> list[float]:
+        return [one.body["wait"] for one in self.seen if "wait" in (one.body or {})]
+
     def handle(self, request: httpx.Request) -> httpx.Response:
         raw_path = request.url.raw_path.decode()
         self.seen.append(

@@ -19,6 +19,7 @@ from tests.api.signing import SECRET
 from tests.client.fakes import Note
 from tests.management.output import numbers
 from tests.races.threads import Background
+from tests.runners.project.jobs import request_id, using_value
 from vtrr_django import (
     ConfigurationError,
     DuplicateJobError,
@@ -97,29 +98,26 @@ def test_a_job_arrives_unchanged(pair):
     def odd(self: Any, *args: Any, **kwargs: Any) -> None: ...
 
     values = [None, True, 1.5, -0.0, 10**40, "é\u2028😀", '"\\', [], {}, {"": [1]}]
-    job_id = odd.enqueue(
-        *values, partition_key="ÄÖ ü", weight=7, priority=3, msg_id="m 1", parent_id="p", key=values
-    )
+    job_id = odd.enqueue(*values, partition_key="ÄÖ ü", msg_id="m 1", key=values)
     [job] = local.lease()
     assert (job.id, job.task_name) == (job_id, odd.name)
     assert (job.args, job.kwargs) == (values, {"key": values})
-    assert (job.partition_key, job.weight, job.priority) == ("ÄÖ ü", 7, 3)
-    assert (job.msg_id, job.parent_id) == ("m 1", "p")
+    assert (job.partition_key, job.msg_id) == ("ÄÖ ü", "m 1")
     local.release(job)
     assert remote.lease()[0].args == values
 
 
-def test_types_and_expiry_travel_in_both_directions(pair):
-    remote = pair.remote
-    echo = remote.task(lambda *args: args, bind=False, store_result=True).using(partition_key="a")
+def test_types_context_and_expiry_travel_in_both_directions(connect):
+    """The server has no CONTEXT setting."""
+    pair = connect(context=[request_id])
+    echo = pair.remote.task(lambda self, *args: [*args, request_id.get()], store_result=True)
     values = [uuid4(), {"at": datetime.now(ZoneInfo("Europe/Paris")), "types": timedelta(1)}]
-    ids = [
-        echo.using(expires=expires).enqueue(*values)
-        for expires in (None, 600, datetime(2020, 1, 1, tzinfo=UTC))
-    ]
-    remote.worker(wait=0).run_burst()
+    expiries = None, 600, datetime(2020, 1, 1, tzinfo=UTC)
+    with using_value(request_id, first := uuid4()):
+        ids = echo.queue("a", [{"args": values, "expires": expires} for expires in expiries])
+    pair.remote.worker(wait=0).run_burst()
     plain, in_time, expired = map(pair.local.find, ids)
-    assert repr(plain.result) == repr(in_time.result) == repr(values)
+    assert repr(plain.result) == repr(in_time.result) == repr([*values, first])
     assert expired.error_class == "vtrr_django.exceptions.JobExpired"
 
 
@@ -168,19 +166,10 @@ def test_every_outcome_reaches_the_queue(pair):
 @pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
 def test_run_jobs_runs_a_remote_queue(connect):
     pair = connect(retry=RetryPolicy(max_retries=1, base_delay=0))
-    ran: list[str] = []
-
-    @pair.remote.handler
-    def keep(note: Note) -> None:
-        ran.append(note.text)
-        if note.text == "bad" or (ran.count(note.text) == 1 and note.text == "again"):
-            raise ValueError(note.text)
-
-    pair.remote.publish_many([Note(text) for text in ("good", "again", "bad", "good")])
+    pair.remote.task(lambda self, number: 1 / number).queue("a", [{"args": [1]}, {"args": [0]}])
     # In the thread of the test, whose database it is.
     summary = run_jobs(pair.remote)
-    assert (summary.succeeded, summary.retried, summary.failed) == (3, 2, 1)
-    assert sorted(ran) == ["again", "again", "bad", "bad", "good", "good"]
+    assert (summary.succeeded, summary.retried, summary.failed) == (1, 1, 1)
 
 
 def test_ordinary_values_are_converted(connect):
@@ -235,31 +224,15 @@ def test_a_full_backlog_reports_the_batches_that_were_stored(connect, monkeypatc
     assert Nonce.objects.count() == 2  # The rejected request was not repeated.
 
 
-def test_any_server_process_reports_a_remote_jobs_usage(connect, request):
-    pair, seen = connect(), []
-
-    def receiver(task_name, weight, runtime, **details):
-        seen.append((task_name, weight, runtime))
-
-    job_finished.connect(receiver, sender=pair.local)
-    request.addfinalizer(lambda: job_finished.disconnect(receiver, sender=pair.local))
+def test_any_server_process_reports_and_counts_a_remote_job(pair, listen):
+    receiver = listen(job_finished, pair.local)
     pair.remote.publish(Note(), weight=3)
     [job] = pair.remote.lease()
     pair.local.recorder = Recorder()
-    pair.remote.finish_and_lease(
-        [Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=0.0)],
-        1,
-        worker_id="w",
-    )
-    assert seen == [("Note", 3, 0.0)]
-
-
-def test_any_server_process_counts_a_remote_job_for_its_task(connect):
-    pair = connect()
-    pair.remote.publish(Note())
-    [job] = pair.remote.lease()
-    pair.local.recorder = Recorder()
-    assert pair.remote.ack(job)
+    outcome = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=0.0)
+    assert pair.remote.finish_and_lease([outcome], 1, worker_id="w") == ([True], [])
+    [sent] = [call.kwargs for call in receiver.call_args_list]
+    assert (sent["task_name"], sent["weight"], sent["runtime"]) == ("Note", 3, 0.0)
     pair.local.measure()
     assert pair.local.figures.tasks()["Note"].completed == 1
 

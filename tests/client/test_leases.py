@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.client.fakes import Answer, FakeApi, Fault, Mail, lost, says, unsent
+from tests.client.fakes import Answer, Fault, Mail, lost, says, silent, unsent
 from tests.clock import Clock as Still
 from tests.errors import invalid
 from vtrr_django import exceptions
@@ -64,14 +64,16 @@ def test_leases_are_taken_renewed_and_finished(api, how):
 
 
 @pytest.mark.parametrize(("how", "wait"), [("sync", 0), ("sync", 5), ("async", 5)])
-def test_a_claim_is_repeated_only_if_it_was_not_sent(api, queue, how, wait):
+@pytest.mark.parametrize("fault", [silent, lost, says(503, {"error": "x"}), says(502, b"")])
+def test_a_claim_is_repeated_only_if_it_was_not_sent(api, queue, how, wait, fault):
     queue.publish_many([Mail("a")] * 3)
     api.faults.append(unsent)
     assert len(lease(queue, how, wait=wait)) == 1
-    api.faults.append(lost)
+    api.seen.clear()
+    api.faults.append(fault)
     with pytest.raises(exceptions.StoreUnavailable):
         lease(queue, how, wait=wait)
-    assert len(api.leases) == 2
+    assert len(api.seen) == 1
 
 
 def test_an_ack_is_repeated_if_its_response_was_lost(api, queue):
@@ -172,10 +174,6 @@ def lease(queue: RemoteQueue, how: str, **options: Any) -> list[Any]:
     return asyncio.run(queue.alease(**options)) if how == "async" else queue.lease(**options)
 
 
-def waits(api: FakeApi) -> list[float]:
-    return [one.body["wait"] for one in api.seen if "wait" in one.body]
-
-
 def full(clock: Clock, hint: float | None = 2, takes: float = 0.0) -> Fault:
     """Answer as a server that found no job and lets nobody wait."""
     more = {} if hint is None else {"retry_after": hint}
@@ -227,7 +225,7 @@ def test_a_waiting_lease_call_polls_again_after_retry_after(
     for _ in range(2):  # what the server said before holds up no other lease
         api.faults.extend([full(clock, hint)] * len(told))
         assert lease(queue, how, wait=wait) == []
-        assert (waits(api), clock.pauses) == (told, paused)
+        assert (api.waits(), clock.pauses) == (told, paused)
         assert not api.faults
         api.seen.clear()
         clock.pauses.clear()
@@ -237,10 +235,10 @@ def test_a_waiting_lease_call_polls_again_after_retry_after(
 def test_the_duration_of_a_request_counts_toward_the_wait(api, queue, how, clock):
     api.faults.extend([full(clock, takes=3.5), full(clock, None, takes=4.5)])
     assert lease(queue, how, wait=10) == []
-    assert (waits(api), clock.pauses) == ([10, 4.5], [2])
+    assert (api.waits(), clock.pauses) == ([10, 4.5], [2])
     api.faults.append(full(clock, takes=4))  # it is over when the answer is there
     assert lease(queue, how, wait=4) == []
-    assert (waits(api), clock.pauses) == ([10, 4.5, 4], [2])
+    assert (api.waits(), clock.pauses) == ([10, 4.5, 4], [2])
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
@@ -249,7 +247,7 @@ def test_a_job_that_comes_meanwhile_is_leased(api, queue, how, clock):
     clock.meanwhile = [lambda: None, lambda: queue.publish(Mail("a"))]
     [job] = lease(queue, how, wait=15)
     assert job.kwargs["to"] == "a"
-    assert (waits(api), clock.pauses) == ([15, 13, 11], [2, 2])
+    assert (api.waits(), clock.pauses) == ([15, 13, 11], [2, 2])
     queue.publish(Mail("b"))  # and one that is there already, at once
     [job] = lease(queue, how, wait=0.5)
     assert job.kwargs["to"] == "b"
@@ -269,7 +267,7 @@ def test_a_task_that_waits_by_hand_may_be_cancelled(api, queue):
             await task
 
     asyncio.run(main())
-    assert waits(api) == [20]
+    assert api.waits() == [20]
 
 
 @pytest.mark.parametrize("how", ["sync", "async"])
@@ -278,7 +276,7 @@ def test_a_workers_backoff_is_separate_from_lease_calls(api, queue, how, clock):
     api.faults.extend([full(clock, 30)] * 3)
     assert lease(queue, how, wait=1) == []
     assert queue.finish_and_lease([], 1, worker_id="w") == ([], [])
-    assert waits(api) == [1, 0, 2]
+    assert api.waits() == [1, 0, 2]
     queue.publish(Mail("a"))
     assert queue.finish_and_lease([], 1, worker_id="w") == ([], [])
     assert len(lease(queue, how, wait=1)) == 1

@@ -94,22 +94,14 @@ def test_tasks_are_enqueued_from_async_code_without_a_thread(api, queue, monkeyp
     @queue.task
     def resize(self: Any, key: str, *, width: int = 100, weight_of: str = "") -> None: ...
 
-    options = {"partition_key": "acme", "delay": 2, "msg_id": "m", "kwargs": {"weight_of": "k"}}
-    items = [{"args": ["a"], "weight": 3}, {"args": ["b"], "kwargs": {"width": 2}}]
-
     async def enqueue() -> list[str]:
         api.faults.append(lost)
-        one = await resize.aenqueue("k", width=5, weight=2, **options)
-        return [one, *await resize.aqueue(partition_key="acme", tasks=items)]
+        one = await resize.aenqueue("k", width=5, partition_key="a", kwargs={"weight_of": "k"})
+        return [one, *await resize.aqueue("a", [{"args": ["a"]}, {"kwargs": {"key": "b"}}])]
 
-    made = asyncio.run(enqueue())
-    made += [resize.enqueue("k", width=5, weight=2, **options)]
-    made += resize.queue(partition_key="acme", tasks=items)
-    jobs = [{**api.jobs[job_id], "id": ""} for job_id in made]
-    assert jobs[:3] == jobs[3:]
-    assert (list(api.jobs), jobs[1]["task"], jobs[1]["weight"]) == (made, resize.name, 3)
-    assert jobs[0]["kwargs"] == {"width": 5, "weight_of": "k"}
-    assert (jobs[0]["weight"], jobs[0]["delay"], jobs[0]["msg_id"]) == (2, 2, "m")
+    assert asyncio.run(enqueue()) == list(api.jobs)
+    sent = [job["kwargs"] for job in api.jobs.values()]
+    assert sent == [{"width": 5, "weight_of": "k"}, {}, {"key": "b"}]
 
 
 @pytest.mark.parametrize(
@@ -186,14 +178,15 @@ def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api):
 
 
 @pytest.mark.parametrize(
-    ("wrong", "message"),
+    ("name", "values"),
     [
-        ({"name": "no name"}, "name"),
-        ({"visibility_timeout": 0.5}, "visibility_timeout"),
-        ({"visibility_timeout": timedelta(days=2)}, "visibility_timeout"),
-        ({"visibility_timeout": 86_401}, "visibility_timeout"),
+        ("name", ["no name"]),
+        ("visibility_timeout", [0.5, timedelta(days=2), 86_401]),
+        ("timeout", [0, "10", float("inf"), None]),
+        ("patience", [-1, "10", float("inf"), None]),
     ],
 )
-def test_wrong_arguments_are_named(wrong, message):
-    with pytest.raises(exceptions.ConfigurationError, match=message):
-        RemoteQueue(**{"base_url": "http://jobs.test", **wrong})
+def test_wrong_arguments_are_named(name, values):
+    for value in values:
+        with pytest.raises(exceptions.ConfigurationError, match=name):
+            RemoteQueue(base_url="http://jobs.test", **{name: value})

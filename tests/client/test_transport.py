@@ -96,14 +96,6 @@ def test_an_idempotent_request_is_retried_until_patience_expires(clock, fault):
         api.faults.clear()
 
 
-@pytest.mark.parametrize("fault", [silent, lost, says(503, {"error": "x"}), says(502, b"")])
-def test_a_claim_is_not_retried(api, fault):
-    api.faults.append(fault)
-    with pytest.raises(exceptions.StoreUnavailable):
-        api.queue().lease()
-    assert len(api.seen) == 1
-
-
 def test_pauses_grow_and_respect_retry_after(clock):
     api, pauses = FakeApi(), clock.pauses
     api.faults.extend([unsent] * 3 + [says(503, {"error": "x"}, retry_after="2")])
@@ -147,13 +139,6 @@ def test_error_responses_raise_the_exceptions_of_a_local_queue(api, fault, kind,
         api.queue().stats()
     assert type(caught.value) is kind
     assert len(api.seen) == 1
-
-
-@pytest.mark.parametrize(("name", "too_low"), [("timeout", 0), ("patience", -1)])
-def test_an_invalid_duration_is_refused(name, too_low):
-    for value in (too_low, "10", float("inf"), None):
-        with pytest.raises(exceptions.ConfigurationError, match=name):
-            RemoteQueue(base_url="http://jobs.test", **{name: value})
 
 
 # -- in event loops --------------------------------------------------------------------

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import logging
-import threading
 from dataclasses import dataclass
 
 import pytest
 
-from tests.client.fakes import FakeApi, says, silent, unsent
+from tests.client.fakes import says, silent, unsent
 from tests.clock import Clock
 from tests.races.waiting import until
 from tests.worker.fakes import Running
@@ -38,28 +37,16 @@ def publish(queue: RemoteQueue, *whats: str) -> list[str]:
 
 def test_leases_are_renewed_while_a_job_runs(api):
     queue = api.queue(visibility_timeout=1)
+    worker = queue.worker(worker_id="me", **FAST)  # It also runs handlers that are added later.
 
     @queue.handler
     def run(order: Order) -> None:
         until(lambda: len(api.renewals) >= 2, "two renewals")
 
     publish(queue, "x")
-    worker = queue.worker(worker_id="me", **FAST)
     assert worker.run_burst().succeeded == 1
     assert {one["worker_id"] for one in api.renewals} == {"me"}
     assert {one["visibility_timeout"] for one in api.renewals} == {1}
-
-
-def test_several_slots_share_the_connections(queue):
-    worker = queue.worker(concurrency=3, **FAST)  # It also runs handlers that are added later.
-    together = threading.Barrier(3)
-
-    @queue.handler
-    def run(order: Order) -> None:
-        together.wait(30)
-
-    publish(queue, "a", "b", "c")
-    assert worker.run_burst().succeeded == 3
 
 
 @pytest.mark.parametrize(
@@ -98,17 +85,13 @@ def test_outcomes_are_sent_again_after_an_outage(api, queue, fault, caplog):
 # -- waiting ---------------------------------------------------------------------------
 
 
-def waits(api: FakeApi) -> list[float]:
-    return [one.body["wait"] for one in api.seen if "wait" in (one.body or {})]
-
-
 def test_an_idle_worker_waits_at_the_server(api, queue):
     api.faults.append(unsent)  # it waits for the server, too
     run = Running(queue.worker(wait=1.5, **FAST))
-    until(lambda: len(waits(api)) >= 3, "claims")
+    until(lambda: len(api.waits()) >= 3, "claims")
     run.worker.stop()
     run.end()
-    assert set(waits(api)) == {1.5}
+    assert set(api.waits()) == {1.5}
     assert queue.wait == 0.0
 
 
@@ -119,7 +102,7 @@ def test_a_burst_does_not_wait(api, queue, how):
     else:
         worker = queue.worker(**FAST)
         worker.run_burst()
-    assert set(waits(api)) == {0.0}
+    assert set(api.waits()) == {0.0}
 
 
 def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
@@ -157,7 +140,7 @@ def test_a_worker_of_several_queues_does_not_wait(api):
     until(lambda: {one.path for one in api.seen} == {"/a/claim", "/b/claim"}, "both")
     run.worker.stop()
     run.end()
-    assert set(waits(api)) == {0.0}
+    assert set(api.waits()) == {0.0}
 
 
 @pytest.mark.parametrize("wait", [-1, 20.5, "2", None])

@@ -76,9 +76,9 @@ def test_the_workers_retry_and_failure_messages_have_the_context(carrying, attac
     attach(handler)
     queue = carrying(StructlogPropagator, RETRY={"max_retries": 1, "base_delay": 0})
     with bound_contextvars(request_id="r1"):
-        queue.task(lambda self: 1 / 0).enqueue(partition_key="a")
+        queue.task(lambda self: bind_contextvars(step=2) and 1 / 0).enqueue(partition_key="a")
     queue.worker(burst=True).run()
-    assert seen == [("WARNING", {"request_id": "r1"}), ("ERROR", {"request_id": "r1"})]
+    assert seen == [(level, {"request_id": "r1", "step": 2}) for level in ("WARNING", "ERROR")]
 
 
 def test_the_filter_on_a_queue_handler(carrying, attach):

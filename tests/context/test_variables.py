@@ -2,32 +2,22 @@
 
 import asyncio
 import uuid
-from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 
 import pytest
 from asgiref.sync import async_to_sync
 from django.contrib.auth.models import User
 from django.db import transaction
 
-from tests.api.server import running_server
-from tests.api.signing import SECRET
+from tests.runners.project.jobs import using_value
 from vtrr_django import ValidationError
-from vtrr_django.client import RemoteQueue
 from vtrr_django.testing import isolate_queues, run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
 request_id = ContextVar("request_id", default="none")
-
-
-@contextmanager
-def request(value, variable=request_id):
-    token = variable.set(value)
-    try:
-        yield
-    finally:
-        variable.reset(token)
+request = partial(using_value, request_id)
 
 
 @pytest.fixture
@@ -67,7 +57,7 @@ def test_a_job_does_not_inherit_from_the_code_that_runs_it(carrying, seen):
     with isolate_queues():
         task = queue.task(lambda self: seen.append((request_id.get(), no_default.get(None))))
         task.enqueue(partition_key="a")
-        with request("caller"), request("caller", no_default):
+        with request("caller"), using_value(no_default, "caller"):
             run_jobs(queue)
             assert request_id.get() == "caller"
     assert seen == [("none", None)]
@@ -151,24 +141,3 @@ def test_a_worker_ignores_values_that_its_settings_do_not_list(queue, note, seen
     settings.VTRR = settings.VTRR | {"CONTEXT": []}
     work(queue)
     assert seen == ["none"]
-
-
-def test_remote_producers_and_workers(store, tmp_path, seen):
-    """The server has no CONTEXT setting."""
-    with (
-        running_server(tmp_path) as server,
-        RemoteQueue(base_url=server.address, secret=SECRET, context=[request_id]) as queue,
-    ):
-        note = queue.task(lambda self: seen.append(request_id.get()))
-
-        async def enqueue():
-            async with queue:
-                await note.aenqueue(partition_key="a")
-
-        with request(first := uuid.uuid4()):
-            note.queue("a", [{}, {}])
-        with request("async"):
-            asyncio.run(enqueue())
-        note.enqueue(partition_key="a")
-        work(queue)
-    assert seen == [first, first, "async", "none"]

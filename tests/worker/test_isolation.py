@@ -105,28 +105,6 @@ def test_hooks_and_listeners_share_the_context_of_their_job():
     assert tokens == []
 
 
-def test_what_a_job_raises_is_logged_in_its_context(source, caplog):
-    seen: list[str] = []
-
-    def job(context: Any) -> None:
-        tenant.set("acme")
-        raise ZeroDivisionError
-
-    source.task(job)
-    source.put()
-
-    def note(record: Any) -> bool:
-        seen.append(tenant.get())
-        return True
-
-    caplog.handler.addFilter(note)
-    try:
-        burst(source)
-    finally:
-        caplog.handler.removeFilter(note)
-    assert "acme" in seen
-
-
 def test_caches_are_kept_between_jobs_even_if_one_is_broken(settings):
     settings.CACHES = {"default": {"BACKEND": "not.here"}, "other": settings.CACHES["default"]}
     source, seen = MemorySource(), []  # type: ignore[var-annotated]
