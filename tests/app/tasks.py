@@ -35,9 +35,7 @@ def write(self: Any, path: str, text: str = "done") -> None:
 def wait(self: Any, began: str, go: str) -> None:
     """Create one file, then wait until there is another one."""
     Path(began).write_text(f"{os.getpid()}")
-    deadline = time.monotonic() + LONGEST
-    while not Path(go).exists() and time.monotonic() < deadline:
-        threading.Event().wait(0.01)
+    _wait_for([go])
 
 
 @default.task(time_limit=0.2)

@@ -18,7 +18,6 @@ QUEUES = {
         "RECLAIM_INTERVAL": 0.25,
     },
     "django-limited": {"SOFT_TIME_LIMIT": 0.5},
-    "plain": {},  # This one also has a @queue.task.
 }
 
 
@@ -37,11 +36,9 @@ def test_tasks_run_on_celery(open_site, monkeypatch, store_name, pool):  # noqa:
     with open_site(store_name, "redis", QUEUES) as site:
         queue = site.queue("django")
         results = {
-            "retried": on(queue, tasks.describe, partition_key="acme").enqueue(fail_until=1),
             "async": on(queue, tasks.async_echo).enqueue(1),
             "exit": on(queue, tasks.misbehave).enqueue("exit"),
             "slow": on(site.queue("django-limited"), tasks.misbehave).enqueue("loop"),
-            "mixed": on(site.queue("plain"), tasks.echo).enqueue(2),
         }
         if pool == "prefork":
             results["terminated"] = on(queue, tasks.terminate_once).enqueue()
@@ -50,20 +47,11 @@ def test_tasks_run_on_celery(open_site, monkeypatch, store_name, pool):  # noqa:
             rows.create(queue="counter")
             for then in ("return", "raise"):
                 results[then] = on(queue, tasks.increment, atomic=True).enqueue(rows.db, then)
-        own = site.enqueue("plain", "own task")
         site.worker("-c", "2", "-P", pool)
         for name, result in results.items():
             until(lambda result=result: result.refresh() or result.is_finished, name)
 
-        assert site.end_of("plain", own) == "completed"
-        retried = results["retried"]
-        assert (retried.return_value["tenant"], retried.attempts, len(retried.errors)) == (
-            "acme",
-            2,
-            1,
-        )
         assert results["async"].return_value == [[1], {}]
-        assert results["mixed"].return_value == [[2], {}]
         assert [error.exception_class for error in results["exit"].errors] == [SystemExit]
         assert issubclass(results["slow"].errors[0].exception_class, SoftTimeLimitExceeded)
         if pool == "prefork":

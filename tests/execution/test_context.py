@@ -1,23 +1,23 @@
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
 from tests.errors import invalid
-from tests.worker.fakes import FakeTask, MemorySource, burst
+from tests.execution.test_run import run_one
+from tests.worker.fakes import FakeTask, MemorySource
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.worker import MaxRetriesExceeded, TaskContext
 
 
-def context_of(*args: Any, direct: bool = False, **fields: Any) -> TaskContext:
+def context_of(*args: Any, **fields: Any) -> TaskContext:
     source = MemorySource()
     source.put(*args, **fields)
     task = FakeTask(lambda context: None, time_limit=9, soft_time_limit=5, max_retries=3)
-    return TaskContext(task, source.ready[0], "worker-1", called_directly=direct)
+    return TaskContext(task, source.ready[0], "worker-1")
 
 
 def test_request_tells_about_the_run():
@@ -77,28 +77,12 @@ def test_max_retries_of_the_call_counts_more():
         context_of(delivery_count=1).retry(max_retries=1)
 
 
-def test_a_task_called_like_a_function_does_not_retry():
-    assert context_of(direct=True).request.called_directly
-    with pytest.raises(OSError, match="disk"):
-        context_of(direct=True).retry(exc=OSError("disk"))
-    with pytest.raises(Retry):
-        context_of(direct=True).retry()
-
-
-def run(function: Callable[[TaskContext], object], **fields: Any) -> Any:
-    source = MemorySource()
-    source.task(function, retry_delay=1.0)  # a policy that would retry for ever
-    source.put(**fields)
-    burst(source)
-    return source.outcomes[0]
-
-
 def test_retry_that_is_returned_counts_when_the_job_returns():
     def job(self: TaskContext) -> str:
         self.retry(countdown=8, throw=False)
         return "done"
 
-    outcome = run(job)
+    outcome, _ = run_one(job, retry_delay=1.0)
     assert (outcome.kind, outcome.delay) == (OutcomeKind.RETRY, 8)
 
 
@@ -110,6 +94,6 @@ def test_retry_that_is_returned_counts_when_the_job_returns():
     ],
 )
 def test_a_job_without_retries_left_fails_whatever_the_policy(exc, error_class, reason):
-    outcome = run(lambda self: self.retry(exc=exc), delivery_count=3)
+    outcome, _ = run_one(lambda self: self.retry(exc=exc), retry_delay=1.0, delivery_count=3)
     assert (outcome.kind, outcome.error_class) == (OutcomeKind.FAIL, error_class)
     assert reason in outcome.reason

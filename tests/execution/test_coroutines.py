@@ -109,14 +109,27 @@ def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(
     assert (summary.stuck, summary.jobs) == (1, 1)
 
 
-# It may come in a callback of the garbage that a run leaves behind; there it is lost.
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker(source):
-    """They end about when their soft limits pass, and some begin only then."""
+@pytest.fixture
+def call(source):
+    """A function that runs a job in this thread, under a watchdog."""
     tracker = LeaseTracker(source, "w", NoHooks())
     source.put()
     watchdog = Watchdog(lambda lease: None, NoHooks(), "w")
     watchdog.start()
+
+    def call(job, **limits):
+        task, lease = FakeTask(job, **limits), Lease(source.ready[0], tracker, time.monotonic())
+        watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
+
+    yield call
+    watchdog.stop()
+    watchdog.join()
+
+
+# It may come in a callback of the garbage that a run leaves behind; there it is lost.
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker(call):
+    """They end about when their soft limits pass, and some begin only then."""
     rng = random.Random(7)
     interrupted = completed = 0
     active: list[int] = []
@@ -139,18 +152,14 @@ def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker(source):
                     pass
                 coroutines.run(work, number, began + limit + rng.gauss(0, 0.001))
 
-            task = FakeTask(job, soft_time_limit=limit)
-            lease = Lease(source.ready[0], tracker, time.monotonic())
             try:
-                watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
+                call(job, soft_time_limit=limit)
                 completed += 1
             except SoftTimeLimitExceeded:
                 interrupted += 1
             assert active == []
             for _ in range(200):
                 len("worker")
-    watchdog.stop()
-    watchdog.join()
     assert coroutines.depth() == 0
     assert interrupted
     assert completed
@@ -173,30 +182,20 @@ def test_an_interruption_that_comes_too_early_for_a_coroutine_that_never_waits_d
     assert async_to_sync(led.run)(quick, (), {}) == 7
 
 
-def test_a_coroutine_within_another_is_interrupted_alone(source):
+def test_a_coroutine_within_another_is_interrupted_alone(call):
     """As where a job enqueues one that runs eagerly: the limits of each are its own."""
-    tracker = LeaseTracker(source, "w", NoHooks())
-    source.put()
-    watchdog = Watchdog(lambda lease: None, NoHooks(), "w")
-    watchdog.start()
     told: list[str] = []
 
     def inner() -> None:
-        task = FakeTask(lambda context: coroutines.run(for_ever), soft_time_limit=0.02)
-        lease = Lease(source.ready[0], tracker, time.monotonic())
         with pytest.raises(SoftTimeLimitExceeded):
-            watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
+            call(lambda context: coroutines.run(for_ever), soft_time_limit=0.02)
         told.append("inner")
 
     async def outer() -> None:
         await sync_to_async(inner)()
         told.append("outer")
 
-    task = FakeTask(lambda context: coroutines.run(outer), soft_time_limit=60.0)
-    lease = Lease(source.ready[0], tracker, time.monotonic())
-    watchdog.call(lease, task, TaskContext(task, lease.job, "w"))
-    watchdog.stop()
-    watchdog.join()
+    call(lambda context: coroutines.run(outer), soft_time_limit=60.0)
     assert told == ["inner", "outer"]
 
 

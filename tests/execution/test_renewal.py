@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter
 
 import pytest
 
@@ -11,29 +10,21 @@ from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.worker import TaskContext
 
 
-def test_leases_are_renewed_while_their_jobs_run(blocked):
+def test_each_running_job_is_renewed_with_its_runtime(blocked):
+    def runtimes(job_id):
+        return [one.runtime or 0.0 for one in source.renewals if one.job_id == job_id]
+
     source = MemorySource(lease_seconds=0.05)
     source.task(blocked)
     ids = {source.put() for _ in range(3)}
     with running([source], concurrency=3):
-        wait_until(lambda: Counter(r.job_id for r in source.renewals) >= Counter([*ids] * 3))
+        # The first renewal may come before the job's first instruction.
+        wait_until(lambda: all(sum(map(bool, runtimes(job_id))) >= 3 for job_id in ids))
         blocked.go.set()
-        wait_until(lambda: len(source.outcomes) == 3)
-    assert {renewal.job_id for renewal in source.renewals} == ids
-
-
-def test_a_renewal_tells_how_long_the_job_ran(blocked):
-    source = MemorySource(lease_seconds=0.05)
-    source.task(blocked)
-    source.put()
-    with running([source]):
-        wait_until(lambda: sum(bool(one.runtime) for one in source.renewals) >= 3)
-        blocked.go.set()
-    told = [renewal.runtime or 0.0 for renewal in source.renewals]
-    assert told == sorted(told)
-    assert told[-1] > 0  # the first may have come before the job's first instruction
-    assert source.outcomes[0].runtime is not None
-    assert source.outcomes[0].runtime >= told[-1]
+    assert {one.job_id for one in source.renewals} == {one.job_id for one in source.outcomes} == ids
+    for outcome in source.outcomes:
+        reported = [*runtimes(outcome.job_id), outcome.runtime]
+        assert reported == sorted(reported)
 
 
 def test_without_heartbeat_nothing_is_renewed(blocked):

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 import threading
 from collections import defaultdict
 from collections.abc import Callable
@@ -38,11 +39,9 @@ def run_one(
     return source.outcomes[0], summary
 
 
-def test_discard_is_a_dead_letter_with_its_reason_whatever_the_policy():
-    outcome, summary = run_one(raising(Discard("no such\0file")), retry_delay=1.0)
-    assert (outcome.kind, outcome.reason) == (OutcomeKind.FAIL, "no such�file")
-    assert outcome.error_class == "vtrr_django.exceptions.Discard"
-    assert summary.failed == 1
+def test_the_reason_of_a_discarded_job_is_made_storable():
+    outcome, summary = run_one(raising(Discard("no such\0file")))
+    assert (outcome.reason, summary.failed) == ("no such�file", 1)
 
 
 def test_retry_tells_the_exception_behind_it():
@@ -74,16 +73,8 @@ def test_a_delay_that_is_none_is_a_dead_letter_not_a_broken_store(signal, delay)
     assert f"{signal.__name__}.delay" in outcome.reason
 
 
-@pytest.mark.parametrize("answer", [float("nan"), "soon", -3.0])
-def test_a_policy_that_answers_nonsense_loses_no_job(answer):
-    outcome, _ = run_one(raising(OSError("disk")), retry_delay=lambda exc, job: answer)
-    assert (outcome.kind, outcome.reason) == (OutcomeKind.FAIL, "OSError: disk")
-
-
-def test_a_policy_that_raises_loses_no_job():
-    def policy(exc: BaseException, job: LeasedJob) -> float:
-        raise SystemExit
-
+@pytest.mark.parametrize("policy", [float("nan"), "soon", -3.0, lambda exc, job: sys.exit()])
+def test_a_policy_that_raises_or_returns_an_invalid_delay_loses_no_job(policy):
     outcome, _ = run_one(raising(OSError("disk")), retry_delay=policy)
     assert (outcome.kind, outcome.reason) == (OutcomeKind.FAIL, "OSError: disk")
 

@@ -22,7 +22,7 @@ from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.time_limits import Guard
-from vtrr_django.worker import NoHooks, TaskContext, Worker
+from vtrr_django.worker import NoHooks, TaskContext
 
 
 @contextmanager
@@ -92,14 +92,8 @@ def test_a_hard_limit_ends_the_worker_which_asks_to_be_replaced(source, blocked,
     source.task(blocked, time_limit=0.05)
     stuck_id = source.put()
     replaced = []
-    run = Running(
-        Worker(
-            [source],
-            poll_interval=0.005,
-            replace=lambda: replaced.append(source.kinds_of(stuck_id)),
-        )
-    )
-    summary = run.end()
+    with running([source], replace=lambda: replaced.append(source.kinds_of(stuck_id))) as run:
+        summary = run.end()
     assert replaced == [[]]
     assert (summary.stuck, summary.jobs) == (1, 1)
     assert not summary.aborted

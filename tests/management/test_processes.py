@@ -49,15 +49,6 @@ def test_a_second_signal_or_the_parents_death_releases_the_jobs(tmp_path, last):
     assert counts("ready", "claimed") == [2, 0]
 
 
-def test_a_killed_process_is_replaced(tmp_path):
-    with call_worker("--processes=2") as worker:
-        killed, survivor = occupy(worker, tmp_path, "a", "b")
-        os.kill(killed, signal.SIGKILL)
-        [new] = occupy(worker, tmp_path, "c")
-        assert new not in (killed, survivor)
-        worker.wait_for(f"process {killed} was killed by signal 9")
-
-
 def test_a_job_can_terminate_a_process_that_it_forked(tmp_path):
     tasks.terminate_a_fork.enqueue(str(tmp_path / "code"), partition_key="acme")
     with call_worker("--burst", "--processes=2") as worker:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 import json
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -392,23 +393,11 @@ def test_purge_asks_and_names_the_number(only_mails, monkeypatch):
     assert counts(only_mails.mails, "ready", "scheduled", "claimed") == [1, 0, 1]
 
 
-@pytest.mark.parametrize("answer", ["", "no", "y"])
+@pytest.mark.parametrize("answer", ["", "no", "y", EOFError])
 def test_purge_wants_a_whole_yes(only_mails, monkeypatch, answer):
     put(only_mails, 2)
-    monkeypatch.setattr(builtins, "input", lambda prompt: answer)
-    with pytest.raises(CommandError):
-        call("vtrr_purge")
-    assert counts(only_mails.mails, "ready") == [2]
-
-
-def test_purge_where_nobody_can_answer(only_mails, monkeypatch):
-    put(only_mails, 2)
-
-    def nobody(prompt: str) -> str:
-        raise EOFError
-
-    monkeypatch.setattr(builtins, "input", nobody)
-    with pytest.raises(CommandError, match="--no-input"):
+    monkeypatch.setattr(builtins, "input", Mock(side_effect=[answer]))
+    with pytest.raises(CommandError, match="--no-input" if answer is EOFError else None):
         call("vtrr_purge")
     assert counts(only_mails.mails, "ready") == [2]
 

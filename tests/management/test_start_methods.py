@@ -167,8 +167,9 @@ def test_processes_are_forked_if_the_project_binds_a_port(tmp_path):
         [killed] = occupy(worker, tmp_path, "a")
         (tmp_path / "a").unlink()
         os.kill(killed, signal.SIGKILL)
+        worker.wait_for(f"process {killed} was killed by signal 9")
         worker.wait_for_file(tmp_path / "a")  # It now runs alone.
-        occupy(worker, tmp_path, "b")
+        assert occupy(worker, tmp_path, "b") != [killed]
         assert counts("claimed") == [3]
         socket.create_connection(address).close()
     assert len(first.read_text().splitlines()) == 1

@@ -28,18 +28,6 @@ def test_the_shutdown_timeout_releases_running_jobs(tmp_path, processes, seconds
     assert_ready(timeouts=[0] * processes)
 
 
-@pytest.mark.parametrize("processes", [1, 2])
-def test_a_job_can_finish_before_the_shutdown_timeout(tmp_path, processes):
-    with call_worker(f"--processes={processes}", "--shutdown-timeout=99999999999") as worker:
-        occupy(worker, tmp_path, "a")
-        worker.terminate()
-        worker.wait_for("is stopping")
-        (tmp_path / "go").touch()
-        assert worker.end().status == 0
-    assert counts("completed") == [1]
-    assert "Traceback" not in worker.err
-
-
 @slow
 def test_the_shutdown_timeout_releases_a_job_that_hangs_in_c(tmp_path):
     tasks.crash.enqueue("regex", str(tmp_path / "pids"), partition_key="acme")

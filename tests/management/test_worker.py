@@ -7,7 +7,6 @@ import json
 import logging
 import os
 import signal
-import textwrap
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -22,6 +21,7 @@ from tests.app import tasks
 from tests.management.faults import missing_table
 from tests.management.manage import call, call_worker, run, run_burst, start_worker
 from tests.management.output import error_of, line_with, numbers
+from tests.management.project import counts, install, occupy
 from tests.races.waiting import until
 from vtrr_django import get_queue
 from vtrr_django.models import Job, JobResult
@@ -36,14 +36,6 @@ def files(tmp_path, transactional_db):
     folder = tmp_path / "files"
     folder.mkdir()
     return folder
-
-
-@pytest.fixture
-def waiting(files):
-    """A job that says when it began, and ends when it is told to."""
-    began, go = files / "began", files / "go"
-    tasks.wait.enqueue(str(began), str(go), partition_key="acme")
-    return began, go
 
 
 def write(folder: Path, *names: str, partition: str = "acme") -> None:
@@ -75,78 +67,62 @@ def test_a_burst_runs_the_waiting_jobs_and_reports_them(tmp_path, files):
 
 
 def test_a_skipped_base_class_is_logged_once(tmp_path, files):
-    (tmp_path / "shop").mkdir()
     source = """
-        from vtrr_django import get_queue
-
         class TenantTask: ...
 
         @get_queue().task(base=TenantTask)
         def report(self): ...
     """
-    (tmp_path / "shop/tasks.py").write_text(textwrap.dedent(source))
-    env = {"VTRR_TEST_EXTRA_APP": "shop"}
-    with call_worker("--burst", "--processes=2", env=env, cwd=tmp_path) as worker:
+    with call_worker("--burst", "--processes=2", env=install(tmp_path, tasks=source)) as worker:
         ended = worker.end()
     assert ended.status == 0, ended.err
-    assert logged(ended.err, "WARNING").count("base=shop.tasks.TenantTask") == 1
+    assert logged(ended.err, "WARNING").count("base=own_app.tasks.TenantTask") == 1
 
 
 # -- signals --------------------------------------------------------------------------------
 
 
-def test_a_signal_lets_the_running_job_finish(waiting, files):
-    began, go = waiting
-    write(files, "not-begun")
-    with call_worker() as worker:
-        worker.wait_for_file(began)
+@pytest.mark.parametrize(
+    ("processes", "options"),
+    [
+        (1, []),
+        pytest.param(1, ["--shutdown-timeout=99999999999"], marks=pytest.mark.extended),
+        pytest.param(2, ["--shutdown-timeout=99999999999"], marks=pytest.mark.extended),
+    ],
+)
+def test_a_signal_lets_the_running_jobs_finish(files, processes, options):
+    with call_worker(f"--processes={processes}", *options) as worker:
+        occupy(worker, files, *"ab"[:processes])
+        write(files, "not-begun")
         worker.signal(signal.SIGTERM)
-        worker.wait_for("is stopping")
-        go.touch()
+        until(lambda: worker.err.count("is stopping") == processes, lambda: worker.err)
+        (files / "go").touch()
         ended = worker.end()
-    assert (ended.status, numbers(ended.out)) == (0, [1, 1]), ended.err
-    stats = get_queue().stats()
-    assert (stats["completed"], stats["ready"], stats["claimed"]) == (1, 1, 0)
+    assert (ended.status, numbers(ended.out)) == (0, [processes] * 2), ended.err
+    assert counts("completed", "ready", "claimed") == [processes, 1, 0]
+    assert "Traceback" not in ended.err
 
 
-def test_a_second_signal_releases_the_job(tmp_path, waiting):
-    began, _ = waiting
+def test_a_second_signal_releases_the_job(tmp_path, files):
     with start_worker(tmp_path) as worker:
-        worker.wait_for_file(began)
+        occupy(worker, files, "began")
         worker.signal(signal.SIGINT)
         worker.wait_for("is stopping")
         worker.signal(signal.SIGTERM)
         assert worker.end().status == 128 + signal.SIGTERM
-    stats = get_queue().stats()
-    assert (stats["ready"], stats["claimed"]) == (1, 0)
+    assert counts("ready", "claimed") == [1, 0]
 
 
 # -- reload -----------------------------------------------------------------------------------
 
 
-@pytest.fixture
-def own_app(files):
-    """An installed app outside the checkout, and the environment that installs it."""
-    app = files / "reloaded_app"
-    app.mkdir()
-    (app / "__init__.py").touch()
-    # A file that is saved twice in a second has one cache.
-    env = {"PYTHONPATH": str(files), "PYTHONDONTWRITEBYTECODE": "1"}
-    return app / "tasks.py", {"VTRR_TEST_EXTRA_APP": app.name, **env}
+SAY = """
+from pathlib import Path
 
-
-def define(tasks_module: Path, text: str) -> None:
-    tasks_module.write_text(
-        textwrap.dedent(f"""
-            from pathlib import Path
-            from tests.app import tasks
-            from vtrr_django import get_queue
-
-            @get_queue("default").task
-            def say(self, path):
-                Path(path).write_text("{text}")
-        """)
-    )
+@get_queue().task
+def say(self, path):
+    Path(path).write_text("before")
+"""
 
 
 def save_until(path: Path, condition: Callable[[], object]) -> None:
@@ -161,31 +137,24 @@ def save_until(path: Path, condition: Callable[[], object]) -> None:
 
 
 @pytest.mark.slow
-def test_a_code_change_restarts_the_worker_and_releases_the_running_job(
-    tmp_path, waiting, own_app, files
-):
-    began, go = waiting
-    module, env = own_app
-    define(module, "before")
+def test_a_code_change_restarts_the_worker_and_releases_the_running_job(tmp_path, files):
+    began, go = files / "began", files / "go"
+    # A file that is saved twice in a second has one cache.
+    env = install(files, tasks=SAY) | {"PYTHONDONTWRITEBYTECODE": "1"}
+    module = files / "own_app/tasks.py"
     with start_worker(tmp_path, "--reload", "--poll-interval=0.05", env=env) as worker:
-        first = worker.wait_for_file(began)
+        [first] = occupy(worker, files, began.name)
         began.unlink()
         lease = Job.objects.filter(claimed_by=Job.objects.get().claimed_by)
-        define(module, "after a change")
+        module.write_text(module.read_text().replace("before", "after a change"))
         save_until(module, lambda: not lease.exists() or not worker.running)
-        assert worker.wait_for_file(began) != first, "another process"
+        assert int(worker.wait_for_file(began)) != first, "another process"
         assert (get_queue().stats()["claimed"], Job.objects.get().timeouts) == (1, 0)
         go.touch()
-        get_queue().put_all([{"task": "reloaded_app.tasks.say", "args": [str(files / "said")]}])
+        get_queue().put_all([{"task": "own_app.tasks.say", "args": [str(files / "said")]}])
         assert worker.wait_for_file(files / "said") == "after a change"
         worker.signal(signal.SIGINT)
         assert worker.end().status == 0
-
-
-@pytest.mark.parametrize("more", ["--burst", "--max-jobs=1"])
-def test_reload_never_ends(more):
-    with pytest.raises(CommandError, match="--reload"):
-        call("vtrr_worker", "--reload", more)
 
 
 # -- which queues -----------------------------------------------------------------------------
@@ -242,6 +211,8 @@ def test_a_queue_of_make_fair_is_skipped_or_refused(hold_for):
     [
         (["--concurrency=0"], "concurrency"),
         (["--worker-id="], "worker.id"),
+        (["--reload", "--burst"], "--reload"),
+        (["--reload", "--max-jobs=1"], "--reload"),
     ],
 )
 def test_invalid_options(arguments, why):

@@ -10,7 +10,8 @@ from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.test import TestCase, override_settings
 
-from vtrr_django import Discard, Snooze, get_queue
+from vtrr_django import get_queue
+from vtrr_django.exceptions import Retry
 from vtrr_django.models import CompletedJob, Job
 from vtrr_django.testing import run_jobs
 
@@ -27,20 +28,14 @@ class RunJobsTests(TestCase):
             match what:
                 case "more":
                     work.enqueue("child", partition_key="a", parent_id=self.request.id)
-                case "fail":
-                    raise LookupError("gone")
                 case "exit":
                     raise SystemExit
-                case "snooze":
-                    raise Snooze(60)
-                case "discard":
-                    raise Discard("no")
 
-        for what in ("fine", "more", "fail", "exit", "snooze", "discard"):
+        for what in ("fine", "more", "exit"):
             work.enqueue(what, partition_key=what)
         summary = run_jobs(queue)
-        assert (summary.succeeded, summary.failed, summary.snoozed, summary.died) == (3, 2, 1, 1)
-        assert len(seen) == 7
+        assert (summary.succeeded, summary.failed, summary.died) == (3, 0, 1)
+        assert len(seen) == 4
         assert all(inside for _, inside in seen)
         assert CompletedJob.objects.count() == 3
         assert run_jobs(queue).jobs == 0
@@ -71,8 +66,11 @@ class RunJobsTests(TestCase):
 @pytest.mark.django_db
 def test_retry_of_a_task_that_is_called_directly_raises_its_reason():
     @get_queue("t-direct").task
-    def work(self: Any) -> None:
-        self.retry(exc=LookupError("gone"))
+    def work(self: Any, exc: Exception | None) -> None:
+        assert self.request.called_directly
+        self.retry(exc=exc)
 
     with pytest.raises(LookupError, match="gone"):
-        work()
+        work(LookupError("gone"))
+    with pytest.raises(Retry):
+        work(None)

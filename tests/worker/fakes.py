@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import logging
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -13,20 +12,15 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
+from tests.races.waiting import PATIENCE, until
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.source import JobSource
 from vtrr_django.worker import TaskContext, Worker, WorkerSummary
 
-PATIENCE = 120.0
-
 
 def wait_until(condition: Callable[[], object], what: str = "") -> None:
-    deadline = time.monotonic() + PATIENCE
-    pause = threading.Event()
-    while not condition():
-        assert time.monotonic() < deadline, f"still waiting for {what or condition}"
-        pause.wait(0.002)
+    until(condition, what or str(condition))
 
 
 # The worker's constants and clocks that no setting controls.

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.clock import Clock
 from tests.worker.fakes import (
     PATIENCE,
     Hanging,
@@ -98,14 +99,13 @@ def test_only_one_slot_polls_while_idle():
         thread.join()
 
 
-def make_fetcher(*sources: MemorySource, burst: bool = False, **options: float) -> Fetcher:
-    trackers = [LeaseTracker(source, "w", NoHooks()) for source in sources or (MemorySource(),)]
+def make_fetcher(poll_interval: float = 1.0, backoff_interval: float = 100.0) -> Fetcher:
     return Fetcher(
-        trackers,
-        poll_interval=options.get("poll_interval", 1.0),
-        backoff_interval=options.get("backoff_interval", 100.0),
+        [LeaseTracker(MemorySource(), "w", NoHooks())],
+        poll_interval=poll_interval,
+        backoff_interval=backoff_interval,
         max_empty=4,
-        burst=burst,
+        burst=False,
         max_jobs=None,
     )
 
@@ -156,9 +156,7 @@ def test_a_slot_that_only_hands_in_makes_no_pause_longer():
 def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
     fetcher = make_fetcher(poll_interval=10.0)
     state = fetcher._queues[0]
-    clock = SimpleNamespace(now=1000.0)
-    clock.monotonic = lambda: clock.now
-    tune(monkeypatch, poll_clock=clock)
+    tune(monkeypatch, poll_clock=(clock := Clock()))
     worker, helper = ExecutorState(batch_sizes={state.tracker: 4}), ExecutorState()
 
     def look(executor: ExecutorState, found: int) -> None:
@@ -493,14 +491,13 @@ def progress(caplog):
     ]
 
 
-def test_progress_is_logged_while_busy(source, caplog, monkeypatch):
+def test_progress_is_logged_while_busy(source, blocked, caplog, monkeypatch):
     tune(monkeypatch, progress_interval=0.01)
-    go = threading.Event()
-    source.task(lambda context: go.wait(PATIENCE))
+    source.task(blocked)
     source.put()
     with caplog.at_level(logging.INFO), running([source]):
         wait_until(lambda: (0, 1) in progress(caplog))
-        go.set()
+        blocked.go.set()
         wait_until(lambda: (1, 0) in progress(caplog))
         said = len(caplog.records)
         calls = len(source.calls)

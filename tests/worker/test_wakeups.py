@@ -12,15 +12,15 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.clock import Clock
-from tests.worker.fakes import MemorySource, logged, running, wait_until
+from tests.worker.fakes import logged, running, wait_until
+from tests.worker.test_fetcher import make_fetcher
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.domain.leasing.waits import Wait
 from vtrr_django.engines.redis.listener import subscribe
 from vtrr_django.engines.sql import notify
 from vtrr_django.execution import listening
-from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.worker import NoHooks, fetcher
+from vtrr_django.worker import fetcher
 
 HOUR = 3600
 waking = pytest.mark.stores("sqlite", "postgres", "redis")
@@ -258,31 +258,21 @@ def test_a_notification_is_reported_again_for_those_left_out_after_it(queue):
         thread.join()
 
 
-@pytest.fixture
-def turns():
-    """A fetcher for one queue that has been polled, and a function that takes its next turn."""
-    tracker = LeaseTracker(MemorySource("q"), "w", NoHooks())
-    options = {"max_empty": 1, "burst": False, "max_jobs": None}
-    made = fetcher.Fetcher([tracker], poll_interval=HOUR, backoff_interval=HOUR, **options)
-    executor = fetcher.ExecutorState()
-    return made, lambda: made.next_turn(executor)
-
-
-def test_a_report_during_an_empty_poll_causes_another(turns):
-    made, next_turn = turns
-    poll = next_turn()
-    made.on_jobs(["q"])
+def test_a_report_during_an_empty_poll_causes_another():
+    made, executor = make_fetcher(HOUR, HOUR), fetcher.ExecutorState()
+    poll = made.next_turn(executor)
+    made.on_jobs(["memory"])
     made.succeeded(poll, 0)
-    assert next_turn().is_poll
+    assert made.next_turn(executor).is_poll
 
 
-def test_wakeups_that_find_nothing_are_spaced_out(turns, monkeypatch):
+def test_wakeups_that_find_nothing_are_spaced_out(monkeypatch):
     monkeypatch.setattr(fetcher, "MAX_WAKE_GAP", 0.015)
-    made, next_turn = turns
+    made, executor = make_fetcher(HOUR, HOUR), fetcher.ExecutorState()
     gaps = []
     for found in (0, 0, 0, 1):
-        made.on_jobs(["q"])
-        turn = next_turn()
+        made.on_jobs(["memory"])
+        turn = made.next_turn(executor)
         made.succeeded(turn, found)
         gaps.append(turn.queue.wake_gap)
     assert gaps == [0.005, 0.01, 0.015, 0]
@@ -300,9 +290,8 @@ def test_a_worker_wakes_when_a_rate_or_throttle_lets_a_job_start(make_queue, set
 
 def test_new_jobs_dont_wake_a_worker_while_the_whole_queue_must_wait(monkeypatch):
     monkeypatch.setattr(fetcher, "time", clock := Clock())
-    tracker = LeaseTracker(MemorySource(), "w", NoHooks())
-    options = {"poll_interval": HOUR, "backoff_interval": HOUR, "max_empty": 1}
-    turns = fetcher.Fetcher([tracker], burst=False, max_jobs=None, **options)
+    turns = make_fetcher(HOUR, HOUR)
+    tracker = turns._queues[0].tracker
     tracker.on_wait(Wait(30, whole_queue=True))
     turns.on_jobs([tracker.name])
     assert turns._queues[0].wake_at == clock.now + 30
