@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from tests.contrib.beat.tenants import PATH, set_tenants
 from tests.errors import invalid
 from tests.oversized import endless, little_memory
 from vtrr_django.contrib.beat.enqueue import enqueue
@@ -50,6 +49,7 @@ def report(message: Report) -> None:
 
 TASK = f"{__name__}.job"
 MESSAGE = "Report"
+PATH = "tests.app.tasks.tenants"  # "partitions" must name a function in an installed app.
 
 
 def said(queue: Queue, **more: Any) -> dict[str, Any]:
@@ -110,7 +110,7 @@ def test_long_names(queue):
 @both_engines
 def test_once_per_tenant(queue, monkeypatch):
     keys = [f"tenant-{number}" for number in range(CHUNK + 1)]
-    set_tenants(monkeypatch, lambda: iter([*keys, "tenant-7"]))
+    monkeypatch.setattr(PATH, lambda: iter([*keys, "tenant-7"]))
     given = said(queue, partitions=PATH, args=[1])
     ids = enqueue(given, "m1")
     assert len(set(ids)) == len(keys)
@@ -123,7 +123,7 @@ def test_once_per_tenant(queue, monkeypatch):
 def test_half_done_and_delivered_again(queue, monkeypatch):
     """The store is lost after some batches; meanwhile a tenant has come."""
     keys = [f"tenant-{number}" for number in range(CHUNK + 1)]
-    set_tenants(monkeypatch, lambda: keys)
+    monkeypatch.setattr(PATH, lambda: keys)
     store, calls = queue.engine.enqueue, iter([True, False])
 
     def unsteady(*args: Any) -> list[str]:
@@ -143,19 +143,19 @@ def test_half_done_and_delivered_again(queue, monkeypatch):
 
 
 def test_integer_keys_are_used_as_their_text(queue, monkeypatch):
-    set_tenants(monkeypatch, lambda: [5, "5", 6])
+    monkeypatch.setattr(PATH, lambda: [5, "5", 6])
     ids = enqueue(said(queue, partitions=PATH), "m1") + enqueue(said(queue, partition_key=7), "m2")
     assert [queue.job(one).partition_key for one in ids] == ["5", "6", "7"]
 
 
 def test_no_tenant(queue, monkeypatch):
-    set_tenants(monkeypatch, list)
+    monkeypatch.setattr(PATH, list)
     assert enqueue(said(queue, partitions=PATH), "m1") == []
 
 
 @pytest.mark.parametrize("bad", [True, "", "a\nb", "x" * 256, None], ids=range(5))
 def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad):
-    set_tenants(monkeypatch, lambda: [*map(str, range(CHUNK + 1)), bad, "good"])
+    monkeypatch.setattr(PATH, lambda: [*map(str, range(CHUNK + 1)), bad, "good"])
     with pytest.raises(ValidationError) as caught:
         enqueue(said(queue, partitions=PATH), "m1")
     assert f"{PATH}()[{CHUNK + 1}]" in caught.value.path
@@ -164,7 +164,7 @@ def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad):
 
 @pytest.mark.parametrize("found", ["acme", b"acme", None, 3])
 def test_no_keys_at_all(queue, monkeypatch, found):
-    set_tenants(monkeypatch, lambda: found)
+    monkeypatch.setattr(PATH, lambda: found)
     with invalid("partitions"):
         enqueue(said(queue, partitions=PATH), "m1")
 
@@ -173,7 +173,7 @@ def test_what_it_raises_is_seen(queue, monkeypatch):
     def broken() -> None:
         raise LookupError("no tenants today")
 
-    set_tenants(monkeypatch, broken)
+    monkeypatch.setattr(PATH, broken)
     with pytest.raises(LookupError, match="no tenants today"):
         enqueue(said(queue, partitions=PATH), "m1")
 
@@ -196,7 +196,7 @@ async def later() -> list[str]:
     ],
 )
 def test_partitions_must_be_a_synchronous_function_in_an_installed_app(queue, monkeypatch, path):
-    set_tenants(monkeypatch, later)
+    monkeypatch.setattr(PATH, later)
     with invalid("partitions"):
         enqueue(said(queue, partitions=path), "m1")
 
@@ -208,7 +208,6 @@ def test_partitions_must_be_a_synchronous_function_in_an_installed_app(queue, mo
     ("change", "field"),
     [
         ({"partitons": PATH}, "partitons"),
-        ({"msg_id": "x"}, "msg_id"),
         ({"task": None}, "task"),
         ({"task": TASK[:-1]}, "task"),
         ({"queue": 5}, "queue"),
@@ -255,14 +254,14 @@ def test_the_closest_name_is_suggested(queue):
 
 def test_the_number_of_tenants_is_limited(queue, monkeypatch):
     monkeypatch.setattr(batches, "MAX_ITEMS", 20)
-    set_tenants(monkeypatch, lambda: endless("acme"))
+    monkeypatch.setattr(PATH, lambda: endless("acme"))
     with invalid("partitions"):
         enqueue(said(queue, partitions=PATH), "m1")
 
 
 def test_the_arguments_are_not_copied_for_each_tenant(queue, monkeypatch):
     monkeypatch.setattr("vtrr_django.core.enqueue.Insertion.run", lambda insertion: [])
-    set_tenants(monkeypatch, lambda: range(100))
+    monkeypatch.setattr(PATH, lambda: range(100))
     with little_memory():
         enqueue(said(queue, partitions=PATH, args=["x" * 100_000]), "m1")
 

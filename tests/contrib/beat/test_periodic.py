@@ -18,7 +18,7 @@ from django.test import override_settings
 
 from tests import launcher
 from tests.contract.stores import STORES
-from tests.contrib.beat.tenants import PATH, set_tenants
+from tests.contrib.beat.test_enqueue import PATH
 from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.errors import invalid
 from vtrr_django import Queue, get_queue
@@ -85,39 +85,17 @@ def test_celery_is_not_imported_for_it():
 # -- enqueueing ---------------------------------------------------------------------------
 
 
-def test_a_tenant_with_a_full_backlog_is_skipped(app, names, settings, monkeypatch, caplog):
+def test_each_tenant_with_room_gets_a_job(app, names, settings, monkeypatch, caplog):
     settings.VTRR = {"QUEUES": {names["one"]: {"PARTITION_BACKLOG": {"full": 0}}}}
     queue = get_queue(names["one"])
-    set_tenants(monkeypatch, lambda: ["a", "full", "b"])
+    monkeypatch.setattr(PATH, lambda: ["a", "full", "b"])
     options = {"queue": queue.name, "task": declare(queue).name, "partitions": PATH}
-    assert app.tasks[periodic.ENQUEUE].apply(kwargs=options).get() == 2
+    with caplog.at_level(logging.INFO, logger="vtrr_django.beat"):
+        assert app.tasks[periodic.ENQUEUE].apply(kwargs=options).get() == 2
     assert [job.partition_key for job in queue.lease(3)] == ["a", "b"]
     assert "Tenant 'full'" in caplog.text
-
-
-@pytest.mark.parametrize("kind", ["one", "celery"])
-def test_enqueue(app, names, kind):
-    queue = get_queue(names[kind])
-    job = declare(queue)
-    queue.pause()
-    given = {"queue": queue.name, "task": job.name, "partition_key": "acme", "args": [1]}
-    for _ in range(2):
-        done = app.tasks["vtrr_queue.enqueue"].apply(kwargs=given, task_id="the same")
-        assert done.get() == 1
-    assert queue.stats()["ready"] == 1
-    app.tasks["vtrr_queue.enqueue"].apply(kwargs=given)
-    assert queue.stats()["ready"] == 2
-
-
-def test_enqueue_for_each_tenant(app, names, monkeypatch, caplog):
-    queue = get_queue(names["one"])
-    job = declare(queue)
-    set_tenants(monkeypatch, lambda: ["a", "b", "c"])
-    given = {"queue": queue.name, "task": job.name, "partitions": PATH}
-    with caplog.at_level(logging.INFO, logger="vtrr_django.beat"):
-        assert app.tasks["vtrr_queue.enqueue"].apply(kwargs=given).get() == 3
-    [record] = [one for one in caplog.records if one.name == "vtrr_django.beat"]
-    assert {"3 jobs", job.name, queue.name} <= set(record.args)
+    [summary] = [one for one in caplog.records if one.levelname == "INFO"]
+    assert {"2 jobs", options["task"], queue.name} <= set(summary.args)
 
 
 def test_wrong_arguments_fail_the_task(app, names):

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 import pytest
 from django.test import override_settings
 
 from tests.contrib.liteworks.files import START, envelope
-from tests.contrib.liteworks.helpers import apply, call, counts, drain, is_empty, refusal
+from tests.contrib.liteworks.helpers import apply, call, counts, drain, is_empty
 from tests.management.output import line_with, numbers
 from vtrr_django.models import CompletedJob
 from vtrr_django.signals import job_enqueued
@@ -118,20 +117,12 @@ def test_history_without_time_zones(queue, file, settings):
     assert row.claimed_at.replace(tzinfo=None) == local
 
 
-def test_listeners_hear_of_the_jobs(queue, file):
-    heard: list[str] = []
-
-    def listen(ids: list[str], **kwargs: Any) -> None:
-        heard.extend(ids)
-
-    job_enqueued.connect(listen, sender=queue)
-    try:
-        ids = file.jobs({}, {})
-        apply(file)
-        apply(file)
-        assert heard == ids
-    finally:
-        job_enqueued.disconnect(listen, sender=queue)
+def test_listeners_hear_of_the_jobs(queue, file, listen):
+    receiver = listen(job_enqueued, queue)
+    ids = file.jobs({}, {})
+    apply(file)
+    apply(file)
+    assert [one for sent in receiver.call_args_list for one in sent.kwargs["ids"]] == ids
 
 
 # -- retention -------------------------------------------------------------------------
@@ -163,10 +154,6 @@ def test_quiet(queue, file, capsys):
     assert apply(file, "--verbosity=0") == ""
     assert capsys.readouterr().err == ""
     assert len(queue.lease()) == 1
-
-
-def test_the_queue_must_be_declared(queue, file):
-    assert "emials" in refusal(file, "--queue=emials")
 
 
 @pytest.mark.stores(slow=["sqlite", "postgres", "mariadb", "redis"])

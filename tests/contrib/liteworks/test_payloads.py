@@ -77,6 +77,18 @@ def test_a_task_takes_the_fields_as_keywords(queue, file):
     assert task.name in refusal(file)
 
 
+@dataclass
+class Even:
+    number: int = 0
+
+    def __post_init__(self) -> None:
+        if self.number % 2:
+            raise LookupError("odd")
+
+
+def halve(message: Even) -> None: ...
+
+
 @pytest.mark.parametrize(
     ("payload", "arguments", "told"),
     [
@@ -90,32 +102,21 @@ def test_a_task_takes_the_fields_as_keywords(queue, file):
         ({"type": "Other", "data": FIELDS}, ["--task=SendEmail"], "--task"),
         ({"type": "SendEmail", "data": {}}, [], "SendEmail.to"),
         ({"type": "SendEmail", "data": {"to": 1}}, [], "SendEmail.to"),
+        ({"type": "Even", "body": {"nr": 1}}, [], "Even"),  # None of the fields is known.
+        ({"type": "Even", "data": {"number": 3}}, [], "LookupError"),
         ([1], [], "list"),
         ({}, [], "payload"),
     ],
     ids=str,
 )
 def test_payloads_that_are_not_understood(store, queue, file, payload, arguments, told):
+    queue.handler(halve)
     [_, bad] = file.jobs({}, {"payload": json.dumps(payload)})
     said = refusal(file, *arguments)
     assert told in line_with(said, bad)
     assert ("jobs", 2) in rejected(said)
     assert "--skip-unreadable" in said
     assert is_empty(store, queue)
-
-
-@dataclass
-class Tick:
-    number: int = 0
-
-
-def tick(message: Tick) -> None: ...
-
-
-def test_none_of_the_fields_is_known(queue, file):
-    queue.handler(tick)
-    file.jobs({"payload": json.dumps({"type": "Tick", "body": {"nr": 1}})})
-    assert "Tick" in refusal(file)
 
 
 def test_unknown_fields_get_a_warning(queue, file, capsys):
@@ -126,12 +127,6 @@ def test_unknown_fields_get_a_warning(queue, file, capsys):
     assert [job.kwargs["old"] for job in drain(queue)] == [1] * 3
 
 
-@pytest.mark.parametrize("option", ["--task=SendMail", "--map=Mail=SendMail"])
-def test_options_that_name_no_task_are_refused(queue, file, option):
-    file.jobs({})
-    assert "SendEmail" in refusal(file, option)
-
-
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
@@ -139,9 +134,13 @@ def test_options_that_name_no_task_are_refused(queue, file, option):
         (["--map=A=SendEmail", "--task=SendEmail"], "--task"),
         (["--partition=a", "--partition-field=b"], "not allowed with"),
         (["--partition=" + "x" * 256], "--partition"),
+        (["--task=SendMail"], "SendEmail"),
+        (["--map=Mail=SendMail"], "SendEmail"),
+        (["--queue=emials"], "emials"),
     ],
 )
-def test_options_that_contradict(queue, file, arguments, told):
+def test_invalid_options(queue, file, arguments, told):
+    file.jobs({})
     assert told in refusal(file, *arguments)
 
 
@@ -159,24 +158,6 @@ def test_a_process_that_knows_no_handler_and_is_told_the_task(make_queue, file):
     file.jobs({"payload": envelope(type_name="app.Elsewhere")})
     apply(file, "--task=Elsewhere")
     assert [job.task_name for job in queue.lease()] == ["Elsewhere"]
-
-
-@dataclass
-class Even:
-    number: int
-
-    def __post_init__(self) -> None:
-        if self.number % 2:
-            raise LookupError("odd")
-
-
-def halve(message: Even) -> None: ...
-
-
-def test_a_message_that_its_class_refuses(queue, file):
-    queue.handler(halve)
-    file.jobs({"payload": json.dumps({"type": "Even", "data": {"number": 3}})})
-    assert "LookupError" in refusal(file)
 
 
 def test_a_name_that_two_tasks_have(queue, file):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from celery import Celery
 from django.apps import apps
 from django.test import override_settings
 
@@ -32,6 +33,12 @@ def last_update() -> Any:
     from django_celery_beat.models import PeriodicTasks
 
     return PeriodicTasks.last_change()
+
+
+@pytest.fixture
+def app():
+    with Celery("beat", broker="memory://") as app:
+        yield app
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from celery import Celery
 from django.core.checks import CheckMessage, run_checks
 from django.db import connection
 from django_celery_beat.models import IntervalSchedule, PeriodicTask
@@ -61,13 +60,6 @@ def test_it_asks_only_the_database_of_the_rows(app, monkeypatch):
 
 class Own(DatabaseScheduler):  # type: ignore[misc]
     """A project's own."""
-
-
-@pytest.fixture
-def app():
-    app = Celery("checks", broker="memory://", set_as_current=True)
-    yield app
-    app.close()
 
 
 @pytest.mark.parametrize(

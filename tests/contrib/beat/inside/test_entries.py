@@ -8,7 +8,6 @@ from unittest.mock import Mock
 
 import pytest
 import redis
-from celery import Celery
 from celery.beat import Scheduler
 from celery.signals import beat_init
 from django_celery_beat.admin import TaskSelectWidget
@@ -21,13 +20,6 @@ from vtrr_django import get_queue
 from vtrr_django.contrib.celery import VTRRQueue
 
 pytestmark = pytest.mark.django_db
-
-
-@pytest.fixture
-def app():
-    app = Celery("entries", broker="memory://", set_as_current=True)
-    yield app
-    app.close()
 
 
 @pytest.fixture

@@ -328,22 +328,15 @@ def test_rows_of_others_are_left_alone(schedule):
     assert "vtrr_queue.reclaim.new" in said
 
 
-def test_a_row_whose_line_was_taken_out_is_an_operators(schedule):
+@pytest.mark.parametrize(
+    "edits", [{"description": "mine now"}, {"name": "reports", "task": "myapp.reports"}]
+)
+def test_a_row_without_our_line_or_task_is_an_operators(schedule, edits):
     with queues(uploads=UPLOADS):
         schedule()
-        edit(description="mine now")
+        edit(**edits)
         before = table()
         assert RECLAIM in schedule()
-    schedule_for(mails={})
-    assert before[0] in table()
-
-
-def test_a_row_that_calls_another_task_now_is_an_operators(schedule):
-    with queues(uploads=UPLOADS):
-        schedule()
-        edit(name="reports", task="myapp.reports")
-        before = table()
-        schedule()
     schedule_for(mails={})
     assert before[0] in table()
 

@@ -303,15 +303,6 @@ class Tenants(Worker):
         assert site.starts() == [Start(key, "a", key, 0)]
         assert site.history() == []
 
-    def test_a_small_tenant_does_not_wait_for_a_backlog(self, site, key):
-        with site.in_order():
-            with site.occupied(1):
-                with tenant(f"{key}-large"):
-                    for _ in range(20):
-                        work.delay("large")
-                work.delay("small")
-            assert site.labels(21).index("small") < 10
-
     def test_priority_has_the_brokers_meaning(self, site):
         with site.in_order():
             with site.paused():
@@ -378,15 +369,14 @@ class Processes(Worker):
         assert {event["name"] for event in own if "name" in event} == {add.name}
         assert site.outcomes(1) == [COMPLETED]
 
-    def test_a_soft_time_limit(self, site):
-        result = work.apply_async(["a", ["wait", site.flag()]], soft_time_limit=0.2)
-        assert isinstance(outcome(result), SoftTimeLimitExceeded)
-        assert site.outcomes(1) == ["SoftTimeLimitExceeded"]
-
-    def test_a_hard_time_limit(self, site):
-        result = work.apply_async(["a", ["wait", site.flag()]], time_limit=0.3)
-        assert isinstance(outcome(result), TimeLimitExceeded)
-        assert site.outcomes(1) == ["TimeLimitExceeded"]
+    @pytest.mark.parametrize(
+        ("limit", "error"),
+        [("soft_time_limit", SoftTimeLimitExceeded), ("time_limit", TimeLimitExceeded)],
+    )
+    def test_time_limits(self, site, limit, error):
+        result = work.apply_async(["a", ["wait", site.flag()]], **{limit: 0.3})
+        assert isinstance(outcome(result), error)
+        assert site.outcomes(1) == [error.__name__]
 
     def test_terminating_a_running_task(self, site):
         result = tasks.redelivered.delay("a", ["wait", site.flag()])

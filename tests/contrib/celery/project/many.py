@@ -94,7 +94,6 @@ _STEPS.update(
         "block": _block,
         "hold the GIL": lambda self, label: re.match(r"(a+)+$", "a" * 64 + "b"),
         "declare": lambda self, label, queue: declare(queue, "late"),
-        "retry forever": lambda self, label: self.retry(countdown=0),
     }
 )
 

@@ -143,7 +143,6 @@ def _raise(self: Any, label: str, what: str) -> None:
         "Wanted": lambda: Wanted(label),
         "Unloadable": lambda: Unloadable("one", "two"),
         "Discard": lambda: Discard("no use"),
-        "Snooze": lambda: Snooze(0.1),
         "SystemExit": lambda: SystemExit(3),
         "MemoryError": lambda: MemoryError("a huge file"),
         "Ignore": Ignore,

@@ -92,14 +92,6 @@ def test_beat_entry(site, args):
     assert finish(site, "optional", result.id) == "completed"
 
 
-@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
-def test_queue_that_celery_does_not_run(site, send):
-    send("optional-polled", "polled")
-    assert site.starts("polled") == []
-    run_jobs(site.queue("optional-polled"))
-    assert site.starts("polled") == [(0, 0)]
-
-
 @pytest.mark.parametrize("queue", ["plain", "optional-polled"])
 def test_arguments_that_cannot_be_stored_run_outside_the_queue(site, send, queue):
     send(queue, queue, ["retry", 0], ["type", b"bytes"])
@@ -113,6 +105,7 @@ def test_a_converted_message_keeps_its_types_and_its_expiry(site, send):
     [job] = queue.jobs("ready").jobs
     assert datetime.fromisoformat(load_options(job.payload)["expires"]) == expires
     assert run_jobs(queue).succeeded == 1
+    assert site.starts("typed") == [(0, 0)]
     assert site.heard("type", "typed") == [("typed", "UUID")]
 
 

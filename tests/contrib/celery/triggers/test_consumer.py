@@ -5,13 +5,11 @@ from __future__ import annotations
 import multiprocessing
 import signal
 import threading
-import uuid
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest import mock
 
 import pytest
-from celery import Celery
 from django.db import connection
 from django.test import override_settings
 
@@ -25,18 +23,9 @@ from vtrr_django.contrib.celery.triggers import consumer, reclaim, trigger
 pytestmark = pytest.mark.django_db(transaction=True)
 
 
-@pytest.fixture
-def queue(django_db_setup, django_db_blocker):
-    name = f"s{uuid.uuid4().hex[:8]}"
-    with (
-        django_db_blocker.unblock(),
-        override_settings(VTRR={"QUEUES": {name: {"CELERY_QUEUE": f"c-{name}"}}}),
-    ):
-        app = Celery("stations", broker="memory://", set_as_current=True)
-        app.conf.task_always_eager = True
-        yield get_queue(name)
-        stop_consumers()
-        app.close()
+@pytest.fixture(autouse=True)
+def _eager(app):
+    app.conf.task_always_eager = True
 
 
 @pytest.mark.service("mariadb")

@@ -3,23 +3,14 @@
 import logging
 
 import pytest
-from celery import Celery
 from celery.app.trace import build_tracer
 from celery.exceptions import Reject
 
-from tests.contrib.celery.triggers.consumers import stop_consumers
 from vtrr_django.contrib.celery.broker import KIND, TRIGGER
 
 pytestmark = pytest.mark.stores("sqlite")
 
 HUGE = "start " + "x" * 1_000_000
-
-
-@pytest.fixture
-def app(django_db_setup, django_db_blocker):
-    with django_db_blocker.unblock(), Celery("errors", broker="memory://") as app:
-        yield app
-        stop_consumers()
 
 
 @pytest.mark.parametrize(

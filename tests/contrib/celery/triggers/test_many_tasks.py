@@ -69,7 +69,7 @@ def test_forty_tasks_have_their_own_retries_and_share_the_tenant_limit(site):
             running = label if retries == jobs.index(label) % 3 else None
         elif entry.what == "end" and entry.words[0] == running:
             running = None
-    jobs = [put(site, queue, n, ["retry forever"], tenant=n) for n in range(40)]
+    jobs = [put(site, queue, n, RETRY, tenant=n) for n in range(40)]
     assert {site.end_of(queue, job) for job in jobs} == {"MaxRetriesExceededError"}
     assert [len(site.starts(job)) for job in jobs] == [n % 3 + 1 for n in range(40)]
 

@@ -16,7 +16,7 @@ import redis
 from asgiref.sync import async_to_sync, sync_to_async
 from celery import Celery, Task, signals
 from django.db import transaction
-from django.test import TestCase, override_settings
+from django.test import TestCase
 from kombu.transport import virtual
 
 from tests import launcher, services
@@ -24,7 +24,6 @@ from tests.backend import tasks as django_tasks
 from tests.contract.stores import STORES
 from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
-from vtrr_django import get_queue
 from vtrr_django.contrib.celery import VTRRQueue
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.triggers import registration
@@ -34,29 +33,6 @@ from vtrr_django.models import Partition
 from vtrr_django.testing import isolate_queues, run_jobs
 
 pytestmark = pytest.mark.django_db(transaction=True)
-
-
-@pytest.fixture(autouse=True)
-def _database(django_db_setup, django_db_blocker):
-    with django_db_blocker.unblock():
-        yield
-
-
-@pytest.fixture
-def app():
-    app = Celery("declaring", broker="memory://", set_as_current=True)
-    yield app
-    app.close()
-
-
-@pytest.fixture
-def queue(app):
-    name = f"d{uuid.uuid4().hex[:8]}"
-    with override_settings(
-        VTRR={"QUEUES": {name: {"CELERY_QUEUE": f"c-{name}", "RECLAIM_QUEUE": "elsewhere"}}}
-    ):
-        yield get_queue(name)
-        stop_consumers()  # what an eager task has started
 
 
 def do_nothing(self): ...

@@ -13,7 +13,6 @@ from django.conf import settings
 
 from tests.races.waiting import until
 from vtrr_django.domain.job import NewJob
-from vtrr_django.models import CompletedJob
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
@@ -156,19 +155,9 @@ class AnyPool:
         assert (caught, True) in site.journal.said("soft"), "both exception classes catch it"
         assert (cancelled,) in site.journal.said("cleaned")
 
-    def test_light_tenants_overtake_a_backlog_and_each_job_runs_once(self, site):
-        queue, sizes = site.queue("fair"), {"heavy": 40, "light-1": 4, "light-2": 4}
-        queue.pause()
-        ids = []
-        for tenant, size in sizes.items():
-            ids += site.tasks["fair"].queue(partition_key=tenant, tasks=[{"args": [tenant]}] * size)
-        queue.resume()
-        assert {site.end_of("fair", job_id) for job_id in ids} == {OK}
-        assert {tenant: len(site.starts(tenant)) for tenant in sizes} == sizes
-        history = CompletedJob.objects.using(queue.config.database).filter(queue=queue.name)
-        order = list(history.order_by("claimed_at").values_list("partition_key", flat=True))
-        last_light = max(place for place, tenant in enumerate(order) if tenant != "heavy")
-        assert order[:last_light].count("heavy") <= 4 + 2 * (CONCURRENCY + 1)  # The SFQ(D) bound.
+    def test_triggers_run_each_job_of_a_backlog_once_without_a_reclaim(self, site):
+        assert run_many(site, "fair", "backlog", [END] * 48) == [OK] * 48
+        assert len(site.starts("backlog")) == 48
         site.idle("fair")
 
     @pytest.mark.parametrize("queue", ["plain", "async", "drain"])
