@@ -110,7 +110,7 @@ def test_a_job_arrives_unchanged(pair):
 def test_types_context_and_expiry_travel_in_both_directions(connect):
     """The server has no CONTEXT setting."""
     pair = connect(context=[request_id])
-    echo = pair.remote.task(lambda self, *args: [*args, request_id.get()], store_result=True)
+    echo = pair.remote.task(lambda self, *args: (*args, request_id.get()), store_result=True)
     values = [uuid4(), {"at": datetime.now(ZoneInfo("Europe/Paris")), "types": timedelta(1)}]
     expiries = None, 600, datetime(2020, 1, 1, tzinfo=UTC)
     with using_value(request_id, first := uuid4()):
