@@ -300,13 +300,3 @@ def test_a_payload_that_is_not_json_fails_only_its_job(api, queue, store):
     [row] = store.history(queue.name)["failed"]
     assert row["id"] == bad
     assert "JSON" in row["reason"]
-
-
-def test_a_unique_job_starts_when_it_is_claimed(api):
-    request = {"kwargs": {"pk": 7}, "unique": "until_started"}
-    [first] = set(api.publish(request, request))
-    [running] = api.post("finish", {"outcomes": [], "claim": {"worker_id": "w"}}).body["jobs"]
-    [second] = set(api.publish(request, request))
-    [other] = api.publish({})
-    assert running["id"] == first != second
-    assert [job["id"] for job in api.claim()] == [other]

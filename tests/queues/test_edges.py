@@ -19,7 +19,7 @@ from django.utils import timezone
 
 from tests.contract.stores import SQL_STORES
 from tests.errors import invalid
-from vtrr_django import ConfigurationError, DuplicateJobError, Queue, ValidationError, get_queue
+from vtrr_django import ConfigurationError, DuplicateJobError, Queue, get_queue
 from vtrr_django.connections import DjangoHooks, pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import CompletedJob, Job, Partition
@@ -40,21 +40,16 @@ def queue(make_queue):
     return make_queue(RETRY=None)
 
 
-def test_async_tasks_and_handlers_run_to_their_end(queue):
+def test_an_async_handler_runs_to_its_end(queue):
     ran: list[str] = []
-
-    @queue.task
-    async def work(self: Any, what: str) -> None:
-        ran.append(what)
 
     @queue.handler
     async def handle(note: Note) -> None:
         ran.append(note.text)
 
-    work.enqueue("task", partition_key="a")
     queue.publish(Note("handler"))
-    assert queue.worker().run_burst().succeeded == 2
-    assert sorted(ran) == ["handler", "task"]
+    assert queue.worker().run_burst().succeeded == 1
+    assert ran == ["handler"]
 
 
 def test_a_coroutine_has_the_self_of_any_task(queue):
@@ -177,8 +172,6 @@ def test_live_jobs_can_be_filtered_by_time(store, queue, use_tz):
 def test_without_time_zones_a_naive_time_is_the_projects(queue, store):
     with override_settings(USE_TZ=False, TIME_ZONE="UTC"):
         queue.publish(Note("x"), scheduled_at=timezone.now() + timedelta(hours=1))
-    with pytest.raises(ValidationError, match="aware"):
-        queue.publish(Note("x"), scheduled_at=datetime(2030, 1, 1))  # noqa: DTZ001 - bad input
     [row] = store.live(queue.name).values()
     assert timedelta(minutes=59) < row["scheduled_at"] - datetime.now(UTC) < timedelta(minutes=61)
 

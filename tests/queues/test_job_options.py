@@ -60,7 +60,7 @@ def test_types_survive_retries_requeues_and_results(queue):
     assert repr(queue.find(job_id).result) == repr({"id": ID, **more})
 
 
-@pytest.mark.stores("sqlite")
+@pytest.mark.stores("sqlite", "redis")
 def test_a_message_field_of_any_type_keeps_its_types(queue):
     seen = []
 

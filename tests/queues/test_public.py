@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import enum
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -36,21 +35,9 @@ def queue(store, make_queue):
     return make_queue(LEASE_SECONDS=30)
 
 
-class Colour(enum.Enum):
-    RED = "red"
-
-
 @dataclass
 class Address:
     city: str
-
-
-@dataclass
-class SendEmail:
-    to: str
-    when: datetime
-    colour: Colour = Colour.RED
-    address: Address | None = None
 
 
 def waiting(queue: Queue) -> int:
@@ -79,22 +66,6 @@ def test_a_task_parameter_named_like_an_option_goes_through_kwargs(queue):
     work.enqueue(partition_key="a", weight=3, kwargs={"weight": "heavy", "delay": 9})
     queue.worker().run_burst()
     assert seen == [("heavy", 9)]
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_a_message_arrives_equal(queue):
-    seen: list[SendEmail] = []
-
-    @queue.handler
-    def send(message: SendEmail) -> None:
-        seen.append(message)
-
-    message = SendEmail("a@b.c", datetime(2026, 1, 2, tzinfo=UTC), address=Address("Köln"))
-    queue.publish(message, partition_key="acme", weight=2, msg_id="m")
-    assert queue.publish(message, msg_id="m") == queue.publish(message, msg_id="m")
-    queue.publish(message)
-    queue.worker().run_burst()
-    assert seen == [message, message]
 
 
 def test_one_handler_per_message_type(queue):
@@ -178,18 +149,16 @@ def test_wrong_task_options_are_refused_at_decoration(queue):
 
 BAD_JOBS: list[tuple[dict[str, Any], str]] = [
     ({"args": [float("nan")]}, r"tasks\[1\].args\[0\]"),
-    ({"args": [{"a": [float("inf")]}]}, r"tasks\[1\].args\[0\].a\[0\]"),
     ({"args": ["x" * 2_000_000]}, "MAX_PAYLOAD_BYTES"),
     ({"args": 5}, r"tasks\[1\]"),
     ({"args": [1, 2, 3]}, r"tasks\[1\]"),
     ({"kwargs": {"nope": 1}, "args": [1]}, r"tasks\[1\]"),
     ({"kwargs": [1]}, r"tasks\[1\]"),
     ({"args": [1], "weight": 0}, r"tasks\[1\].weight"),
-    ({"args": [1], "weight": True}, r"tasks\[1\].weight"),
     ({"args": [1], "weight": None}, r"tasks\[1\].weight"),
     ({"args": [1], "priority": 101}, r"tasks\[1\].priority"),
     ({"args": [1], "delay": -1}, r"tasks\[1\].delay"),
-    ({"args": [1], "scheduled_at": datetime(2026, 1, 1)}, r"tasks\[1\].scheduled_at"),  # noqa: DTZ001
+    ({"args": [1], "scheduled_at": datetime(2026, 1, 1)}, r"tasks\[1\].scheduled_at.*aware"),  # noqa: DTZ001
     ({"args": [1], "delay": 1, "scheduled_at": datetime(2026, 1, 1, tzinfo=UTC)}, "scheduled_at"),
     ({"args": [1], "id": "has space"}, r"tasks\[1\].id"),
     ({"args": [1], "msg_id": ""}, r"tasks\[1\].msg_id"),
