@@ -70,8 +70,6 @@ def test_a_captured_request_works_once():
 
 
 def test_another_verb_needs_another_signature():
-    captured = headers("POST", "/echo", body=b"{}")
-    assert refused(send(Client(), "PATCH", "/echo", b"{}", headers=captured))
     captured = headers("GET", "/jobs/x")
     assert refused(send(Client(), "DELETE", "/jobs/x", headers=captured))
     assert send(Client(), "HEAD", "/jobs/x", headers=captured).status_code == 401

@@ -14,6 +14,7 @@ pytestmark = pytest.mark.stores("sqlite")
 
 DEEP_31 = "[" * 31 + "]" * 31
 BIG = 1001
+SQL = "' OR 1=1; -- %s %(x)s \\ \" ?"
 
 
 def job(args: str = "[]", **more: Any) -> bytes:
@@ -177,6 +178,7 @@ def test_extreme_values_come_back_unchanged(api):
         {"id": "a", "args": [10**4299, -(10**4299), 5e-324, 1.7976931348623157e308, -0.0]},
         {"id": "b", "kwargs": {"\u2028": "\ufffe\uffff\x01", "": [{}, [], "\U0010ffff"]}},
         {"id": "c", "args": json.loads("[" * 30 + "]" * 30)},
+        {"id": "f", "args": [2**63, -(2**70), 0.1, True, "\U0001f680\u0301", SQL]},
         {"id": "d", "weight": 1_000_000, "priority": 100, "task": "é" * 255},
     ]
     api.publish(*ready, {"id": "e", "scheduled_at": "1970-01-01T00:00:00.000001+00:00"})
@@ -186,7 +188,7 @@ def test_extreme_values_come_back_unchanged(api):
 
     for sent in ready:
         assert repr({name: claimed[sent["id"]][name] for name in sent}) == repr(sent)
-    assert [api.ack(job).status for job in claimed.values()] == [200] * 6
+    assert [api.ack(job).status for job in claimed.values()] == [200] * 7
     assert api.get("stats").body["scheduled"] == 2
 
 

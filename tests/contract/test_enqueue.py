@@ -156,16 +156,6 @@ def test_a_msg_id_returns_the_first_job_while_it_lives_and_while_it_is_remembere
     assert take(engine) == []
 
 
-def test_a_msg_id_of_a_dead_letter_returns_the_dead_letter(store):
-    engine = store.engine()
-    [first] = put(engine, "a", msg_id="m")
-    end(engine, take(engine)[0], OutcomeKind.FAIL, reason="broken")
-    assert put(engine, "a", msg_id="m") == [first]
-    assert engine.requeue([first]) == [first]
-    assert put(engine, "a", msg_id="m") == [first]
-    assert [one.id for one in drain(engine)] == [first]
-
-
 def test_a_msg_id_is_free_again_when_its_job_was_cancelled_or_forgotten(store):
     engine = store.engine(completed_retention=0)
     [first] = put(engine, "a", msg_id="m")
@@ -213,15 +203,6 @@ def test_a_given_id_of_another_job_is_refused_and_nothing_is_written(store, othe
     with pytest.raises(DuplicateJobError, match="order-17"):
         engine.enqueue(new, {})
     assert [one.partition_key for one in drain(engine)] == (["a"] if when == "live" else [])
-
-
-def test_a_delayed_job_is_not_leased_before_it_is_due(store):
-    engine = store.engine()
-    [late] = put(engine, "a", delay=60.0)
-    assert take(engine) == []
-    assert engine.stats().scheduled == 1
-    store.advance(engine.name, 61)
-    assert [one.id for one in take(engine)] == [late]
 
 
 @every_store

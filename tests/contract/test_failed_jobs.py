@@ -220,23 +220,15 @@ def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     assert msg_ids(engine) == {live: "m", first: "other", second: None, third: None}
 
 
-def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store):
-    engine = store.engine()
-    ids = kill(engine, "a", "b", "c")
-    for job_id in ids[1:]:
-        rewrite(store, engine, job_id, msg_id="m")
-    assert engine.requeue(ids) == ids
-    assert msg_ids(engine) == {ids[0]: None, ids[1]: "m", ids[2]: None}
-
-
-def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store):
+@pytest.mark.parametrize("by_id", [False, True])
+def test_the_oldest_failed_job_that_is_not_live_keeps_a_shared_msg_id(store, by_id):
     engine = store.engine()
     ids = kill(engine, *"abc")
     [live] = put(engine, "d")
     rewrite(store, engine, ids[0], id=live, msg_id="m")
     for job_id in ids[1:]:
         rewrite(store, engine, job_id, msg_id="m")
-    assert engine.requeue() == ids[1:]
+    assert engine.requeue([live, *ids[1:]] if by_id else None) == ids[1:]
     assert msg_ids(engine) == {live: None, ids[1]: "m", ids[2]: None}
 
 
@@ -280,6 +272,7 @@ def test_failed_jobs_behind_a_batch_of_live_ones_are_requeued_too(store, monkeyp
     assert engine.requeue() == ids[2:]
     assert engine.requeue() == engine.dead_letters() == []
     assert (engine.depth().ready, engine.stats().failed) == (14, 0)
+    assert [one.id for one in drain(engine) if one.id in ids] == ids
 
 
 # -- how many ----------------------------------------------------------------------

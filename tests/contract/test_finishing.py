@@ -44,26 +44,6 @@ def test_a_completed_job_is_history(store):
 
 
 @every_store
-def test_a_failed_job_is_a_dead_letter_with_its_reason(store):
-    engine = store.engine()
-    put(engine, "a")
-    reason = "it broke \N{ROCKET} </pre><script>"
-    assert end(
-        engine,
-        take(engine)[0],
-        OutcomeKind.FAIL,
-        reason=reason,
-        error_class="builtins.ValueError",
-        traceback="Traceback ...",
-    )
-    [row] = store.history(engine.name)["failed"]
-    assert (row["reason"], row["error_class"]) == (reason, "builtins.ValueError")
-    assert row["traceback"] == "Traceback ..."
-    assert engine.stats().failed == 1
-    assert engine.stats().recent_failures[0]["reason"] == reason
-
-
-@every_store
 @pytest.mark.parametrize("kind", list(OutcomeKind))
 def test_every_finishing_verb_is_fenced(store, kind):
     engine = store.engine()
@@ -430,16 +410,6 @@ def test_a_requeued_job_keeps_its_fields_and_resets_its_attempts(store):
     assert (leased.weight, leased.priority, leased.msg_id, leased.parent_id) == (4, 9, "m", "p")
     assert end(engine, leased)
     assert store.history(engine.name)["failed"] == []
-
-
-def test_requeue_of_all_takes_the_oldest_first(store):
-    engine = store.engine()
-    ids = put(engine, *["a"] * 5)
-    for one in take(engine, 5):
-        end(engine, one, OutcomeKind.FAIL, reason="r")
-    assert engine.requeue(limit=2) == ids[:2]
-    assert engine.requeue() == ids[2:]
-    assert [one.id for one in drain(engine)] == ids
 
 
 def test_cancel_removes_what_waits_and_leaves_what_runs(store):

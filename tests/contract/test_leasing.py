@@ -201,14 +201,6 @@ def test_measured_cost_divides_time_not_jobs(store):
     assert 0.8 < spent["slow"] / spent["quick"] < 1.25
 
 
-def test_a_job_given_back_keeps_its_place(store):
-    engine = store.engine()
-    ids = put(engine, "a", "a")
-    [leased] = take(engine)
-    assert end(engine, leased, OutcomeKind.RELEASE)
-    assert [one.id for one in drain(engine)] == ids
-
-
 @every_store
 @pytest.mark.parametrize("leasing", [0, 1])
 @pytest.mark.parametrize(("backlogs", "batch"), [("aaaaabbbbbccccc", 10), ("aaabbbc", 5)])

@@ -66,7 +66,8 @@ def test_a_finished_job_is_found_at_once_even_inside_a_transaction(store):
     plain, failed, empty = put(engine, "a", "a", "a")
     first, second, third = take(engine, 3)
     end(engine, first)
-    end(engine, second, OutcomeKind.FAIL, reason="no", error_class="app.Oops", traceback="here")
+    reason = "it broke \N{ROCKET} </pre><script>"
+    end(engine, second, OutcomeKind.FAIL, reason=reason, error_class="app.Oops", traceback="here")
     end(engine, third, result="null")
     with transaction.atomic():
         before = [engine.find(job_id) for job_id in (plain, failed, empty)]
@@ -76,9 +77,10 @@ def test_a_finished_job_is_found_at_once_even_inside_a_transaction(store):
         ("completed", True, None),
     ]
     assert (before[1].reason, before[1].error_class, before[1].traceback) == (
-        *("no", "app.Oops", "here"),
+        *(reason, "app.Oops", "here"),
     )
-    assert engine.stats().completed == 2
+    stats = engine.stats()
+    assert (stats.completed, stats.failed, stats.recent_failures[0]["reason"]) == (2, 1, reason)
     assert [engine.find(job_id) for job_id in (plain, failed, empty)] == before
 
 

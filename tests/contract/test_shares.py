@@ -26,22 +26,15 @@ def fall_due(store: Store, engine: Engine) -> None:
     assert engine.depth().scheduled == 0
 
 
-def test_a_new_partition_whose_first_job_is_scheduled(store):
+def test_new_and_changed_shares_reach_tenants_that_only_schedule(store):
     engine = store.engine()
-    put_later(engine, "a", 5.0)
     put_later(engine, "b", 1.0)
-    assert (share_of(engine), share_of(engine, "b")) == (5.0, 1.0)
-    fall_due(store, engine)
-    assert (share_of(engine), share_of(engine, "b")) == (5.0, 1.0)
-
-
-def test_a_changed_share_reaches_who_only_schedules(store):
-    engine = store.engine()
+    put_later(engine, "c", 5.0)
     for share in (5.0, 2.0, 1.0, 3.0):
         put_later(engine, "a", share)
         assert share_of(engine) == share
     fall_due(store, engine)
-    assert share_of(engine) == 3.0
+    assert [share_of(engine, key) for key in "abc"] == [3.0, 1.0, 5.0]
 
 
 def test_a_share_that_comes_with_a_scheduled_job_counts_for_those_that_wait(store):

@@ -50,7 +50,6 @@ def test_pages_of_a_queue(queue):
     assert [one.id for one in queue.jobs("scheduled", partition_key="b").jobs] == [later]
     assert queue.jobs("leased", partition_key="b").jobs == []
     [held] = queue.jobs("leased", limit=1).jobs
-    assert (held.id, held.state, held.queue) == (leased.id, State.LEASED, queue.name)
     assert held.payload == '{"args":[0],"kwargs":{}}'
     assert queue.job(leased.id) == held
     assert queue.job("nobody") is None

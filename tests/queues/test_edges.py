@@ -379,10 +379,15 @@ def test_shares_that_cannot_be_asked_keep_nobody_from_steering(make_queue, said)
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_jobs_without_a_tenant_have_the_share_that_is_declared_for_them(make_queue):
-    queue = make_queue(SHARES={"": 2.0})
-    queue.pause("")
-    assert [one.share for one in queue.partitions()] == [2.0]
+@pytest.mark.parametrize(("key", "limit"), [("gold", 2), ("", None)])
+def test_a_tenant_has_its_declared_share_before_its_first_job(make_queue, key, limit):
+    queue = make_queue(SHARES={key: 3.0})
+    if limit:
+        queue.set_partition(key, limit=limit)
+    queue.pause(key)
+    assert [(one.share, one.limit, one.paused) for one in queue.partitions()] == [
+        (3.0, limit, True)
+    ]
 
 
 def test_a_database_that_is_none_is_named():

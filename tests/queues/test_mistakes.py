@@ -48,8 +48,9 @@ def test_passing_the_options_default_value_also_warns(bill):
 def test_there_is_no_warning_without_the_option_or_with_a_value(queue, bill):
     bill.enqueue(partition_key="a")
     bill.enqueue(7, id="a", partition_key="a")
-    bill.enqueue(id="b", kwargs={"id": None}, partition_key="a")
+    bill.enqueue(id="b", kwargs={"id": None, "priority": "high"}, partition_key="a")
     assert queue.depth().ready == 3
+    assert queue.find("b").kwargs == {"id": None, "priority": "high"}
 
 
 def test_a_required_parameter_that_is_shadowed_is_an_error(queue):

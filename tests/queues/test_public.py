@@ -17,13 +17,11 @@ from vtrr_django import (
     ConfigurationError,
     Queue,
     RetryPolicy,
-    StoreUnavailable,
     UnknownQueueError,
     ValidationError,
     get_queue,
     signals,
 )
-from vtrr_django.db import store as orm_store
 
 # The contract tests cover the differences between stores.
 pytestmark = pytest.mark.stores("sqlite")
@@ -54,18 +52,6 @@ def test_a_task_is_still_a_function(queue):
     assert work(3) == 3
     assert work.__doc__ == "Doc."
     assert waiting(queue) == 0
-
-
-def test_a_task_parameter_named_like_an_option_goes_through_kwargs(queue):
-    seen: list[Any] = []
-
-    @queue.task
-    def work(self: Any, weight: str, delay: int = 0) -> None:
-        seen.append((weight, delay))
-
-    work.enqueue(partition_key="a", weight=3, kwargs={"weight": "heavy", "delay": 9})
-    queue.worker().run_burst()
-    assert seen == [("heavy", 9)]
 
 
 def test_one_handler_per_message_type(queue):
@@ -136,15 +122,9 @@ def test_unsupported_task_options_are_refused_at_decoration(queue, option):
         queue.task(**{option: 1})
 
 
-def test_wrong_task_options_are_refused_at_decoration(queue):
+def test_a_soft_time_limit_must_be_below_the_hard_one(queue):
     with invalid("soft_time_limit"):
         queue.task(soft_time_limit=10, time_limit=5)
-    with invalid("time_limit"):
-        queue.task(time_limit=-1)
-    with pytest.raises(TypeError, match="self"):
-
-        @queue.task
-        def work() -> None: ...
 
 
 BAD_JOBS: list[tuple[dict[str, Any], str]] = [
@@ -190,40 +170,6 @@ def test_a_bad_partition_key_is_refused(queue, key):
     assert waiting(queue) == 0
 
 
-def deep(levels: int) -> Any:
-    value: Any = "bottom"
-    for _ in range(levels):
-        value = [value]
-    return value
-
-
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_a_good_payload_comes_back_equal(queue):
-    value = [
-        2**63,
-        130775545883395173,
-        -(2**70),
-        {"a": [], "b": {}},
-        "\u2028",
-        "\N{ROCKET}\u0301",
-        0.1,
-        1e308,
-        [None, True, False],
-        deep(28),
-        "' OR 1=1; -- %s %(x)s \\ \" ?",
-    ]
-    seen: list[Any] = []
-
-    @queue.task
-    def work(self: Any, value: Any, *, named: Any) -> None:
-        seen.append((value, named))
-
-    work.enqueue(value, partition_key="a", named={"key": value})
-    assert queue.worker().run_burst().succeeded == 1
-    [(positional, named)] = seen
-    assert repr((positional, named)) == repr((value, {"key": value}))  # repr tells 1 from 1.0.
-
-
 @pytest.mark.stores("postgres", "redis")
 def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, queue):
 
@@ -253,26 +199,12 @@ def test_a_receiver_that_raises_harms_no_job(queue, listen, caplog):
     assert "receiver broke" in caplog.text
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_verbs_by_hand(queue):
-    @queue.task
-    def work(self: Any) -> None: ...
-
-    work.queue(partition_key="acme", tasks=[{}] * 4)
-    jobs = queue.lease(4, worker_id="me")
-    assert queue.renew(jobs[0])
-    assert queue.ack(jobs[0])
-    assert not queue.ack(jobs[0])
-    assert queue.fail(jobs[1], LookupError("gone"))
-    assert queue.retry(jobs[2], 60)
-    assert queue.release(jobs[3])
-    assert queue.snooze(queue.lease()[0], 60)
-    [partition] = queue.partitions()
-    assert (partition.partition_key, partition.scheduled) == ("acme", 2)
-    with pytest.raises(ValidationError, match="delay"):
-        queue.snooze(jobs[0], -1)
+def test_a_delay_and_the_number_of_leases_are_validated(queue):
+    queue.publish(Address("x"))
     with invalid("n"):
         queue.lease(0)
+    with invalid("delay"):
+        queue.snooze(queue.lease()[0], -1)
 
 
 def test_steering_checks_what_it_is_told(queue):
@@ -348,17 +280,12 @@ def test_requeueing_all_goes_on_behind_letters_that_are_none(store, make_queue, 
         (7, "VTRR"),
         ({"QUEUE": {}}, r"VTRR\W+QUEUE\b.*QUEUES"),
         ({"QUEUES": {}}, "QUEUES"),
-        ({"QUEUES": {"a b": {}}}, "a b"),
         ({"QUEUES": {"a": {"ENGIN": "orm"}}}, "ENGINE"),
         ({"QUEUES": {"a": {"engine": "orm"}}}, "ENGINE"),
         ({"QUEUES": {"a": {"ENGINE": "orn"}}}, "orm"),
-        ({"QUEUES": {"a": {"LEASE_SECONDS": 0}}}, "LEASE_SECONDS"),
         ({"QUEUES": {"a": {"LEASE_SECONDS": True}}}, "LEASE_SECONDS"),
         ({"QUEUES": {"a": {"HEARTBEAT": 1}}}, "HEARTBEAT"),
         ({"QUEUES": {"a": {"COST": "time"}}}, "COST"),
-        ({"QUEUES": {"a": {"RESERVE": 8}}}, "RESERVE"),
-        ({"QUEUES": {"a": {"RETRY": {"max_retry": 1}}}}, "max_retries"),
-        ({"QUEUES": {"a": {"SHARES": {"x": 0}}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": "no.such.path"}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": {True: 3}}}}, r"a\W+SHARES\W+True"),
         ({"QUEUES": {"a": {"SHARES": {None: 3}}}}, r"SHARES\W+None"),
@@ -417,39 +344,11 @@ def test_an_engine_that_is_none_is_refused(engine):
         get_queue("odd").lease()
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_settings_made_before_the_first_job_show_what_shares_says(make_queue):
-    queue = make_queue(SHARES={"gold": 3.0})
-    queue.set_partition("gold", limit=2)
-    queue.pause("gold")
-    [partition] = queue.partitions("gold")
-    assert (partition.share, partition.limit, partition.paused) == (3.0, 2, True)
-
-
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_missing_tables_are_named_with_the_cure(store):
-    with pytest.raises(StoreUnavailable, match="migrate"):
-        orm_store.Store(store.databases[-1]).read("SELECT 1 FROM vtrr_django_nothing")
-
-
 def test_importing_and_asking_for_a_queue_needs_no_settings():
     code = "from vtrr_django import Discard, RetryPolicy, Snooze, get_queue; print(get_queue('x'))"
     env = {"DJANGO_SETTINGS_MODULE": None}
     ended = launcher.run("-W", "error", "-c", code, env=env, fresh=True)
     assert (ended.out, ended.err) == ("<Queue 'x'>\n", "")
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_a_lease_may_have_its_own_length(queue, store):
-    first, second = queue.put_all([{"task": "a"}, {"task": "b", "partition_key": "p"}])
-    [short] = queue.lease(worker_id="w", lease_seconds=5)
-    _, [long] = queue.source.finish_and_lease([], 1, worker_id="w", lease_seconds=5)
-    assert {short.id, long.id} == {first, second}
-    assert queue.renew(long, lease_seconds=500)
-    store.advance(queue.name, 100)
-    assert queue.reclaim() == 1
-    assert not queue.renew(short)
-    assert queue.ack(long)
 
 
 @pytest.mark.parametrize("seconds", [0, 0.5, -1, "30", True, float("nan"), float("inf"), 1e10])

@@ -86,6 +86,7 @@ def test_a_stopped_worker_saves_its_statistics(queue):
 # -- by hand -----------------------------------------------------------------------
 
 
+@both_engines
 def test_every_verb_is_counted(queue):
     put(queue.engine, *"abcdef")
     jobs = queue.lease(6, "hand")
@@ -98,6 +99,7 @@ def test_every_verb_is_counted(queue):
     assert queue.retry(jobs[2], 60)
     assert queue.snooze(jobs[3], 60)
     assert queue.release(jobs[4])
+    assert queue.depth().scheduled == 2
     assert queue.renew(jobs[5], runtime=10.0)
     queue.measure("hand")
     ends = ("completed", "failed", "retried", "snoozed", "released", "refused")

@@ -62,7 +62,7 @@ def test_a_first_parameter_that_does_not_look_like_self_warns_at_the_function(qu
     queue.task(remind, bind=True)
     for index, function in enumerate([annotated, lambda _: 1, lambda task: 1, lambda *args: 1]):
         queue.task(function, name=f"quiet.{index}")
-    with pytest.raises(TypeError, match="bind=False"):
+    with pytest.raises(TypeError, match=r"self.*bind=False"):
         queue.task(lambda: None)
 
 

@@ -42,6 +42,7 @@ WRONG: list[tuple[str, Any]] = [
     ("max_retries", 2.0),
     ("max_retries", True),
     ("max_retries", 2**31),
+    ("time_limit", -1),
     ("time_limit", math.inf),
     ("soft_time_limit", math.nan),
     ("acks_late", "no"),

@@ -9,6 +9,7 @@ import sys
 from types import SimpleNamespace
 
 import pytest
+from django.contrib.auth.models import Group
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -218,6 +219,7 @@ REFUSED = [
     (b"x", "", "base64"),
     (Plain.ONE, "", ".value"),
     (Note("x"), "", "handler"),
+    (Group(pk=1), "", ".pk"),
     (SimpleNamespace(_meta=1, pk=2), "", "primary key"),
     (SimpleNamespace(_meta=1), "", "SimpleNamespace"),
     (SimpleNamespace(pk=1), "", "SimpleNamespace"),
@@ -398,21 +400,14 @@ def test_keys_beside_args_and_kwargs_are_ignored():
         '{"args": {}, "kwargs": {}}',
         '{"args": [], "kwargs": []}',
         b"\xff\xfe\xfd",
+        *('"swordfish"', '["swordfish"]', '{"args": "swordfish"}', "swordfish"),
         "[" * 100_000,
         '{"args": [' + "1" * 5000 + '], "kwargs": {}}',
     ],
     ids=lambda text: repr(text[:30]),
 )
-def test_what_is_no_payload_is_refused(text):
+def test_an_invalid_payload_is_rejected_but_not_quoted(text):
     with invalid("payload") as caught:
         load_payload(text)
     assert len(str(caught.value)) < 300
-
-
-@pytest.mark.parametrize(
-    "text", ['"swordfish"', '["swordfish"]', '{"args": "swordfish"}', "swordfish"]
-)
-def test_a_spoilt_payload_is_refused_without_a_bit_of_it(text):
-    with pytest.raises(ValidationError) as caught:
-        load_payload(text)
     assert "swordfish" not in str(caught.value)

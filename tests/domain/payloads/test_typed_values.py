@@ -8,7 +8,6 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
-from django.contrib.auth.models import Group
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -92,12 +91,6 @@ def test_texts_and_types_count_towards_the_size():
     dump_payload(["1"] * 20, {}, max_bytes=200)
     with invalid("payload"):
         dump_payload([Decimal(1)] * 20, {}, max_bytes=200)
-
-
-def test_the_error_for_a_model_instance_suggests_its_pk():
-    with invalid("args[0]") as caught:
-        as_argument(Group(pk=1))
-    assert ".pk" in caught.value.problem
 
 
 @pytest.mark.parametrize(

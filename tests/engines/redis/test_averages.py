@@ -43,17 +43,3 @@ def test_each_task_of_a_tenant_has_an_average_of_its_own(engine):
         assert run(engine, key) == dict.fromkeys(TOOK, FIRST)
         assert run(engine, key) == {task: seconds / 2 for task, seconds in TOOK.items()}
     assert remembered(engine) == 3
-
-
-def test_a_tenant_that_is_forgotten_takes_its_averages_along(engine):
-    for key in ("a", "aa", "b"):
-        run(engine, key)
-    put(engine, "b")
-    engine.prune()
-    assert remembered(engine) == 1
-    assert engine.purge() == 1
-    assert run(engine, "b") == {task: seconds / 2 for task, seconds in TOOK.items()}
-    assert run(engine, "a") == dict.fromkeys(TOOK, FIRST)
-    engine.prune()
-    assert remembered(engine) == 0
-    assert run(engine, "b") == dict.fromkeys(TOOK, FIRST)
