@@ -78,3 +78,15 @@ def drain(engine: Engine, batch: int = 1) -> list[LeasedJob]:
         assert all(ack_all(engine, leased))
         done += leased
     return done
+
+
+def kill(engine: Engine, *partition_keys: str, **fields: Any) -> list[str]:
+    """Create one failed job per partition key, and return their ids."""
+    ids = put(engine, *partition_keys, **fields)
+    failures = [outcome(OutcomeKind.FAIL, one, reason="r") for one in take(engine, len(ids))]
+    assert all(engine.finish(failures))
+    return ids
+
+
+def ids_of(jobs: Iterable[Any]) -> list[str]:
+    return [one.id for one in jobs]

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from tests.contract.jobs import all_pages, drain, end, job, put, take
+from tests.contract.jobs import all_pages, drain, end, ids_of, job, put, take
 from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from tests.errors import invalid
 from tests.races.threads import Background
-from vtrr_django.domain.job import JobInfo, OutcomeKind
+from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.base import Engine
 
@@ -25,10 +25,6 @@ KEYS = sorted(
     ["", "%", "A", "_", "a", "a ", "a\u00a0", "a%", "aa", "z~", "ÿ", "\u07ff", "一", "\U0001f680"],
     key=str.encode,
 )
-
-
-def ids_of(jobs: list[JobInfo]) -> list[str]:
-    return [one.id for one in jobs]
 
 
 def fill(engine: Engine, seed: int = 1) -> int:

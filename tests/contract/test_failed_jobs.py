@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from tests.contract.jobs import drain, end, haunt, job, outcome, put, take
+from tests.contract.jobs import drain, end, haunt, job, kill, put, take
 from tests.contract.stores import Store, every_store, one_sql_store
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
@@ -22,14 +22,6 @@ pytestmark = one_sql_store
 
 SHORT = 0.05
 AT_LEAST = timedelta(seconds=SHORT - 0.001)
-
-
-def kill(engine: Engine, *partition_keys: str, **fields: Any) -> list[str]:
-    """Make dead letters; return their ids."""
-    ids = put(engine, *partition_keys, **fields)
-    failures = [outcome(OutcomeKind.FAIL, one, reason="r") for one in take(engine, len(ids))]
-    assert all(engine.finish(failures))
-    return ids
 
 
 # -- discarding --------------------------------------------------------------------

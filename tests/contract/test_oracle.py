@@ -164,11 +164,15 @@ class Machine(RuleBasedStateMachine):
 
     @rule(n=st.sampled_from([1, 1, 1, 2, 5]))
     def lease(self, n: int) -> None:
+        self._lease(n)
+
+    def _lease(self, n: int) -> list[LeasedJob]:
         leased = self.engine.lease(n, worker_id="w", lease_seconds=LEASE_SECONDS)
         self._return_jobs()
         expected = [x for x in (self.oracle.lease() for _ in range(n)) if x is not None]
         assert [one.id for one in leased] == expected
         self._mark(leased)
+        return leased
 
     def _mark(self, leased: list[LeasedJob]) -> None:
         self.turn += 1

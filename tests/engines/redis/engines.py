@@ -74,3 +74,28 @@ def once(engine: RedisEngine, script: str, act: Callable[[Callable[[], Any]], An
         return act(run)
 
     intercept(engine, hook)
+
+
+def before(engine: RedisEngine, script: str, act: Callable[[], Any]) -> None:
+    """Call ``act()`` right before the engine's next run of a script."""
+
+    def act_and_run(run: Callable[[], Any]) -> Any:
+        act()
+        return run()
+
+    once(engine, script, act_and_run)
+
+
+class Dies(BaseException):
+    """Simulates the death of the process."""
+
+
+def dies_before(engine: RedisEngine, script: str, *, after: bool = False) -> None:
+    """Raise ``Dies`` at the engine's next run of a script, before or after the script acts."""
+
+    def die(run: Callable[[], Any]) -> Any:
+        if after:
+            run()
+        raise Dies
+
+    once(engine, script, die)

@@ -259,14 +259,7 @@ class Bulks(Machine):
 
     @rule(n=st.sampled_from([20, 90]))
     def drain_some(self, n: int) -> None:
-        self._return_jobs_before_lease(n)
-
-    def _return_jobs_before_lease(self, n: int) -> None:
-        leased = self.engine.lease(n, worker_id="w", lease_seconds=55.0)
-        self._return_jobs()
-        expected = [x for x in (self.oracle.lease() for _ in range(n)) if x is not None]
-        assert [one.id for one in leased] == expected
-        self._mark(leased)
+        leased = self._lease(n)
         for one in leased[: len(leased) * 3 // 4]:
             self._finish(self.jobs[one.id], OutcomeKind.ACK, 0.0, 0.0)
 

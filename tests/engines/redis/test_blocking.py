@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import ack_all, job, take
-from tests.engines.redis.engines import engine_on, intercept, once
+from tests.engines.redis.engines import Dies, dies_before, engine_on, intercept
 from vtrr_django.domain.job import NewJob, Renewal
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.engines.redis.engine import RedisEngine
@@ -100,14 +100,8 @@ def test_a_large_enqueue_with_names(watch, size):
 
 
 def test_a_large_enqueue_that_another_has_to_finish(watch, size):
-    class Dies(BaseException):
-        pass
-
     def prepare(engine: RedisEngine) -> None:
-        def dies(run: Callable[[], Any]) -> Any:
-            raise Dies
-
-        once(engine, "bulk_store", dies)
+        dies_before(engine, "bulk_store")
         with pytest.raises(Dies):
             engine.enqueue(jobs_of(size(10_000, 100_000), 100), {})
 

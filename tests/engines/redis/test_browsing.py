@@ -7,12 +7,11 @@ from typing import Any
 
 import pytest
 
-from tests.contract.jobs import all_pages, drain, job, put, take
-from tests.engines.redis.engines import once
+from tests.contract.jobs import all_pages, drain, ids_of, job, put, take
+from tests.engines.redis.engines import before
 from tests.engines.redis.test_backlog import in_blocks, singles
 from tests.engines.redis.test_corrupt_data import SPOILT
 from tests.engines.redis.test_vtrr_queue import Old
-from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
@@ -21,10 +20,6 @@ pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 READY, SCHEDULED, LEASED = State.READY, State.SCHEDULED, State.LEASED
 
 LIMITS = [7, 50, 333]
-
-
-def ids_of(jobs: list[JobInfo]) -> list[str]:
-    return [one.id for one in jobs]
 
 
 # -- lines and blocks --------------------------------------------------------------
@@ -36,12 +31,8 @@ def test_blocks_that_lie_within_another(store, rows):
     engine = store.engine()
     put(engine, "A", "b")
     singles(engine, 100)
-
-    def meanwhile(run: Any) -> Any:
-        singles(store.engine_named(engine.name), 300)
-        return run()
-
-    once(engine, "bulk_append" if rows < 1000 else "bulk_stage", meanwhile)
+    other = store.engine_named(engine.name)
+    before(engine, "bulk_append" if rows < 1000 else "bulk_stage", lambda: singles(other, 300))
     ids = put(engine, *["a"] * rows)
     assert in_blocks(engine) >= rows + 100
     pages = [ids_of(all_pages(engine, READY, limit=limit)) for limit in LIMITS]

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.contract.jobs import drain, job, take
-from tests.engines.redis.engines import content, intercept, let_go, once
+from tests.contract.jobs import drain, ids_of, job, take
+from tests.engines.redis.engines import Dies, content, intercept, let_go, once
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.engines.redis import codec
@@ -25,10 +25,6 @@ def _small_batches(monkeypatch):
     """Make batches smaller, so that COUNT jobs need at least three."""
     monkeypatch.setattr(codec, "PACKED_BATCH_JOBS", 100)
     monkeypatch.setattr(codec, "BATCH_JOBS", 50)
-
-
-class Dies(BaseException):
-    """The process of the enqueuer does not live to see what comes next."""
 
 
 def many(**fields: Any) -> list[NewJob]:
@@ -80,10 +76,6 @@ def an_hour_passes(engine: RedisEngine) -> None:
         if value.startswith(b"staged "):
             earlier = f"staged {int(value[7:]) - 3_602_000_000}"
             engine.commands.client.hset(engine.commands.keys["staged"], field.decode(), earlier)
-
-
-def ids_of(jobs: list[NewJob]) -> list[str]:
-    return [one.id for one in jobs]
 
 
 def by_partition(jobs: Any) -> dict[str, list[str]]:

@@ -10,7 +10,7 @@ from redis._parsers import _HiredisParser, _RESP2Parser, _RESP3Parser
 
 from tests import services
 from tests.contract.jobs import all_pages, drain, end, job, put, take
-from tests.engines.redis.engines import once
+from tests.engines.redis.engines import Dies, dies_before
 from vtrr_django.domain.job import OutcomeKind, Renewal
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.settings.config import QueueConfig
@@ -121,12 +121,8 @@ def test_a_large_enqueue_is_completed_by_others(store, client):
     name = store.new_name()
     engine = RedisEngine(name, QueueConfig(), client)
     jobs = [job("a") for _ in range(1500)]
-
-    def dies(run: Any) -> None:
-        raise KeyboardInterrupt
-
-    once(engine, "bulk_store", dies)
-    with pytest.raises(KeyboardInterrupt):
+    dies_before(engine, "bulk_store")
+    with pytest.raises(Dies):
         engine.enqueue(jobs, {})
     assert take(engine) == []
     assert engine.reclaim() == []

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import ack_all, drain, end, job, put, take
-from tests.engines.redis.engines import once
+from tests.engines.redis.engines import before
 from tests.races.threads import Background, together
 from vtrr_django.domain.job import NewJob, OutcomeKind
 from vtrr_django.engines.redis import outbox
@@ -21,16 +21,6 @@ from vtrr_django.exceptions import DuplicateJobError
 pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 OTHER = '{"args":["other"],"kwargs":{}}'
-
-
-def before(engine: RedisEngine, script: str, act: Callable[[], Any]) -> None:
-    """Let something happen right before the engine's next run of a script."""
-
-    def also(run: Callable[[], Any]) -> Any:
-        act()
-        return run()
-
-    once(engine, script, also)
 
 
 def kept(engine: RedisEngine) -> tuple[int, int]:

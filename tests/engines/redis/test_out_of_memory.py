@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.contract.jobs import end, job, put, take
-from tests.engines.redis.engines import content, engine_on, intercept, once
+from tests.contract.jobs import end, job, kill, put, take
+from tests.engines.redis.engines import before, content, engine_on, intercept
 from tests.own_redis import OwnRedis
 from vtrr_django.domain.job import NewJob, OutcomeKind, Renewal
 from vtrr_django.engines.redis.engine import RedisEngine
@@ -58,7 +58,7 @@ def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(server, incoming):
     engine = engine_on(server)
     put(engine, *["a"] * 200, "b")
     take(engine, 2)
-    before = content(server.client())
+    original = content(server.client())
     jobs = INCOMING[incoming]()
     fill(server)
     with pytest.raises(StoreUnavailable) as caught:
@@ -66,7 +66,7 @@ def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(server, incoming):
     message = str(caught.value)
     assert "maxmemory" in message
     assert engine.name in message
-    assert without_places(engine, content(server.client())) == without_places(engine, before)
+    assert without_places(engine, content(server.client())) == without_places(engine, original)
     server.client().config_set("maxmemory", "0")
     assert len(engine.enqueue(jobs, {})) == len(jobs)
 
@@ -76,7 +76,7 @@ def test_what_comes_in_is_refused_and_nothing_of_it_is_stored(server, incoming):
 def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(server, stage, incoming):
     engine = engine_on(server)
     put(engine, "a")
-    before = content(server.client())
+    original = content(server.client())
 
     def filling(name: str, args: tuple[Any, ...], run: Callable[[], Any]) -> Any:
         if name == "bulk_stage" and args[1] == stage:
@@ -86,19 +86,14 @@ def test_memory_that_runs_out_in_the_middle_of_a_large_enqueue(server, stage, in
     intercept(engine, filling)
     with pytest.raises(StoreUnavailable, match="maxmemory"):
         engine.enqueue(INCOMING[incoming](), {})
-    assert without_places(engine, content(server.client())) == without_places(engine, before)
+    assert without_places(engine, content(server.client())) == without_places(engine, original)
 
 
 @pytest.mark.parametrize("incoming", ["many", "many of one partition"])
 def test_memory_that_runs_out_behind_the_decision(server, incoming):
     """What is committed takes hardly more in its place than it takes aside, and is stored."""
     engine = engine_on(server)
-
-    def filling(run: Callable[[], Any]) -> Any:
-        fill(server)
-        return run()
-
-    once(engine, "bulk_store", filling)
+    before(engine, "bulk_store", lambda: fill(server))
     jobs = INCOMING[incoming]()
     assert engine.enqueue(jobs, {}) == [one.id for one in jobs]
     assert engine.stats().ready == len(jobs)
@@ -152,8 +147,7 @@ def test_everything_else_goes_on(server, cost):
 
 def test_a_dead_letter_that_does_not_fit_in_stays_one(server):
     engine = engine_on(server)
-    [job_id] = put(engine, "a")
-    assert end(engine, take(engine)[0], OutcomeKind.FAIL)
+    [job_id] = kill(engine, "a")
     engine.archive()
     fill(server)
     with pytest.raises(StoreUnavailable, match="maxmemory"):

@@ -7,14 +7,15 @@ import threading
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from django.db import connections, transaction
 
 from tests.aging import age_history
-from tests.contract.jobs import ack_all, drain, end, job, outcome, put, take
+from tests.contract.jobs import ack_all, drain, end, job, kill, outcome, put, take
 from tests.contract.redis_store import RedisStore
-from tests.engines.redis.engines import intercept, once
+from tests.engines.redis.engines import Dies, dies_before, intercept
 from tests.races.threads import Background, together
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.job import NewJob, OutcomeKind
@@ -30,14 +31,6 @@ FAIL = OutcomeKind.FAIL
 ENDS = {"is done": OutcomeKind.ACK, "failed": FAIL}
 
 
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    if "database" in metafunc.fixturenames:
-        postgres = pytest.param(
-            "postgres", marks=[pytest.mark.service("postgres"), pytest.mark.slow]
-        )
-        metafunc.parametrize("database", ["default", postgres])
-
-
 pytestmark = [
     pytest.mark.stores("redis"),
     pytest.mark.service("redis"),
@@ -46,10 +39,6 @@ pytestmark = [
         databases=["default", "postgres"] if "postgres" in connections else ["default"],
     ),
 ]
-
-
-class Dies(BaseException):
-    """The process does not live to see what comes next."""
 
 
 class Box:
@@ -82,20 +71,12 @@ class Box:
         return self._store.live(self.name)
 
 
-@pytest.fixture
-def box(store, database):
-    return Box(store, database)
+POSTGRES = pytest.param("postgres", marks=[pytest.mark.service("postgres"), pytest.mark.slow])
 
 
-def dies_before(engine: RedisEngine, script: str, *, after: bool = False) -> None:
-    """Let the engine's process die when it comes to a script, before or after it acts."""
-
-    def die(run: Callable[[], Any]) -> Any:
-        if after:
-            run()
-        raise Dies
-
-    once(engine, script, die)
+@pytest.fixture(params=["default", POSTGRES])
+def box(store, request):
+    return Box(store, request.param)
 
 
 def end_some(engine: RedisEngine, count: int = 20) -> tuple[list[str], list[str]]:
@@ -134,11 +115,8 @@ def test_what_was_not_committed_stays_on_the_outbox(box, monkeypatch):
     engine = box.engine()
     completed, failed = end_some(engine)
 
-    def dies(*args: Any) -> None:
-        raise Dies
-
     with monkeypatch.context() as patch:
-        patch.setattr(engine._history, "drop_earlier_failures", dies)
+        patch.setattr(engine._history, "drop_earlier_failures", Mock(side_effect=Dies))
         with pytest.raises(Dies):
             engine.archive()
     assert (box.completed(), box.waiting("completed")) == ([], 15)
@@ -321,9 +299,7 @@ def test_a_requeue_reads_a_long_outbox_some_at_a_time(box, monkeypatch, inside):
 
 
 def dead(engine: RedisEngine, count: int = 3) -> list[str]:
-    ids = put(engine, *["a"] * count)
-    for one in take(engine, count):
-        assert end(engine, one, FAIL, reason="first")
+    ids = kill(engine, *["a"] * count)
     engine.archive()
     return ids
 
@@ -393,11 +369,8 @@ def test_letters_with_a_later_death_on_its_way_hold_up_no_others(box, monkeypatc
     engine = box.engine()
     haunted, ids = dead(engine, 250), dead(engine)
 
-    def die(*args: Any) -> None:
-        raise Dies
-
     with monkeypatch.context() as patch, pytest.raises(Dies):
-        patch.setattr(History, "delete_failed", die)
+        patch.setattr(History, "delete_failed", Mock(side_effect=Dies))
         engine.requeue(haunted)
     assert all(engine.finish([outcome(FAIL, one, reason="second") for one in take(engine, 250)]))
     with transaction.atomic(using=box.database):
@@ -410,9 +383,7 @@ def test_letters_with_a_later_death_on_its_way_hold_up_no_others(box, monkeypatc
 
 def test_a_death_that_was_written_and_is_still_on_the_outbox_comes_back_once(box):
     engine = box.engine()
-    ids = put(engine, *"aaa")
-    for one in take(engine, 3):
-        assert end(engine, one, FAIL)
+    ids = kill(engine, *"aaa")
     dies_before(engine, "trim_outbox")
     with pytest.raises(Dies):
         engine.archive()
@@ -464,9 +435,7 @@ def test_requeues_race_with_movers_and_with_each_other(box):
 def test_large_dead_letters_come_back_in_scripts_of_bounded_size(box):
     engine = box.engine()
     payload = '{"args":["' + "x" * 700_000 + '"],"kwargs":{}}'
-    ids = put(engine, *["a"] * 8, payload=payload)
-    for one in take(engine, 8):
-        assert end(engine, one, FAIL)
+    ids = kill(engine, *["a"] * 8, payload=payload)
     sizes = []
 
     def measured(name: str, args: tuple[Any, ...], run: Callable[[], Any]) -> Any:

@@ -13,20 +13,15 @@ from vtrr_django.engines.redis.engine import RedisEngine
 pytestmark = pytest.mark.redis_py_versions
 
 
-@pytest.fixture
-def server(disposable_redis):
-    return disposable_redis
-
-
 @pytest.fixture(params=["URL", DJANGO, DJANGO_REDIS])
-def engine(request, server):
+def engine(request, disposable_redis):
     if request.param == "URL":
-        return RedisEngine("q", QueueConfig(options={"URL": server.url()}))
-    with given(backend=request.param, url=server.url()):
+        return RedisEngine("q", QueueConfig(options={"URL": disposable_redis.url()}))
+    with given(backend=request.param, url=disposable_redis.url()):
         return RedisEngine("q", QueueConfig(options={"CACHE": "jobs"}))
 
 
-def test_150_concurrent_enqueues(server, engine):
+def test_150_concurrent_enqueues(disposable_redis, engine):
     started = []
 
     def enqueue():
@@ -34,19 +29,19 @@ def test_150_concurrent_enqueues(server, engine):
         engine.enqueue([job("a")], {})
 
     def unpause():
-        with server.client() as client:
+        with disposable_redis.client() as client:
             until(lambda: len(started) == 150, "all threads")
             until(lambda: client.info()["blocked_clients"] >= 100, "100 connections")
             client.client_unpause()
 
     assert engine.waiting() == 0
-    send(server, "CLIENT", "PAUSE", 60_000, "WRITE")
+    send(disposable_redis, "CLIENT", "PAUSE", 60_000, "WRITE")
     together(unpause, *[enqueue] * 150)
     assert engine.waiting() == 150
 
 
-def test_a_closed_idle_connection_is_replaced(server, engine):
+def test_a_closed_idle_connection_is_replaced(disposable_redis, engine):
     engine.enqueue([job("a")], {})
-    assert send(server, "CLIENT", "KILL", "TYPE", "normal")
+    assert send(disposable_redis, "CLIENT", "KILL", "TYPE", "normal")
     engine.enqueue([job("a")], {})
     assert engine.waiting() == 2

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import socket
-import threading
 from collections.abc import Callable
 from typing import Any
 
@@ -15,6 +12,8 @@ from redis.retry import Retry
 
 from tests.contract.jobs import ack_all, drain, job, put, take
 from tests.engines.redis.engines import intercept, let_go, once
+from tests.races.waiting import PATIENCE
+from tests.relay import Link, Relay
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
@@ -103,108 +102,45 @@ def test_a_decision_that_is_sent_again_when_others_have_stored_all(store, jobs, 
 # -- on the wire -------------------------------------------------------------------
 
 
-class Cutter:
-    """A proxy that closes the connection instead of replying to the next command with ``mark``.
-
-    With an ``error``, it sends that reply instead of running the command, and closes a little late.
-    """
-
-    def __init__(self, host: str, port: int) -> None:
-        self._upstream = (host, port)
-        self._server = socket.create_server(("127.0.0.1", 0))
-        self.port = self._server.getsockname()[1]
-        self.mark: bytes | None = None
-        self.error = b""
-        self.cut = 0
-        threading.Thread(target=self._accept, daemon=True).start()
-
-    def _accept(self) -> None:
-        while True:
-            try:
-                client, _ = self._server.accept()
-            except OSError:
-                return
-            upstream = socket.create_connection(self._upstream)
-            doomed = threading.Event()
-            for source, target, back in ((client, upstream, False), (upstream, client, True)):
-                args = (source, target, back, doomed)
-                threading.Thread(target=self._pass_on, args=args, daemon=True).start()
-
-    def _pass_on(
-        self, source: socket.socket, target: socket.socket, back: bool, doomed: threading.Event
-    ) -> None:
-        tail = b""
-        try:
-            while data := source.recv(1 << 20):
-                if back and doomed.is_set():
-                    self.cut += 1
-                    break
-                tail = (tail + data)[-len(data) - 100 :]
-                if not back and self.mark is not None and self.mark in tail:
-                    self.mark = None
-                    doomed.set()
-                    if self.error:
-                        source.sendall(self.error)
-                        source.recv(1)
-                        break
-                target.sendall(data)
-        except OSError:
-            pass
-        for one in (source, target):
-            hang_up(one)
-
-    def close(self) -> None:
-        self._server.close()
-
-
-def hang_up(one: socket.socket) -> None:
-    """Close a connection in both directions."""
-    with contextlib.suppress(OSError):
-        one.shutdown(socket.SHUT_RDWR)
-    one.close()
-
-
-@pytest.fixture
-def cutter(store):
-    client, _ = store._client(store.new_name())
-    at = client.connection_pool.connection_kwargs
-    made = Cutter(at["host"], at["port"])
-    yield made
-    made.close()
-
-
-def test_a_client_that_repeats_what_got_no_answer(store, cutter):
+def test_a_client_that_repeats_what_got_no_answer(store):
     """As those of django-redis do with redis-py 6, and before with ``retry_on_timeout``."""
     name = store.new_name()
-    plain, _ = store._client(name)
-    client = redis.Redis(
-        host="127.0.0.1",
-        port=cutter.port,
-        db=plain.connection_pool.connection_kwargs["db"],
-        retry=Retry(NoBackoff(), 3),
-        retry_on_error=[redis.ConnectionError],
-    )
-    engine = RedisEngine(name, QueueConfig(), client)
-    assert engine.depth().ready == 0
-    ids = []
-    for count in (1, 5, 32, 250, 1100):
-        cutter.mark = b"only here"
-        payload = '{"args": ["only here"], "kwargs": {}}'
-        ids += put(engine, *["a"] * count, payload=payload)
-        others = [put(engine, f"other{number}")[0] for number in range(3)]
-        ids += others
-    assert cutter.cut == 5
-    assert engine.depth().ready == len(ids)
-    assert sorted(one.id for one in drain(engine, 100)) == sorted(ids)
-    client.close()
+    at = store._client(name)[0].connection_pool.connection_kwargs
+    retry = {"retry": Retry(NoBackoff(), 3), "retry_on_error": [redis.ConnectionError]}
+    with (
+        Relay(at["host"], at["port"]) as relay,
+        redis.Redis(host="127.0.0.1", port=relay.port, db=at["db"], **retry) as client,
+    ):
+        engine = RedisEngine(name, QueueConfig(), client)
+        assert engine.depth().ready == 0
+        ids = []
+        for count in (1, 5, 32, 250, 1100):
+            cut = relay.trap("only here", action=Link.cut)
+            payload = '{"args": ["only here"], "kwargs": {}}'
+            ids += put(engine, *["a"] * count, payload=payload)
+            assert cut.wait(PATIENCE)
+            ids += [put(engine, f"other{number}")[0] for number in range(3)]
+        assert engine.depth().ready == len(ids)
+        assert sorted(one.id for one in drain(engine, 100)) == sorted(ids)
 
 
-def test_a_connection_is_not_reused_after_a_protocol_error(store, cutter):
+class RejectingRelay(Relay):
+    """Rejects a command that says "too large" without running it, and closes a little late."""
+
+    def _match(self, link, request):
+        if b"too large" in request:
+            link.client.sendall(b"-ERR Protocol error: invalid bulk length\r\n")
+            link.client.recv(1)
+            link.cut()
+
+
+def test_a_connection_is_not_reused_after_a_protocol_error(store):
     name = store.new_name()
     plain, keys = store._client(name)
-    url = f"redis://127.0.0.1:{cutter.port}/{plain.connection_pool.connection_kwargs['db']}"
-    engine = RedisEngine(name, QueueConfig(options={"URL": url}))
-    cutter.mark, cutter.error = b"too large", b"-ERR Protocol error: invalid bulk length\r\n"
-    with pytest.raises(StoreUnavailable, match="invalid bulk length"):
-        put(engine, *["a"] * 32, payload='{"args": ["too large"], "kwargs": {}}')
+    at = plain.connection_pool.connection_kwargs
+    with RejectingRelay(at["host"], at["port"]) as relay:
+        url = f"redis://127.0.0.1:{relay.port}/{at['db']}"
+        engine = RedisEngine(name, QueueConfig(options={"URL": url}))
+        with pytest.raises(StoreUnavailable, match="invalid bulk length"):
+            put(engine, *["a"] * 32, payload='{"args": ["too large"], "kwargs": {}}')
     assert not plain.exists(keys["staged"])  # The next command removes the reservation.

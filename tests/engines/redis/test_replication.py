@@ -6,13 +6,12 @@ import pytest
 import redis
 from celery import Celery
 
-from tests.contract.jobs import drain, end, job, take
+from tests.contract.jobs import drain, job, kill
 from tests.engines.redis.engines import engine_on
 from tests.races.waiting import until
 from tests.redis_setups import FAST_SYNC, SentinelSetup, send, wait_for_replica
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.contrib.celery import VTRRQueue
-from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import codec, commands
 from vtrr_django.engines.redis.engine import RedisEngine
@@ -76,9 +75,7 @@ def test_an_unconfirmed_requeue_keeps_the_failed_job(own_redis, monkeypatch):
     monkeypatch.setattr(commands, "WAIT_MILLISECONDS", 1)
     master = own_redis()
     engine = engine_on(master, "q")
-    ids = engine.enqueue([job("a")], {})
-    [leased] = take(engine)
-    end(engine, leased, OutcomeKind.FAIL, reason="broken")
+    ids = kill(engine, "a")
     queue = VTRRQueue(master.client(), Celery(set_as_current=False), name="q", min_replicas=1).queue
     for _ in range(2):
         with pytest.raises(StoreUnavailable, match="MIN_REPLICAS"):

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.contract.jobs import drain, end, put, take
+from tests.contract.jobs import drain, end, ids_of, put, take
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
@@ -66,10 +66,6 @@ class Old:
     def order(self) -> list[str]:
         """Return the ids in the order in which vtrr-queue would run them."""
         return [one.decode() for one in self._client.zrange(self._keys["queue"], 0, -1)]
-
-
-def ids_of(jobs: Any) -> list[str]:
-    return [one.id for one in jobs]
 
 
 # -- 0.1 ---------------------------------------------------------------------------
