@@ -1,10 +1,11 @@
 """Queues, logged-in clients and smaller limits for the admin tests."""
 
 import pytest
-from django.contrib.auth.models import Permission, User
+from django.contrib.auth.models import User
 from django.test import override_settings
 
 from tests.admin.helpers import LIMITS, log_in
+from tests.api.signing import staff_user
 
 pytestmark = [pytest.mark.admin_versions]
 
@@ -54,17 +55,7 @@ def small_batches(limits):
 @pytest.fixture
 def staff(db):
     """A function that returns a client for a new staff user with the given permissions."""
-
-    def make(*permissions, **fields):
-        user = User.objects.create_user(f"p{User.objects.count()}", **{"is_staff": True} | fields)
-        found = Permission.objects.filter(
-            content_type__app_label="vtrr_django", codename__in=permissions
-        )
-        assert len(found) == len(permissions)
-        user.user_permissions.add(*found)
-        return log_in(user)
-
-    return make
+    return lambda *permissions, **fields: log_in(staff_user(*permissions, **fields))
 
 
 @pytest.fixture

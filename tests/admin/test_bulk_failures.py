@@ -2,15 +2,12 @@
 
 import os
 import signal
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from unittest.mock import Mock
 
 import pytest
 from django.contrib.auth.models import User
-from django.db import connections
 from django.db.models import QuerySet
 from django.test import override_settings
 
@@ -35,6 +32,7 @@ from tests.admin.helpers import (
     start,
 )
 from tests.admin.html import numbers
+from tests.races.threads import Background, Halt, together
 from tests.races.waiting import PATIENCE, until
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import (
@@ -199,56 +197,39 @@ def test_killed_process_loses_no_jobs(
     assert_done_once(queue, action, job_ids)
 
 
-@pytest.fixture
-def in_new_tab(store, root):
-    """A function that posts from a thread, finishes the action, and returns a future."""
-
-    def work(client, url, data=None, barrier=None):
-        try:
-            if barrier:
-                barrier.wait(PATIENCE)
-            return messages(finish(client, client.post(url, data)))
-        finally:
-            connections.close_all()
-
-    with ThreadPoolExecutor(4) as pool:
-        yield lambda *args: pool.submit(work, log_in(root.user), *args)
+def new_tab(user, url, data=None):
+    """Return a function that posts from a new client, finishes the action and returns messages."""
+    client = log_in(user)
+    return lambda: messages(finish(client, client.post(url, data)))
 
 
 @contextmanager
 def next_batch_blocked(monkeypatch, action, *, after):
-    """Block the next batch before or after its work. Yield an event that is set at that point."""
-    blocked, released = threading.Event(), threading.Event()
-
-    def block(original, job_ids, call):
-        done = original(job_ids) if after else None
-        if call == 1:
-            blocked.set()
-            assert released.wait(PATIENCE)
-        return done if after else original(job_ids)
-
-    intercept(monkeypatch, action, block)
+    """Block the next batch before or after its work. Yield the ``Halt`` at that point."""
+    halt = Halt()
+    block = halt.behind if after else halt.before
+    intercept(monkeypatch, action, block(lambda original, job_ids, call: original(job_ids)))
     try:
-        yield blocked
+        yield halt
     finally:
-        released.set()
+        halt.go_on()
 
 
 @pytest.mark.parametrize(
     ("action", "after"), [("requeue", True), pytest.param("copy", False, marks=pytest.mark.slow)]
 )
-def test_second_tab_waits_for_the_first(queue, root, in_new_tab, monkeypatch, action, after):
+def test_second_tab_waits_for_the_first(queue, root, monkeypatch, action, after):
     job_ids = fail_jobs(queue, 3)
     url = start(root, action).url
 
-    with next_batch_blocked(monkeypatch, action, after=after) as blocked:
-        first = in_new_tab(url)
-        assert blocked.wait(PATIENCE)
+    with next_batch_blocked(monkeypatch, action, after=after) as halt:
+        first = Background(new_tab(root.user, url))
+        halt.reached()
         clock = Mock(wraps=time)
         monkeypatch.setattr("vtrr_django.admin.bulk.batches.time", clock)
-        second = in_new_tab(url)
-        until(lambda: clock.sleep.call_count > 5 or second.done(), "the second tab to wait")
-        assert not second.done()
+        second = Background(new_tab(root.user, url))
+        until(lambda: clock.sleep.call_count > 5 or not second.runs, "the second tab to wait")
+        assert second.runs
 
     assert first.result() == second.result() == [("success", 3)]
     assert_done_once(queue, action, job_ids)
@@ -264,15 +245,15 @@ def test_second_tab_waits_for_the_first(queue, root, in_new_tab, monkeypatch, ac
     ],
 )
 def test_stalled_request_is_taken_over_and_still_counted(
-    queue, root, in_new_tab, monkeypatch, limits, action, after, meanwhile
+    queue, root, monkeypatch, limits, action, after, meanwhile
 ):
     job_ids = fail_jobs(queue, 3)
     response = start(root, action)
     limits(bulk_lock_timeout=0.01)
 
-    with next_batch_blocked(monkeypatch, action, after=after) as blocked:
-        stalled = in_new_tab(response.url)
-        assert blocked.wait(PATIENCE)
+    with next_batch_blocked(monkeypatch, action, after=after) as halt:
+        stalled = Background(new_tab(root.user, response.url))
+        halt.reached()
         assert messages(finish(root, response)) == meanwhile
 
     assert stalled.result() == [("success", 3)]
@@ -283,12 +264,11 @@ def test_stalled_request_is_taken_over_and_still_counted(
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 @pytest.mark.parametrize("action", [pytest.param("requeue", marks=pytest.mark.slow), "copy"])
-def test_simultaneous_confirmations_start_one_action(queue, root, in_new_tab, action):
+def test_simultaneous_confirmations_start_one_action(queue, root, action):
     job_ids, data = fail_jobs(queue, 8), confirmation(root, action)
-    barrier = threading.Barrier(4)
 
-    for tab in [in_new_tab(RUN, data, barrier) for _ in range(4)]:
-        assert tab.result() in ([("success", 8)], [("info", 8)])
+    for result in together(*[new_tab(root.user, RUN, data) for _ in range(4)]):
+        assert result in ([("success", 8)], [("info", 8)])
 
     assert len(logged(content_type__model="failedjob")) == 1
     assert_done_once(queue, action, job_ids)

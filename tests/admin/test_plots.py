@@ -7,12 +7,12 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.admin.html import Page, numbers
+from tests.domain.statistics.test_histogram import histogram_of
 from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.stats.reader import OTHER_TENANTS, Minute, Tenant
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
@@ -35,13 +35,6 @@ def minutes(*ready: dict[str, int] | None) -> list[Minute]:
         )
         for n, one in enumerate(ready)
     ]
-
-
-def waits(*seconds: float) -> Histogram:
-    histogram = Histogram()
-    for one in seconds:
-        histogram.add(one)
-    return histogram
 
 
 def row(key: str, seconds: float, total: float, fair_share: float) -> TenantRow:
@@ -155,8 +148,8 @@ def test_a_backlog_that_was_not_sampled_is_shown_as_unknown():
 
 
 def test_those_who_waited_longest_have_the_bars():
-    last_hour = {f"t{n:02}": Tenant(waits=waits(*[2.0**n / 100] * 9)) for n in range(15)}
-    last_hour[OTHER_TENANTS] = Tenant(waits=waits(1000))
+    last_hour = {f"t{n:02}": Tenant(waits=histogram_of([2.0**n / 100] * 9)) for n in range(15)}
+    last_hour[OTHER_TENANTS] = Tenant(waits=histogram_of([1000]))
     last_hour["never"] = Tenant()
 
     plot = charts.wait_time(last_hour, TenantNames())

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from tests.domain.statistics.test_histogram import histogram_of
 from vtrr_django.admin import markup
 from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_rows
 from vtrr_django.admin.queues.tenant_table import sort_rows
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.health.status import tenant_state
 from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
 
@@ -95,9 +95,7 @@ def test_the_unknown_comes_last_whichever_way_one_sorts():
     [("-p95", ["slow", "fast"]), ("-seconds", ["slow", "fast"]), ("-lag", ["fast", "slow"])],
 )
 def test_tenants_can_be_sorted_by_hourly_statistics(sort, keys):
-    slow, fast = Histogram(), Histogram()
-    slow.add(60)
-    fast.add(0.1)
+    slow, fast = histogram_of([60]), histogram_of([0.1])
     rows = [
         TenantRow(stats=stats("fast", lag=2), last_hour=Tenant(waits=fast), now=NOW),
         TenantRow(

@@ -98,11 +98,16 @@ def basic(user=b"vtrr", password=None):
     return {"Authorization": "Basic " + base64.b64encode(user + b":" + password).decode()}
 
 
-def staff(*permissions, csrf=False, **fields):
-    """Return a client that is logged in as a new staff user with these permissions."""
+def staff_user(*permissions, **fields):
+    """Create a staff user with these permissions."""
     user = User.objects.create_user(f"p{User.objects.count()}", **{"is_staff": True} | fields)
     ours = Permission.objects.filter(content_type__app_label="vtrr_django")
-    user.user_permissions.set(ours.filter(codename__in=permissions))
+    user.user_permissions.set(ours.get(codename=name) for name in permissions)
+    return user
+
+
+def staff(*permissions, csrf=False, **fields):
+    """Return a client that is logged in as a new staff user with these permissions."""
     client = Client(enforce_csrf_checks=csrf)
-    client.force_login(user)
+    client.force_login(staff_user(*permissions, **fields))
     return client

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import logging
-import threading
-from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock
 
 import pytest
 
 from tests.api.api_client import Api
 from tests.clock import Clock
+from tests.races.threads import Background, Halt
 from tests.worker.fakes import MemorySource
 from vtrr_django.api import maintenance
 from vtrr_django.api.maintenance import RequestMaintenance
@@ -132,20 +131,13 @@ def test_a_failing_step_does_not_block_the_others(clock, caplog, broken):
 
 
 def test_other_threads_do_not_wait_for_running_maintenance():
-    queue, began, go_on = Fake(), threading.Event(), threading.Event()
-
-    def archive() -> None:
-        began.set()
-        assert go_on.wait(60)
-        queue.done.append("archive")
-
-    queue.archive = archive
+    queue, halt = Fake(), Halt()
+    queue.archive = halt.before(queue.archive)
     runner = RequestMaintenance(queue)
-    with ThreadPoolExecutor(1) as pool:
-        first = pool.submit(runner.run_due)
-        assert began.wait(60)
-        runner.run_due()
-        assert queue.done == ["reclaim"]
-        go_on.set()
-        first.result(60)
+    first = Background(runner.run_due)
+    halt.reached()
+    runner.run_due()
+    assert queue.done == ["reclaim"]
+    halt.go_on()
+    first.result()
     assert queue.done[:2] == ["reclaim", "archive"]

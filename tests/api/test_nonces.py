@@ -13,6 +13,7 @@ from django.test import Client
 
 from tests.api.signing import SECRET, SignedClient, basic, send
 from tests.contract.stores import SQL_STORES, OrmStore
+from tests.contract.test_plans import SORTS, plans_of
 from tests.management.faults import missing_table
 from tests.races.threads import Background, together
 from tests.races.waiting import until
@@ -117,20 +118,6 @@ def test_a_pruning_error_does_not_refuse_the_request(store, old, monkeypatch, ca
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_expired_nonces_are_found_by_an_index(store, old, monkeypatch):
     connection = connections[store.alias]
-    plans: list[str] = []
-
-    def explain(execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
-        if sql.startswith("SELECT nonce"):
-            # The driver's own cursor: one of Django's would come back to this wrapper.
-            cursor = connection.connection.cursor()
-            bound = sql.replace("%s", "?") if connection.vendor == "sqlite" else sql
-            cursor.execute(
-                ("EXPLAIN QUERY PLAN " if store.name == "sqlite" else "EXPLAIN ") + bound, params
-            )
-            plans.append(str(cursor.fetchall()))
-            cursor.close()
-        return execute(sql, params, many, context)
-
     # As many as come in some minutes: a small table is read from end to end.
     now = datetime.now(UTC)
     Nonce.objects.using(store.alias).bulk_create(
@@ -140,11 +127,11 @@ def test_expired_nonces_are_found_by_an_index(store, old, monkeypatch):
         if connection.vendor != "sqlite":
             cursor.execute(f"ANALYZE {'' if store.name == 'postgres' else 'TABLE '}{nonces.TABLE}")
     monkeypatch.setattr(nonces, "_used", iter(range(1000)))
-    with connection.execute_wrapper(explain):
+    with plans_of(store) as plans:
         nonces.use(NONCE)
-    (plan,) = plans
+    [plan] = [plan for sql, plan in plans if sql.startswith("SELECT nonce")]
     assert "vtrr_nonce_seen_at" in plan
-    assert not any(word in plan for word in ("USE TEMP B-TREE", "'Sort'", "filesort"))
+    assert not any(word in plan for word in SORTS)
 
 
 # -- outages -----------------------------------------------------------------------

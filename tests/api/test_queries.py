@@ -7,10 +7,8 @@ from datetime import datetime
 
 import pytest
 
-from tests.api.server import (
-    closed_port,
-)
 from tests.contract.jobs import put
+from tests.ports import claim_port
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -43,14 +41,8 @@ def test_the_list_of_queues(api, queue, settings):
     assert told["oldest_wait_seconds"] > 0
 
 
-@pytest.fixture
-def port():
-    with closed_port() as port:
-        yield port
-
-
-def test_an_unavailable_queue_does_not_hide_the_others(api, settings, port):
-    away = {"ENGINE": "redis", "URL": f"redis://127.0.0.1:{port}/0"}
+def test_an_unavailable_queue_does_not_hide_the_others(api, settings):
+    away = {"ENGINE": "redis", "URL": f"redis://127.0.0.1:{claim_port()}/0"}
     settings.VTRR = {"QUEUES": {**settings.VTRR["QUEUES"], "away": away}}
     found = api.send("GET", "/queues")
     assert found.status == 200

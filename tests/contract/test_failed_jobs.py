@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
 import pytest
 from django.db import connections
+from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import drain, end, haunt, job, kill, put, take
 from tests.contract.stores import Store, every_store, one_sql_store
@@ -346,20 +346,12 @@ def test_what_keeps_jobs_waiting_is_known(store):
 def test_depth_asks_nothing_about_ended_jobs(store):
     engine = store.engine()
     kill(engine, "a")
-    said: list[str] = []
-
-    def note(execute: Any, sql: str, *args: Any) -> Any:
-        said.append(sql)
-        return execute(sql, *args)
-
-    with contextlib.ExitStack() as stack:
-        for alias in store.databases:
-            stack.enter_context(connections[alias].execute_wrapper(note))
+    with CaptureQueriesContext(connections[store.history_alias]) as queries:
         engine.depth()
         engine.waiting()
-        assert not [sql for sql in said if COMPLETED in sql or FAILED in sql]
+        assert not [one for one in queries if COMPLETED in one["sql"] or FAILED in one["sql"]]
         engine.stats()
-        assert [sql for sql in said if FAILED in sql]
+        assert [one for one in queries if FAILED in one["sql"]]
 
 
 @pytest.mark.parametrize("operation", ["copy", "discard"])

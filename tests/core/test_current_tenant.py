@@ -2,7 +2,6 @@
 
 import threading
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -12,6 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.test import RequestFactory
 
 from tests.errors import invalid
+from tests.races.roles import Note
 from tests.races.waiting import PATIENCE, until
 from vtrr_django import current_tenant, tenant
 from vtrr_django.client import Liteworks
@@ -19,11 +19,6 @@ from vtrr_django.middleware import tenant_middleware
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
-
-
-@dataclass
-class Note:
-    pass
 
 
 @pytest.fixture

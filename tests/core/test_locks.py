@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 from django.test import override_settings
 
 from tests import launcher
-from tests.races.waiting import PATIENCE
+from tests.races.threads import together
 from vtrr_django import Queue
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
@@ -29,19 +28,15 @@ class SlowEngine(SQLEngine):
 
 def test_threads_that_come_at_once_share_an_engine():
     made.clear()
-    queue, together = Queue("slow"), threading.Barrier(8)
+    queue = Queue("slow")
 
-    def ask(_: int) -> tuple[Engine, Any, Any]:
-        together.wait(PATIENCE)
+    def ask() -> tuple[Engine, Any, Any]:
         engine = queue.engine
         return engine, engine.on_reclaimed, engine.shares_of
 
     engine_class = f"{__name__}.SlowEngine"
-    with (
-        override_settings(VTRR={"QUEUES": {"slow": {"ENGINE": engine_class}}}),
-        ThreadPoolExecutor(8) as pool,
-    ):
-        found = list(pool.map(ask, range(8)))
+    with override_settings(VTRR={"QUEUES": {"slow": {"ENGINE": engine_class}}}):
+        found = together(*[ask] * 8)
     assert len(made) == 1
     assert {engine for engine, _, _ in found} == set(made)
     assert {hook for _, hook, _ in found} == {queue._on_reclaimed}

@@ -84,19 +84,16 @@ def test_a_manual_rollback_undoes_every_operation(store, make_queue, dispatcher)
 
 
 @pytest.mark.stores(*SQL_STORES)
-def test_triggers_and_signals_follow_a_manual_commit(store, make_queue, dispatcher):
-    queue, announced = make_queue(), []
-
-    def receiver(ids, **kwargs):
-        announced.extend(ids)
-
-    job_enqueued.connect(receiver, sender=queue)
+def test_triggers_and_signals_follow_a_manual_commit(store, make_queue, dispatcher, listen):
+    queue = make_queue()
+    enqueued = listen(job_enqueued, queue)
     with manual_transaction(store.alias, transaction.commit):
         ids = enqueue(queue, 2)
         with pytest.raises(DuplicateJobError):
             enqueue(queue, id=ids[0], args=["different"])
         ids += enqueue(queue)
-        assert announced == dispatcher.mock_calls == []
+        assert enqueued.mock_calls == dispatcher.mock_calls == []
+    announced = [job_id for call in enqueued.mock_calls for job_id in call.kwargs["ids"]]
     assert announced == [job.id for job in queue.lease(5)] == ids
     assert dispatcher.mock_calls == [mock.call.dispatch(3)]
 

@@ -1,15 +1,15 @@
 """Unique jobs and debounce."""
 
-import threading
 from datetime import timedelta
 from uuid import UUID
 
 import pytest
-from django.db import connections, transaction
+from django.db import transaction
 
 from tests.contract.stores import every_store
 from tests.errors import invalid
 from tests.races.roles import Note
+from tests.races.threads import Background
 from vtrr_django import Queue, signals
 from vtrr_django.testing import assert_enqueued, run_jobs
 
@@ -19,18 +19,6 @@ pytestmark = pytest.mark.stores("sqlite")
 def declare(queue, **options):
     task = queue.task(lambda self, pk, full=False: None, name="reindex", **options)
     return task.using(partition_key="a")
-
-
-def elsewhere(function):
-    """Call a function outside this thread's transaction."""
-
-    def call():
-        function()
-        connections.close_all()
-
-    thread = threading.Thread(target=call)
-    thread.start()
-    thread.join()
 
 
 def test_jobs_are_compared_by_tenant_task_and_arguments(make_queue):
@@ -126,7 +114,7 @@ def test_a_job_that_runs_before_the_commit_absorbs_nothing(make_queue, kind, on_
     first = task.enqueue(7)
     with transaction.atomic(using=queue.engine.transaction_alias):
         assert task.enqueue(7) == first
-        elsewhere(lambda: queue.ack(queue.lease()[0]))
+        Background(lambda: queue.ack(queue.lease()[0])).result()
         assert queue.depth().ready == 0
     assert queue.depth().ready == 1
 

@@ -1,7 +1,6 @@
 """``PARTITION_BACKLOG``."""
 
 import pickle
-from dataclasses import dataclass
 from unittest import mock
 
 import pytest
@@ -10,6 +9,7 @@ from django.test import TestCase
 
 from tests.contract.stores import STORES
 from tests.errors import invalid
+from tests.races.roles import Note
 from vtrr_django import ConfigurationError, QuotaExceeded, ValidationError
 from vtrr_django.engines.base import Engine
 from vtrr_django.limits import backlog
@@ -18,11 +18,6 @@ from vtrr_django.models import FailedJob
 
 pytestmark = pytest.mark.stores("sqlite")
 both_engines = pytest.mark.stores("sqlite", "redis")
-
-
-@dataclass
-class Note:
-    pass
 
 
 def put(queue, count=1, key="a", **options):

@@ -2,8 +2,6 @@
 
 import json
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from uuid import uuid4
 
 import pytest
@@ -12,6 +10,7 @@ from django.db import connection, transaction
 from tests.contract.jobs import ack_all, drain, end, put, take
 from tests.contract.stores import SQL_STORES, one_sql_store
 from tests.errors import invalid
+from tests.races.threads import Background
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.engines.base import Engine
@@ -336,17 +335,13 @@ def test_rows_that_another_process_is_archiving_are_deleted(store, make_queue):
         copied.set()
         assert erasing.wait(10)
 
-    def archive():
-        with closing(connection):
-            engine.store.transact(copy)
-
     def commit_when_awaited(execute, sql, *args):
         if sql.startswith("BEGIN"):
             erasing.set()
         return execute(sql, *args)
 
-    with ThreadPoolExecutor() as pool, connection.execute_wrapper(commit_when_awaited):
-        archived = pool.submit(archive)
+    with connection.execute_wrapper(commit_when_awaited):
+        archived = Background(lambda: engine.store.transact(copy))
         assert copied.wait(10)
         assert queue.erase("acme") == Erasure(done=True, completed=1)
         archived.result()

@@ -9,21 +9,13 @@ from typing import Any
 import pytest
 from django.db import transaction
 
+from tests.contract.jobs import drain
 from tests.races.roles import Note, enqueue_notes
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt
-from vtrr_django import Queue
 from vtrr_django.models import FailedJob
 
 PARTITIONS = ["", "a", "b", "c"]
-
-
-def _drain(queue: Queue) -> list[str]:
-    ids = []
-    while jobs := queue.lease(10):
-        ids += [job.id for job in jobs]
-        assert all([queue.ack(job) for job in jobs])
-    return ids
 
 
 @pytest.mark.slow
@@ -40,7 +32,7 @@ def test_purging_what_is_being_leased(store, make_queue, make_process_group, siz
     assert removed
     group.flag("drain")
     group.join()
-    assert _drain(queue) == []
+    assert drain(queue.engine) == []
     ran = Counter(group.journal.first_words("run"))
     assert set(ran.values()) <= {1}
     assert len(ran) + removed == total

@@ -10,10 +10,11 @@ from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.backend import tasks as django_tasks
+from tests.backend.conftest import connect  # noqa: F401 - a fixture
 from tests.contract.jobs import put
 from tests.contract.stores import every_store
-from tests.core.test_unique import elsewhere
 from tests.races.roles import Note
+from tests.races.threads import Background
 from tests.schedules.helpers import fired, tick
 from vtrr_django import Queue
 from vtrr_django.backend import using
@@ -115,7 +116,7 @@ def test_an_open_transaction_with_a_jobs_key_does_not_block_maintenance(queue, c
     clock.advance(minutes=1)
     with transaction.atomic(using=queue.config.database):
         task.enqueue(partition_key="a")
-        elsewhere(queue.scheduler.tick)
+        Background(queue.scheduler.tick).result()
         assert queue.scheduler.is_busy
     assert len(fired(queue)) == 1
 
@@ -213,19 +214,14 @@ def test_short_lived_processes_finish_a_run(queue, clock, monkeypatch, command, 
     assert queue.depth().ready == left
 
 
-def test_django_tasks_get_their_arguments_signal_and_result(queue, clock, settings):
+def test_django_tasks_get_their_arguments_signal_and_result(queue, clock, settings, connect):  # noqa: F811
     settings.TASKS = {"default": django_tasks.FAIR, "immediate": django_tasks.IMMEDIATE}
     task = using(django_tasks.foreign, backend="default", queue_name=queue.name, priority=7)
     queue.schedule("s", task, every=60, tenants=two_tenants).read()
-    results, signal = [], django_tasks.framework.signals.task_enqueued
-
-    def receiver(task_result, **kwargs):
-        results.append(task_result)
-
-    signal.connect(receiver)
+    results = []
+    connect("task_enqueued", lambda task_result, **_: results.append(task_result))
     clock.advance(minutes=1)
     tick(queue)
-    signal.disconnect(receiver)
     run_jobs(queue)
     for result in results:
         result.refresh()

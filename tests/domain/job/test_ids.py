@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import copy
 import sys
-import threading
 import time
 import uuid
 from itertools import pairwise
@@ -10,6 +9,7 @@ from itertools import pairwise
 import pytest
 
 from tests import launcher
+from tests.races.threads import together
 from vtrr_django.domain.job.ids import IdGenerator, new_job_id, new_job_ids
 
 MS = 1_000_000
@@ -97,23 +97,14 @@ def test_no_ids(n):
 
 def test_threads_never_share_an_id():
     generator = IdGenerator(lambda: EARLY, zeros)  # no luck: only the lock keeps them apart
-    made = [[] for _ in range(8)]
-    start = threading.Barrier(len(made))
 
-    def work(ids):
-        start.wait()
-        for _ in range(300):
-            ids += generator.take(1)
-            ids += generator.take(5)
+    def work():
+        return [job_id for count in (1, 5) * 300 for job_id in generator.take(count)]
 
     interval = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
     try:
-        threads = [threading.Thread(target=work, args=(ids,)) for ids in made]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        made = together(*[work] * 8)
     finally:
         sys.setswitchinterval(interval)
     assert all(rising(ids) for ids in made)

@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.errors import invalid
+from tests.oversized import cycle, doubled
 from vtrr_django.domain.payloads import payload
 from vtrr_django.domain.payloads.payload import dump_payload, dump_result, load_payload
 from vtrr_django.domain.values import describe
@@ -107,12 +108,6 @@ def nest(depth, kind=list):
     value = kind()
     for _ in range(depth - 1):
         value = [value] if kind is list else {"a": value}
-    return value
-
-
-def cyclic():
-    value = []
-    value.append({"again": value})
     return value
 
 
@@ -232,7 +227,7 @@ REFUSED = [
     (never_equal(int)(1), "", "int"),
     (never_equal(float)(1), "", "float"),
     (never_equal(list)(), "", "Unequal"),
-    (cyclic(), "[0].again" * 15, "30"),
+    (cycle(), "[0][0].again" * 10, "30"),
 ]
 
 
@@ -290,10 +285,7 @@ def test_extreme_nesting_is_refused(kind):
 
 
 def test_a_structure_that_unfolds_beyond_bounds_is_refused_at_once():
-    value = [1, 2]
-    for _ in range(28):
-        value = [value, value]
-    path, problem = refusal([value])
+    path, problem = refusal([doubled(28, value=[1, 2])])
     assert path == "payload"
     assert "MAX_PAYLOAD_BYTES" in problem
 

@@ -19,7 +19,7 @@ some = st.lists(durations, min_size=1, max_size=60)
 shares = st.floats(min_value=0.0, max_value=1.0)
 
 
-def of(seconds: list[float]) -> Histogram:
+def histogram_of(seconds: list[float]) -> Histogram:
     histogram = Histogram()
     for one in seconds:
         histogram.add(one)
@@ -29,7 +29,7 @@ def of(seconds: list[float]) -> Histogram:
 @given(some, shares)
 def test_a_quantile_lies_in_the_bucket_of_the_exact_one(seconds, q):
     exact = sorted(seconds)[max(0, math.ceil(q * len(seconds)) - 1)]
-    found = of(seconds).quantile(q)
+    found = histogram_of(seconds).quantile(q)
     assert found is not None
     bucket = bucket_of(exact)
     lower = BOUNDS[bucket - 1] if bucket else 0.0
@@ -38,7 +38,7 @@ def test_a_quantile_lies_in_the_bucket_of_the_exact_one(seconds, q):
 
 @given(some, shares, shares)
 def test_quantiles_grow_with_their_share(seconds, a, b):
-    histogram = of(seconds)
+    histogram = histogram_of(seconds)
     low, high = histogram.quantile(min(a, b)), histogram.quantile(max(a, b))
     assert low is not None
     assert high is not None
@@ -59,12 +59,12 @@ def test_quantiles_grow_with_their_share(seconds, a, b):
     ],
 )
 def test_quantile_of(seconds, q, expected):
-    assert of(seconds).quantile(q) == expected
+    assert histogram_of(seconds).quantile(q) == expected
 
 
 @given(many)
 def test_what_was_dumped_comes_back(seconds):
-    histogram = of(seconds)
+    histogram = histogram_of(seconds)
     loaded = Histogram.load(histogram.dump())
     assert loaded.counts == histogram.counts
     assert loaded.total == round(histogram.total, 6)
@@ -73,10 +73,10 @@ def test_what_was_dumped_comes_back(seconds):
 
 @given(many, many)
 def test_a_merge_holds_what_both_held(a, b):
-    both = of(a + b)
-    merged, from_text = of(a), of(a)
-    merged.merge(of(b))
-    from_text.merge_dump(of(b).dump())
+    both = histogram_of(a + b)
+    merged, from_text = histogram_of(a), histogram_of(a)
+    merged.merge(histogram_of(b))
+    from_text.merge_dump(histogram_of(b).dump())
     for one in (merged, from_text):
         assert one.counts == both.counts
         assert one.total == pytest.approx(both.total, abs=1e-6)
@@ -89,11 +89,11 @@ def test_a_large_sum_still_grows_when_little_is_added_each_time():
     text = Histogram([10_000_000], 123_456_789.0).dump()
     for _ in range(100):
         histogram = Histogram.load(text)
-        histogram.merge(of([0.03]))
+        histogram.merge(histogram_of([0.03]))
         text = histogram.dump()
     assert Histogram.load(text).total == pytest.approx(123_456_792.0, abs=1e-4)
 
 
 def test_a_text_is_short():
     assert Histogram().dump() == ""
-    assert of([0.1, 0.1, 0.2]).dump() == "0.4 0,0,0,0,0,2,1"
+    assert histogram_of([0.1, 0.1, 0.2]).dump() == "0.4 0,0,0,0,0,2,1"
