@@ -18,7 +18,6 @@ from tests.admin.helpers import (
     queue_url,
 )
 from tests.contract.jobs import put
-from vtrr_django import ConfigurationError, conf
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.models import QueueSample
 
@@ -108,9 +107,3 @@ def test_broken_callable_is_logged_and_keys_are_shown(queue, root, use_names, ca
     assert tenants(root, queue) == [["acme"]]
     [record] = [one for one in caplog.records if "TENANT_NAMES" in one.getMessage()]
     assert record.exc_info
-
-
-@pytest.mark.parametrize("value", [["acme"], "tests.no_such_name"])
-def test_invalid_setting(value):
-    with pytest.raises(ConfigurationError, match="TENANT_NAMES"):
-        conf.parse({"TENANT_NAMES": value})

@@ -14,7 +14,7 @@ from tests.clock import Clock
 from tests.management.faults import fail_after
 from tests.races.threads import Background
 from tests.races.waiting import until
-from vtrr_django import ConfigurationError, Queue, get_queue
+from vtrr_django import Queue
 from vtrr_django.api import polling
 from vtrr_django.api.wakeups import Wakeups
 from vtrr_django.domain.leasing.waits import Wait, with_wait
@@ -173,13 +173,6 @@ def test_how_many_threads_of_a_server_may_wait(
     clock.events = [claim] * limit  # Each claim arrives while the previous ones are waiting.
     claim()
     assert bodies == [RETRY] + [{"jobs": []}] * limit
-
-
-@pytest.mark.parametrize("value", [-1, 1001, True, "many", 1.5])
-def test_an_invalid_setting_is_refused(settings, value):
-    with pytest.raises(ConfigurationError, match="LONG_POLLS"):
-        settings.VTRR = {"LONG_POLLS": value}
-        get_queue().stats()
 
 
 def test_a_waiting_claim_sleeps_until_the_rate_allows_a_job(api, queue, clock, monkeypatch):

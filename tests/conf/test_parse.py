@@ -28,6 +28,7 @@ def parse_queue(**values):
         ("PARTITION_LIMIT", " 3 ", 3),
         ("MAX_TIMEOUTS", "None", None),
         ("HEALTH_MAX_WAIT", "null", None),
+        ("HEALTH_MAX_READY", None, None),
         ("CELERY_QUEUE", "None", "None"),
         ("SHARES", {7: "1,5", "Acme": Decimal(2)}, {"7": 1.5, "Acme": 2}),
         ("RETRY", "none", None),

@@ -8,7 +8,6 @@ from django.utils import timezone
 from tests.health.conftest import age, findings, status
 from tests.health.test_workers import put
 from tests.races.roles import Note
-from vtrr_django import ConfigurationError
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -121,13 +120,3 @@ def test_health_max_wait_ignores_paused_tenants(store, make_queue):
     assert status(queue, "age") == status(queue, "workers") == "critical"
     queue.pause("a")
     assert status(queue, "age") == "ok"
-
-
-@pytest.mark.parametrize(
-    ("key", "values"), [("HEALTH_MAX_READY", [-1, 1.5, True]), ("HEALTH_MAX_WAIT", [0, "1m"])]
-)
-def test_invalid_thresholds(make_queue, key, values):
-    make_queue(**{key: None}).depth()
-    for value in values:
-        with pytest.raises(ConfigurationError, match=key):
-            make_queue(**{key: value}).depth()

@@ -19,7 +19,7 @@ from django.utils import timezone
 
 from tests.contract.stores import SQL_STORES
 from tests.errors import invalid
-from vtrr_django import ConfigurationError, DuplicateJobError, Queue, get_queue
+from vtrr_django import ConfigurationError, DuplicateJobError, Queue
 from vtrr_django.connections import DjangoHooks, pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import CompletedJob, Job, Partition
@@ -388,14 +388,6 @@ def test_a_tenant_has_its_declared_share_before_its_first_job(make_queue, key, l
     assert [(one.share, one.limit, one.paused) for one in queue.partitions()] == [
         (3.0, limit, True)
     ]
-
-
-def test_a_database_that_is_none_is_named():
-    with (
-        override_settings(VTRR={"QUEUES": {"nowhere": {"DATABASE": "nope"}}}),
-        pytest.raises(ConfigurationError, match=r"DATABASE.*nope"),
-    ):
-        get_queue("nowhere").lease()
 
 
 @pytest.mark.parametrize("verb", ["ack", "fail", "retry", "snooze", "release", "renew"])

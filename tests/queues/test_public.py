@@ -291,6 +291,10 @@ def test_requeueing_all_goes_on_behind_letters_that_are_none(store, make_queue, 
         ({"QUEUES": {"a": {"SHARES": {None: 3}}}}, r"SHARES\W+None"),
         ({"QUEUES": {"a": {"SHARES": {"x" * 256: 3}}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": {"a\n": 3}}}}, "SHARES"),
+        *(({"QUEUES": {"a": {"HEALTH_MAX_READY": bad}}}, "MAX_READY") for bad in (-1, 1.5, True)),
+        *(({"QUEUES": {"a": {"HEALTH_MAX_WAIT": bad}}}, "HEALTH_MAX_WAIT") for bad in (0, "1m")),
+        *(({"LONG_POLLS": bad}, "LONG_POLLS") for bad in (-1, 1001, True, "many", 1.5)),
+        *(({"TENANT_NAMES": bad}, "TENANT_NAMES") for bad in (["acme"], "tests.no_such_name")),
         ({"SECRET": 5}, "SECRET"),
         ({"MAX_PAYLOAD_BYTES": "many"}, "MAX_PAYLOAD_BYTES"),
     ],
@@ -335,12 +339,16 @@ def test_tasks_of_an_undeclared_queue_can_be_imported():
             two.enqueue(partition_key="a")
 
 
-@pytest.mark.parametrize("engine", ["no.such.Engine", "json.JSONDecoder", "json.nothing"])
-def test_an_engine_that_is_none_is_refused(engine):
-    with (
-        override_settings(VTRR={"QUEUES": {"odd": {"ENGINE": engine}}}),
-        pytest.raises(ConfigurationError, match="ENGINE"),
-    ):
+@pytest.mark.parametrize(
+    ("config", "message"),
+    [
+        *(({"ENGINE": one}, "ENGINE") for one in ("no.such.E", "json.JSONDecoder", "json.nothing")),
+        ({"DATABASE": "nope"}, "DATABASE.*nope"),
+    ],
+)
+def test_an_invalid_engine_or_database_is_named(settings, config, message):
+    settings.VTRR = {"QUEUES": {"odd": config}}
+    with pytest.raises(ConfigurationError, match=message):
         get_queue("odd").lease()
 
 
