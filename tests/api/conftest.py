@@ -59,6 +59,14 @@ def api(queue):
     return Api(queue.name)
 
 
+@pytest.fixture
+def site(settings):
+    """Settings of a project that mounts the API and has a secret."""
+    settings.ROOT_URLCONF = "vtrr_django.api.urls"
+    settings.ALLOWED_HOSTS = ["*"]
+    settings.VTRR = {"SECRET": SECRET, "QUEUES": {"default": {}}}
+
+
 # -- endpoints that tell what they got (tests/api/urls.py) ---------------------------
 
 

@@ -7,7 +7,7 @@ import itertools
 import pytest
 from django.test import Client
 
-from tests.api.signing import SECRET, SignedClient, send
+from tests.api.signing import SignedClient, send
 from vtrr_django.api.routes import ENDPOINTS
 
 pytestmark = pytest.mark.django_db
@@ -18,11 +18,9 @@ PUBLIC = ["/health", "/openapi.json", "/"]
 
 
 @pytest.fixture
-def known(settings):
+def known(site, settings):
     """Somebody who has the secret of a server of the API."""
     settings.ROOT_URLCONF = "vtrr_django.api.server_urls"
-    settings.ALLOWED_HOSTS = ["*"]
-    settings.VTRR = {"SECRET": SECRET, "QUEUES": {"default": {}}}
     return SignedClient()
 
 

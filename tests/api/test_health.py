@@ -11,16 +11,9 @@ from tests.api.signing import SECRET, SignedClient, basic, headers, staff
 from vtrr_django import StoreUnavailable
 from vtrr_django.api import nonces
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("site")]
 
 STATUS_ALONE = {"status": "ok"}
-
-
-@pytest.fixture(autouse=True)
-def _site(settings):
-    settings.ROOT_URLCONF = "vtrr_django.api.urls"
-    settings.ALLOWED_HOSTS = ["*"]
-    settings.VTRR = {"QUEUES": {"default": {}}, "SECRET": SECRET}
 
 
 def is_full(told: dict[str, Any]) -> bool:

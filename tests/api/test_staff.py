@@ -12,15 +12,9 @@ from tests.api.signing import staff
 from vtrr_django import get_queue
 from vtrr_django.domain.job.progress import Report
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("site")]
 
 CANARY = "card 4111 was declined"
-
-
-@pytest.fixture(autouse=True)
-def _site(settings):
-    settings.ROOT_URLCONF = "vtrr_django.api.urls"
-    settings.VTRR = {"QUEUES": {"default": {}}, "SECRET": "secret"}
 
 
 def post(client: Client, path: str, body: Any) -> int:

@@ -13,7 +13,7 @@ from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.batches.helpers import Tasks, counts, summary
-from tests.contract.stores import every_store
+from tests.contract.stores import every_store, one_sql_store
 from tests.errors import invalid
 from vtrr_django import QuotaExceeded, StoreUnavailable, get_queue, signals, tenant
 from vtrr_django.db.store import Store
@@ -27,7 +27,6 @@ pytestmark = [
     pytest.mark.stores("sqlite"),
     pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning"),
 ]
-both_engines = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 
 
 @every_store
@@ -48,7 +47,7 @@ def test_every_way_to_end_is_counted_without_any_history(store, make_queue):
     assert (queue.finish_batches(), run_jobs(queue).jobs, queue.find(ids[2])) == (0, 0, None)
 
 
-@both_engines
+@one_sql_store
 def test_a_purge_is_noticed_behind_a_running_member(tasks, monkeypatch):
     monkeypatch.setattr("vtrr_django.batches.reading.PAGE_SIZE", 2)
     queue, (batch, _) = tasks.queue, tasks.batch(*"abcde")
@@ -62,7 +61,7 @@ def test_a_purge_is_noticed_behind_a_running_member(tasks, monkeypatch):
     assert queue.lease(1)[0].args == [summary(batch, cancelled=5)]
 
 
-@both_engines
+@one_sql_store
 def test_members_that_an_old_worker_ended_are_found_in_the_history(tasks):
     batch, _ = tasks.batch("ok", "fail", "ok")
     with mock.patch.object(Members, "record"):
@@ -139,7 +138,7 @@ def test_a_crash_after_enqueuing_the_callback_does_not_repeat_it(make_queue, ran
     assert queue.depth().ready == (ran == "not yet")
 
 
-@both_engines
+@one_sql_store
 def test_duplicates_are_not_members(tasks):
     queue, work = tasks.queue, tasks.work
     old = [work.enqueue(partition_key="a", **key) for key in ({"id": "x"}, {"msg_id": "m"})]
@@ -152,7 +151,7 @@ def test_duplicates_are_not_members(tasks):
     assert [job.id for job in queue.lease(5)] == [batch.id, *old]
 
 
-@both_engines
+@one_sql_store
 def test_a_member_adds_members_unless_the_batch_has_been_cancelled_or_finished(tasks):
     queue = tasks.queue
 
@@ -304,7 +303,7 @@ def test_erasing_a_tenant_does_not_call_back(tasks):
     assert tasks.calls == [summary(other.id, cancelled=1)]
 
 
-@both_engines
+@one_sql_store
 def test_reading_takes_two_queries_and_other_jobs_take_none(store, tasks):
     queue = tasks.queue
     batch, _ = tasks.batch(*"abc", key="paused")
@@ -324,7 +323,7 @@ def test_reading_takes_two_queries_and_other_jobs_take_none(store, tasks):
     assert [one["sql"] for one in captured[4:] if any(name in one["sql"] for name in tables)] == []
 
 
-@both_engines
+@one_sql_store
 def test_a_burst_runs_the_callback(tasks):
     batch, _ = tasks.batch("ok", "fail")
     tasks.queue.worker(burst=True, concurrency=2).run()

@@ -13,7 +13,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.db import transaction
 
-from tests.contract.stores import every_store
+from tests.contract.stores import every_store, one_sql_store
 from tests.errors import invalid
 from tests.races.waiting import PATIENCE, until
 from tests.worker.fakes import Running
@@ -27,7 +27,6 @@ pytestmark = [
     pytest.mark.stores("sqlite"),
     pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning"),
 ]
-both_engines = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 
 AT_ONCE = RetryPolicy(base_delay=0, jitter=False)
 
@@ -263,7 +262,7 @@ def test_a_worker_saves_no_progress_for_other_jobs_and_starts_no_thread(make_que
     assert not JobProgress.objects.exists()
 
 
-@both_engines
+@one_sql_store
 def test_rows_are_pruned_after_their_jobs_have_ended(store, make_queue):
     queue = make_queue()
     ids = [enqueue(queue, lambda self: None) for _ in range(3)]

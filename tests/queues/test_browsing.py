@@ -20,7 +20,8 @@ def queue(make_queue):
     return make_queue(LEASE_SECONDS=30, SHARES={"big": 3.0})
 
 
-def declare(queue: Queue) -> Any:
+@pytest.fixture
+def work(queue):
     @queue.task
     def work(self: Any, number: int, *, flag: bool = False) -> None: ...
 
@@ -37,8 +38,7 @@ def kill(queue: Queue, count: int = 1) -> list[str]:
 # -- pages -------------------------------------------------------------------------
 
 
-def test_pages_of_a_queue(queue):
-    work = declare(queue)
+def test_pages_of_a_queue(queue, work):
     ids = work.queue(partition_key="a", tasks=[{"args": [number]} for number in range(60)])
     later = work.enqueue(7, partition_key="b", delay=60)
     [leased] = queue.lease()
@@ -80,8 +80,7 @@ def test_wrong_ids_are_refused(queue):
 # -- copying -----------------------------------------------------------------------
 
 
-def test_a_copy_is_a_fresh_job_like_its_dead_letter_which_stays(store, queue):
-    work = declare(queue)
+def test_a_copy_is_a_fresh_job_like_its_dead_letter_which_stays(store, queue, work):
     fields: dict[str, Any] = {"weight": 5, "priority": 9, "msg_id": "m", "parent_id": "p"}
     letter = work.enqueue(1, partition_key="big", kwargs={"flag": True}, **fields)
     [job] = queue.lease()
@@ -103,8 +102,7 @@ def test_a_copy_is_a_fresh_job_like_its_dead_letter_which_stays(store, queue):
     assert queue.requeue(letter) == [letter]
 
 
-def test_copies_are_made_in_the_given_order_and_send_one_signal(queue, listen):
-    work = declare(queue)
+def test_copies_are_made_in_the_given_order_and_send_one_signal(queue, work, listen):
     for number in range(40):
         work.enqueue(number, partition_key=f"{number % 3}")
     letters = kill(queue, 40)
@@ -120,8 +118,7 @@ def test_copies_are_made_in_the_given_order_and_send_one_signal(queue, listen):
     assert queue.copy([]) == []
 
 
-def test_a_copy_is_part_of_the_callers_transaction(queue):
-    work = declare(queue)
+def test_a_copy_is_part_of_the_callers_transaction(queue, work):
     work.enqueue(1, partition_key="a")
     letters = kill(queue)
     queue.archive()
@@ -144,8 +141,7 @@ def test_a_copy_is_part_of_the_callers_transaction(queue):
         ({"partition_key": "\x07"}, "partition_key"),
     ],
 )
-def test_a_spoilt_dead_letter_is_not_copied_nor_are_the_others(store, queue, spoilt, part):
-    work = declare(queue)
+def test_a_spoilt_dead_letter_is_not_copied_nor_are_the_others(store, queue, work, spoilt, part):
     for number in range(2):
         work.enqueue(number, partition_key="a")
     sound, bad = kill(queue, 2)

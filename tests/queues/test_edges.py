@@ -6,7 +6,6 @@ import contextlib
 import random
 import threading
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -19,6 +18,7 @@ from django.utils import timezone
 
 from tests.contract.stores import SQL_STORES
 from tests.errors import invalid
+from tests.races.roles import Note
 from vtrr_django import ConfigurationError, DuplicateJobError, Queue
 from vtrr_django.connections import DjangoHooks, pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
@@ -30,26 +30,21 @@ pytestmark = pytest.mark.stores("sqlite")
 outside_default_database = pytest.mark.stores("postgres", "redis")
 
 
-@dataclass
-class Note:
-    text: str
-
-
 @pytest.fixture
 def queue(make_queue):
     return make_queue(RETRY=None)
 
 
 def test_an_async_handler_runs_to_its_end(queue):
-    ran: list[str] = []
+    ran: list[int] = []
 
     @queue.handler
     async def handle(note: Note) -> None:
-        ran.append(note.text)
+        ran.append(note.number)
 
-    queue.publish(Note("handler"))
+    queue.publish(Note(7))
     assert queue.worker().run_burst().succeeded == 1
-    assert ran == ["handler"]
+    assert ran == [7]
 
 
 def test_a_coroutine_has_the_self_of_any_task(queue):
@@ -129,7 +124,7 @@ def test_a_connection_is_only_checked_when_it_is_used(store, queue, monkeypatch,
     connection = connections[store.alias]
     monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", max_age)
     connection.close()  # one that another test has opened would be too old
-    queue.publish(Note("x"))
+    queue.publish(Note())
     asked: list[bool] = []
     monkeypatch.setattr(connection, "is_usable", lambda: asked.append(True) or True)
 
@@ -144,7 +139,7 @@ def test_a_connection_is_only_checked_when_it_is_used(store, queue, monkeypatch,
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize(("form", "precision"), [("json", 1000), ("xml", 1)])
 def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
-    queue.publish(Note("x"))
+    queue.publish(Note())
     rows = Job.objects.using(store.alias).filter(queue=queue.name)
     [before] = rows
     text = serializers.serialize(form, rows)
@@ -160,7 +155,7 @@ def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("use_tz", [True, False])
 def test_live_jobs_can_be_filtered_by_time(store, queue, use_tz):
-    queue.publish(Note("x"))
+    queue.publish(Note())
     with override_settings(USE_TZ=use_tz, TIME_ZONE="Europe/Berlin"):
         rows = Job.objects.using(store.alias).filter(queue=queue.name)
         soon = timezone.now() + timedelta(minutes=5)
@@ -171,20 +166,20 @@ def test_live_jobs_can_be_filtered_by_time(store, queue, use_tz):
 @pytest.mark.stores("sqlite", "redis")
 def test_without_time_zones_a_naive_time_is_the_projects(queue, store):
     with override_settings(USE_TZ=False, TIME_ZONE="UTC"):
-        queue.publish(Note("x"), scheduled_at=timezone.now() + timedelta(hours=1))
+        queue.publish(Note(), scheduled_at=timezone.now() + timedelta(hours=1))
     [row] = store.live(queue.name).values()
     assert timedelta(minutes=59) < row["scheduled_at"] - datetime.now(UTC) < timedelta(minutes=61)
 
 
 @outside_default_database
 def test_an_id_of_another_job_is_refused_before_the_commit(queue):
-    queue.publish(Note("x"), id="taken")
+    queue.publish(Note(), id="taken")
     with transaction.atomic():
-        assert queue.publish(Note("x"), id="taken") == "taken"
-        assert queue.publish(Note("z"), id="waits") == "waits"
+        assert queue.publish(Note(), id="taken") == "taken"
+        assert queue.publish(Note(2), id="waits") == "waits"
         for taken in ("taken", "waits"):
             with pytest.raises(DuplicateJobError, match=taken):
-                queue.publish(Note("y"), id=taken)
+                queue.publish(Note(1), id=taken)
     assert queue.stats()["ready"] == 2
 
 
@@ -217,9 +212,9 @@ def test_an_id_given_twice_in_one_call_to_different_jobs_is_refused_before_the_c
 
 @outside_default_database
 def test_a_msg_id_of_a_stored_job_given_twice_before_the_commit_is_that_job(queue):
-    stored = queue.publish(Note("x"), msg_id="m")
+    stored = queue.publish(Note(), msg_id="m")
     with transaction.atomic():
-        assert [queue.publish(Note("x"), msg_id="m") for _ in range(3)] == [stored] * 3
+        assert [queue.publish(Note(), msg_id="m") for _ in range(3)] == [stored] * 3
     assert queue.stats()["ready"] == 1
 
 
@@ -300,7 +295,7 @@ def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, m
     shares = {"acme": 5.0, "globex": 2.0}
     queue = make_queue(SHARES=lambda key: shares[key])
     for key in ("acme", "globex"):
-        queue.publish(Note("x"), partition_key=key)
+        queue.publish(Note(), partition_key=key)
         # As a crash leaves it, between the commit of a job and what follows it.
         Partition.objects.using(store.alias).filter(queue=queue.name, partition_key=key).delete()
         share = shares.pop(key) if key == "globex" else shares[key]
@@ -325,7 +320,7 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
 
     queue = make_queue(PARTITION_LIMIT=1)
     for key in ("a", "b", "c", "d", "a"):
-        queue.publish(Note("x"), partition_key=key)
+        queue.publish(Note(), partition_key=key)
     first = queue.lease(2)
     acks = [Outcome(kind=OutcomeKind.ACK, job_id=one.id, token=one.token) for one in first]
     finished = listen(job_finished, queue)
@@ -367,14 +362,14 @@ def test_shares_that_cannot_be_asked_keep_nobody_from_steering(make_queue, said)
     queue.set_partition("acme", share=None)
     assert standing() == (1.0, 2, False)
     broken = False
-    queue.publish(Note("x"), partition_key="acme")
+    queue.publish(Note(), partition_key="acme")
     assert standing() == (3.0, 2, False), "an enqueue asks anew"
     broken = True
     queue.pause("acme")
     assert standing() == (3.0, 2, True), "what was declared is kept"
     if isinstance(said, Exception):
         with pytest.raises(ConfigurationError, match=r"SHARES.*ZeroDivisionError.*acme") as caught:
-            queue.publish(Note("x"), partition_key="acme")
+            queue.publish(Note(), partition_key="acme")
         assert "secret" not in str(caught.value)
 
 

@@ -7,7 +7,7 @@ from uuid import uuid4
 import pytest
 from django.db import connection, transaction
 
-from tests.contract.jobs import ack_all, drain, end, put, take
+from tests.contract.jobs import ack_all, drain, end, kill, put, take
 from tests.contract.stores import SQL_STORES, one_sql_store
 from tests.errors import invalid
 from tests.races.threads import Background
@@ -32,9 +32,7 @@ def fill(queue, *keys, n=1):
     put(queue.engine, *keys * n)
     for job in take(queue.engine, len(keys) * n):
         assert end(queue.engine, job, result="1")
-    put(queue.engine, *keys * n)
-    for job in take(queue.engine, len(keys) * n):
-        assert queue.fail(job, "broken")
+    kill(queue.engine, *keys * n)
     put(queue.engine, *keys * n)
     put(queue.engine, *keys * n, delay=3600)
     for key in keys:
@@ -129,8 +127,7 @@ def test_a_job_that_finishes_during_the_erasure_is_not_missed(store, make_queue,
 
 def test_a_job_that_arrives_during_the_erasure_is_not_missed(store, make_queue, monkeypatch):
     queue = make_queue()
-    put(queue.engine, "acme")
-    queue.fail(queue.lease(1)[0], "broken")
+    kill(queue.engine, "acme")
     after_history(monkeypatch, queue, lambda: put(queue.engine, "acme"))
 
     assert queue.erase("acme") == Erasure(done=True, waiting=1, failed=1)
@@ -224,8 +221,7 @@ def test_only_the_attempts_of_existing_jobs_are_kept(store, make_queue):
 @pytest.mark.stores("redis")
 def test_the_attempts_of_a_job_in_the_outbox_are_kept(make_queue, monkeypatch):
     queue = make_queue()
-    put(queue.engine, "acme")
-    queue.fail(queue.lease(1)[0], "broken")
+    kill(queue.engine, "acme")
     put(queue.engine, "globex")
     queue.retry(queue.lease(1)[0])
     [running] = queue.lease(1)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -13,6 +12,7 @@ from django.test import override_settings
 from tests import launcher
 from tests.contract.jobs import haunt
 from tests.errors import invalid
+from tests.races.roles import Note, enqueue_notes
 from vtrr_django import (
     ConfigurationError,
     Queue,
@@ -33,9 +33,9 @@ def queue(store, make_queue):
     return make_queue(LEASE_SECONDS=30)
 
 
-@dataclass
-class Address:
-    city: str
+@pytest.fixture
+def work(queue):
+    return queue.task(lambda self: None)
 
 
 def waiting(queue: Queue) -> int:
@@ -56,12 +56,12 @@ def test_a_task_is_still_a_function(queue):
 
 def test_one_handler_per_message_type(queue):
     @queue.handler
-    def one(message: Address) -> None: ...
+    def one(message: Note) -> None: ...
 
-    with pytest.raises(ValueError, match="Address"):
+    with pytest.raises(ValueError, match="Note"):
 
         @queue.handler
-        def two(message: Address) -> None: ...
+        def two(message: Note) -> None: ...
 
 
 @pytest.mark.parametrize(
@@ -91,14 +91,14 @@ def test_a_task_is_retried_as_often_as_it_says_itself(options, runs, kind, make_
         attempts.append(self)
         raise IndexError
 
-    def handle(message: Address) -> None:
+    def handle(message: Note) -> None:
         work(message)
 
     if kind == "task":
         queue.task(**options)(work).enqueue(partition_key="a")
     else:
         queue.handler(**options)(handle)
-        queue.publish(Address("x"))
+        queue.publish(Note())
     assert queue.worker().run_burst().failed == 1
     assert len(attempts) == runs
 
@@ -107,11 +107,11 @@ def test_a_policy_of_the_handler_counts_alone(queue):
     attempts: list[object] = []
 
     @queue.handler(policy=RetryPolicy(max_retries=2, base_delay=0), max_retries=0)
-    def handle(message: Address) -> None:
+    def handle(message: Note) -> None:
         attempts.append(message)
         raise LookupError
 
-    queue.publish(Address("x"))
+    queue.publish(Note())
     assert queue.worker().run_burst().failed == 1
     assert len(attempts) == 3
 
@@ -159,10 +159,7 @@ def test_one_bad_item_and_nothing_is_written(queue, bad, message):
 
 
 @pytest.mark.parametrize("key", ["", None, True, "a\0b", "a\nb", "x" * 256, "\ud800", b"x"])
-def test_a_bad_partition_key_is_refused(queue, key):
-    @queue.task
-    def work(self: Any) -> None: ...
-
+def test_a_bad_partition_key_is_refused(queue, work, key):
     with pytest.raises(ValidationError, match="partition_key"):
         work.queue(partition_key=key, tasks=[{}])
     with pytest.raises(ValidationError, match="partition_key"):
@@ -171,11 +168,7 @@ def test_a_bad_partition_key_is_refused(queue, key):
 
 
 @pytest.mark.stores("postgres", "redis")
-def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, queue):
-
-    @queue.task
-    def work(self: Any) -> None: ...
-
+def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, queue, work):
     with transaction.atomic():
         work.enqueue(partition_key="a")
         transaction.set_rollback(True)
@@ -183,24 +176,20 @@ def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, qu
     with transaction.atomic():
         job_id = work.enqueue(partition_key="a")
         [at_once] = work.queue(partition_key="a", tasks=[{}], on_commit=False)
-        [message] = queue.publish_many([Address("x")], on_commit=False)
+        [message] = queue.publish_many([Note()], on_commit=False)
         assert waiting(queue) == 2
     assert {one.id for one in queue.lease(3)} == {job_id, at_once, message}
 
 
-def test_a_receiver_that_raises_harms_no_job(queue, listen, caplog):
+def test_a_receiver_that_raises_harms_no_job(queue, work, listen, caplog):
     listen(signals.job_finished, queue).side_effect = LookupError("receiver broke")
-
-    @queue.task
-    def work(self: Any) -> None: ...
-
     work.enqueue(partition_key="a")
     assert queue.worker().run_burst().succeeded == 1
     assert "receiver broke" in caplog.text
 
 
 def test_a_delay_and_the_number_of_leases_are_validated(queue):
-    queue.publish(Address("x"))
+    queue.publish(Note())
     with invalid("n"):
         queue.lease(0)
     with invalid("delay"):
@@ -230,12 +219,8 @@ def test_shares_come_from_settings(make_queue):
         return 3.0 if partition_key == "gold" else None
 
     queue = make_queue(SHARES=share_of)
-
-    @queue.task
-    def work(self: Any) -> None: ...
-
     for key in ("gold", "iron"):
-        work.queue(partition_key=key, tasks=[{}] * 40)
+        enqueue_notes(queue, key, 40)
     assert asked == ["gold", "iron"]
     leased = [one.partition_key for one in queue.lease(40)]
     assert (leased.count("gold"), leased.count("iron")) == (30, 10)
@@ -247,7 +232,7 @@ def test_requeueing_asks_for_the_share_anew(make_queue, chosen):
     shares = {"gold": 3.0, "iron": 1.0}
     queue = make_queue(SHARES=shares.get)
     for key in shares:
-        queue.publish(Address(key), partition_key=key)
+        queue.publish(Note(), partition_key=key)
     ids = [job.id for job in queue.lease(2) if queue.fail(job, "r")]
     shares |= {"gold": 5.0, "iron": 0.0}
     with pytest.raises(ValidationError, match="SHARES"):
@@ -264,9 +249,9 @@ def test_requeueing_all_goes_on_behind_letters_that_are_none(store, make_queue, 
     monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
     queue = make_queue(SHARES={"gold": 3.0})
     for _ in range(3):
-        queue.publish(Address("x"), partition_key="gold")
+        queue.publish(Note(), partition_key="gold")
     ids = [job.id for job in queue.lease(3) if queue.fail(job, "r")]
-    live = [queue.publish(Address("y")) for _ in range(5)]
+    live = [queue.publish(Note()) for _ in range(5)]
     haunt(store, queue.engine, ids[0], live)
     assert queue.requeue(limit=2) == ids[:2]
     assert queue.requeue() == ids[2:]
@@ -316,7 +301,7 @@ def test_a_secret_is_never_shown_in_an_error():
 @pytest.mark.stores("sqlite", "redis")
 def test_a_lease_call_that_reclaims_a_job_sends_the_signal(store, queue, listen):
     reclaimed = listen(signals.job_reclaimed, queue)
-    job_id = queue.publish(Address("x"))
+    job_id = queue.publish(Note())
     for _ in range(5):
         assert len(queue.lease()) == 1
         store.advance(queue.name, 60)

@@ -3,7 +3,7 @@
 import pytest
 from django.core.management import CommandError
 
-from tests.contract.jobs import haunt, outcome, put
+from tests.contract.jobs import haunt, kill, outcome, put
 from tests.errors import invalid
 from tests.management.manage import call
 from tests.management.output import numbers
@@ -20,11 +20,7 @@ def fail_ready(queue):
 
 def failed(queue, *tenants):
     """Create one failed job for each tenant, in order, and return the ids."""
-    ids = []
-    for tenant in tenants:
-        ids += put(queue.engine, tenant)
-        fail_ready(queue)
-    return ids
+    return [kill(queue.engine, tenant)[0] for tenant in tenants]
 
 
 def command(queue, *arguments):
@@ -59,8 +55,7 @@ def test_an_engine_without_its_own_tenant_lookup(make_queue, monkeypatch):
     queue = make_queue()
     monkeypatch.setattr(type(queue.engine), "failed_job_ids", Engine.failed_job_ids)
     assert "failed_job_ids" not in Engine.__abstractmethods__
-    put(queue.engine, *["other"] * 1000)
-    fail_ready(queue)
+    kill(queue.engine, *["other"] * 1000)
     ids = failed(queue, "acme", "acme")
     assert queue.requeue(partition_key="acme") == ids
 

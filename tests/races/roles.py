@@ -30,6 +30,10 @@ def enqueue_notes(queue, partition_key, count=1):
     return queue.put_all([{"task": "Note", "args": [{}], "partition_key": partition_key}] * count)
 
 
+def publish_note(queue, key="a", **options):
+    return queue.publish(Note(), partition_key=key, **options)
+
+
 def run_next(queue, count=6):
     """Lease and ack up to ``count`` jobs, one at a time, and return their ids."""
     ids = []

@@ -11,17 +11,13 @@ import pytest
 
 from tests.contract.stores import Store
 from tests.races.breakpoints import wrap_step
-from tests.races.roles import Note, enqueue_notes, run_next
+from tests.races.roles import enqueue_notes, publish_note, run_next
 from tests.races.stores import partition_rows
 from tests.races.waiting import until
 from vtrr_django import Queue
 from vtrr_django.models import Partition
 
 NEIGHBOURS = 8
-
-
-def _publish(queue: Queue, key: str = "a", **options: Any) -> str:
-    return queue.publish(Note(), partition_key=key, **options)
 
 
 def _is_active(store: Store, queue: Queue) -> bool:
@@ -66,10 +62,10 @@ def _cut(queue: Queue, step: str) -> Iterator[None]:
 def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known):
     queue = make_queue()
     if known:
-        _publish(queue)
+        publish_note(queue)
         assert len(run_next(queue, 1)) == 1
     with _cut(queue, step):
-        job_id = _publish(queue, msg_id="m")  # Django logs it: the job is committed
+        job_id = publish_note(queue, msg_id="m")  # Django logs it: the job is committed
     assert job_id in heal(queue)
 
 
@@ -78,7 +74,7 @@ def test_an_enqueue_that_ends_at_its_commit(store, make_queue, heal, step, known
 def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_process_group, heal):
     queue = make_queue(PARTITION_LIMIT=1)
     group = make_process_group(queue)
-    first, second = _publish(queue), _publish(queue)
+    first, second = publish_note(queue), publish_note(queue)
     process = group.start("ack_and_die")
     until(lambda: process.exitcode is not None, "the process to be killed")
     assert process.exitcode == -signal.SIGKILL
@@ -88,33 +84,33 @@ def test_a_process_killed_at_the_commit_of_an_ack(store, make_queue, make_proces
 
 
 def _requeue(queue: Queue) -> Callable[[], Any]:
-    _publish(queue)
+    publish_note(queue)
     assert queue.fail(queue.lease()[0], "why")
     return queue.requeue
 
 
 def _release(queue: Queue) -> Callable[[], Any]:
-    _publish(queue)
+    publish_note(queue)
     job = queue.lease()[0]
     return lambda: queue.release(job)
 
 
 def _reclaim(queue: Queue, store: Store) -> Callable[[], Any]:
-    _publish(queue)
+    publish_note(queue)
     queue.lease()
     store.advance(queue.name, queue.config.lease_seconds + 1)
     return queue.reclaim
 
 
 def _promote(queue: Queue, store: Store) -> Callable[[], Any]:
-    _publish(queue, delay=60)
+    publish_note(queue, delay=60)
     store.advance(queue.name, 61)
     return queue.reclaim
 
 
 def _resume(queue: Queue) -> Callable[[], Any]:
     queue.pause("a")
-    _publish(queue)
+    publish_note(queue)
     return lambda: queue.resume("a")
 
 

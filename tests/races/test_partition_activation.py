@@ -8,27 +8,21 @@ neighbour and asks for the job among the next leases, where fairness puts it.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 import pytest
 
 from tests.races.breakpoints import wrap_step
-from tests.races.roles import Note, enqueue_notes, run_next
+from tests.races.roles import enqueue_notes, publish_note, run_next
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt
-from vtrr_django import Queue
 
 NEIGHBOURS = 20
-
-
-def _publish(queue: Queue, key: str = "a", **options: Any) -> str:
-    return queue.publish(Note(), partition_key=key, **options)
 
 
 @pytest.fixture(params=["worker", "enqueue"])
 def publish_late(request):
     """Enqueue a job whose partition is activated by the next lease, or by the enqueue itself."""
-    return partial(_publish, msg_id="late" if request.param == "enqueue" else None)
+    return partial(publish_note, msg_id="late" if request.param == "enqueue" else None)
 
 
 @crossing_rows
@@ -36,7 +30,7 @@ def test_a_job_that_arrives_while_a_worker_finds_its_partition_empty(
     store, make_queue, monkeypatch, publish_late
 ):
     queue, halt = make_queue(), Halt()
-    _publish(queue)
+    publish_note(queue)
     wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
     worker = Background(queue.lease)
     halt.reached()
@@ -52,13 +46,13 @@ def test_a_job_that_arrives_while_a_lease_activates_and_empties_its_partition(
     store, make_queue, monkeypatch
 ):
     queue, halt = make_queue(), Halt()
-    _publish(queue)
+    publish_note(queue)
     run_next(queue)
-    _publish(queue)
+    publish_note(queue)
     wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
     worker = Background(queue.lease)
     halt.reached()
-    late = _publish(queue)
+    late = publish_note(queue)
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
     assert queue.lease()[0].partition_key == "neighbour"  # It skips the locked partition.
     halt.go_on()
@@ -71,9 +65,9 @@ def test_a_lease_gets_a_job_of_a_partition_that_another_lease_was_activating(
     store, make_queue, monkeypatch
 ):
     queue, first, second = make_queue(), Halt(), Halt()
-    _publish(queue)
+    publish_note(queue)
     run_next(queue)
-    ids = [_publish(queue) for _ in range(2)]
+    ids = [publish_note(queue) for _ in range(2)]
     wrap_step(monkeypatch, queue, "save leased partitions", first.before)
     wrap_step(monkeypatch, queue, "sweep", second.before)
     one = Background(queue.lease)
@@ -91,7 +85,7 @@ def test_a_job_that_arrives_while_a_cancel_finds_its_partition_empty(
     store, make_queue, monkeypatch, publish_late
 ):
     queue, halt = make_queue(), Halt()
-    only = _publish(queue, msg_id="activates the partition")
+    only = publish_note(queue, msg_id="activates the partition")
     wrap_step(monkeypatch, queue, "read next jobs", halt.behind)
     canceller = Background(lambda: queue.cancel(only))
     halt.reached()
@@ -108,10 +102,10 @@ def test_a_place_that_becomes_free_while_an_enqueue_finds_none(
     store, make_queue, monkeypatch, end, more
 ):
     queue, halt = make_queue(PARTITION_LIMIT=1), Halt()
-    _publish(queue)
+    publish_note(queue)
     running = queue.lease()[0]
     wrap_step(monkeypatch, queue, "count running jobs", halt.behind)
-    client = Background(lambda: _publish(queue, msg_id="m"))
+    client = Background(lambda: publish_note(queue, msg_id="m"))
     halt.reached()
     assert getattr(queue, end)(running, *more)
     enqueue_notes(queue, "neighbour", NEIGHBOURS)
@@ -122,7 +116,7 @@ def test_a_place_that_becomes_free_while_an_enqueue_finds_none(
 @crossing_rows
 def test_a_place_that_becomes_free_while_a_worker_finds_none(store, make_queue, monkeypatch):
     queue, halt = make_queue(PARTITION_LIMIT=2), Halt()
-    ids = [_publish(queue) for _ in range(3)]
+    ids = [publish_note(queue) for _ in range(3)]
     running = queue.lease()[0]
     wrap_step(monkeypatch, queue, "save leased partitions", halt.before)
     worker = Background(queue.lease)

@@ -1,7 +1,6 @@
 """The ``bind``, ``name`` and ``aliases`` options, ``using()`` and ``current_job()``."""
 
 import asyncio
-from dataclasses import dataclass
 from functools import partial
 
 import pytest
@@ -9,16 +8,12 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.db import transaction
 
 from tests.errors import invalid
+from tests.races.roles import Note
 from vtrr_django import current_job, tenant
 from vtrr_django.testing import assert_enqueued
 from vtrr_django.worker import TaskContext
 
 pytestmark = pytest.mark.stores("sqlite")
-
-
-@dataclass
-class Note:
-    text: str = ""
 
 
 @pytest.fixture
@@ -73,14 +68,14 @@ def test_jobs_of_a_former_name_run_and_new_jobs_get_the_current_one(queue):
 
     @queue.handler(aliases="Memo", store_result=True)
     def handle(message: Note):
-        return message.text
+        return message.number
 
-    old = queue.put_all([{"task": "docs.tasks.old"}, {"task": "Memo", "kwargs": {"text": "hi"}}])
+    old = queue.put_all([{"task": "docs.tasks.old"}, {"task": "Memo", "kwargs": {"number": 7}}])
     new = process.enqueue(partition_key="a")
     assert_enqueued(process, times=2)
     assert results(queue, *old, new) == [
         ["docs.process", "docs.tasks.old"],
-        "hi",
+        7,
         ["docs.process", "docs.process"],
     ]
     assert list(queue.runnables) == ["docs.process", "Note"]
