@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
 import pytest
 from django.db import connections
+from django.test.utils import CaptureQueriesContext
 
-from tests.contract.jobs import drain, end, haunt, job, outcome, put, take
+from tests.contract.jobs import drain, end, haunt, job, kill, put, take
 from tests.contract.stores import Store, every_store, one_sql_store
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
@@ -22,14 +22,6 @@ pytestmark = one_sql_store
 
 SHORT = 0.05
 AT_LEAST = timedelta(seconds=SHORT - 0.001)
-
-
-def kill(engine: Engine, *partition_keys: str, **fields: Any) -> list[str]:
-    """Make dead letters; return their ids."""
-    ids = put(engine, *partition_keys, **fields)
-    failures = [outcome(OutcomeKind.FAIL, one, reason="r") for one in take(engine, len(ids))]
-    assert all(engine.finish(failures))
-    return ids
 
 
 # -- discarding --------------------------------------------------------------------
@@ -220,23 +212,15 @@ def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     assert msg_ids(engine) == {live: "m", first: "other", second: None, third: None}
 
 
-def test_of_two_letters_with_one_msg_id_the_older_one_keeps_it(store):
-    engine = store.engine()
-    ids = kill(engine, "a", "b", "c")
-    for job_id in ids[1:]:
-        rewrite(store, engine, job_id, msg_id="m")
-    assert engine.requeue(ids) == ids
-    assert msg_ids(engine) == {ids[0]: None, ids[1]: "m", ids[2]: None}
-
-
-def test_a_letter_that_is_none_any_more_keeps_its_msg_id_from_no_other(store):
+@pytest.mark.parametrize("by_id", [False, True])
+def test_the_oldest_failed_job_that_is_not_live_keeps_a_shared_msg_id(store, by_id):
     engine = store.engine()
     ids = kill(engine, *"abc")
     [live] = put(engine, "d")
     rewrite(store, engine, ids[0], id=live, msg_id="m")
     for job_id in ids[1:]:
         rewrite(store, engine, job_id, msg_id="m")
-    assert engine.requeue() == ids[1:]
+    assert engine.requeue([live, *ids[1:]] if by_id else None) == ids[1:]
     assert msg_ids(engine) == {live: None, ids[1]: "m", ids[2]: None}
 
 
@@ -280,6 +264,7 @@ def test_failed_jobs_behind_a_batch_of_live_ones_are_requeued_too(store, monkeyp
     assert engine.requeue() == ids[2:]
     assert engine.requeue() == engine.dead_letters() == []
     assert (engine.depth().ready, engine.stats().failed) == (14, 0)
+    assert [one.id for one in drain(engine) if one.id in ids] == ids
 
 
 # -- how many ----------------------------------------------------------------------
@@ -361,20 +346,12 @@ def test_what_keeps_jobs_waiting_is_known(store):
 def test_depth_asks_nothing_about_ended_jobs(store):
     engine = store.engine()
     kill(engine, "a")
-    said: list[str] = []
-
-    def note(execute: Any, sql: str, *args: Any) -> Any:
-        said.append(sql)
-        return execute(sql, *args)
-
-    with contextlib.ExitStack() as stack:
-        for alias in store.databases:
-            stack.enter_context(connections[alias].execute_wrapper(note))
+    with CaptureQueriesContext(connections[store.history_alias]) as queries:
         engine.depth()
         engine.waiting()
-        assert not [sql for sql in said if COMPLETED in sql or FAILED in sql]
+        assert not [one for one in queries if COMPLETED in one["sql"] or FAILED in one["sql"]]
         engine.stats()
-        assert [sql for sql in said if FAILED in sql]
+        assert [one for one in queries if FAILED in one["sql"]]
 
 
 @pytest.mark.parametrize("operation", ["copy", "discard"])

@@ -2,16 +2,15 @@
 
 import json
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from uuid import uuid4
 
 import pytest
 from django.db import connection, transaction
 
-from tests.contract.jobs import ack_all, drain, end, put, take
+from tests.contract.jobs import ack_all, drain, end, kill, put, take
 from tests.contract.stores import SQL_STORES, one_sql_store
 from tests.errors import invalid
+from tests.races.threads import Background
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.engines.base import Engine
@@ -33,9 +32,7 @@ def fill(queue, *keys, n=1):
     put(queue.engine, *keys * n)
     for job in take(queue.engine, len(keys) * n):
         assert end(queue.engine, job, result="1")
-    put(queue.engine, *keys * n)
-    for job in take(queue.engine, len(keys) * n):
-        assert queue.fail(job, "broken")
+    kill(queue.engine, *keys * n)
     put(queue.engine, *keys * n)
     put(queue.engine, *keys * n, delay=3600)
     for key in keys:
@@ -130,8 +127,7 @@ def test_a_job_that_finishes_during_the_erasure_is_not_missed(store, make_queue,
 
 def test_a_job_that_arrives_during_the_erasure_is_not_missed(store, make_queue, monkeypatch):
     queue = make_queue()
-    put(queue.engine, "acme")
-    queue.fail(queue.lease(1)[0], "broken")
+    kill(queue.engine, "acme")
     after_history(monkeypatch, queue, lambda: put(queue.engine, "acme"))
 
     assert queue.erase("acme") == Erasure(done=True, waiting=1, failed=1)
@@ -225,8 +221,7 @@ def test_only_the_attempts_of_existing_jobs_are_kept(store, make_queue):
 @pytest.mark.stores("redis")
 def test_the_attempts_of_a_job_in_the_outbox_are_kept(make_queue, monkeypatch):
     queue = make_queue()
-    put(queue.engine, "acme")
-    queue.fail(queue.lease(1)[0], "broken")
+    kill(queue.engine, "acme")
     put(queue.engine, "globex")
     queue.retry(queue.lease(1)[0])
     [running] = queue.lease(1)
@@ -336,17 +331,13 @@ def test_rows_that_another_process_is_archiving_are_deleted(store, make_queue):
         copied.set()
         assert erasing.wait(10)
 
-    def archive():
-        with closing(connection):
-            engine.store.transact(copy)
-
     def commit_when_awaited(execute, sql, *args):
         if sql.startswith("BEGIN"):
             erasing.set()
         return execute(sql, *args)
 
-    with ThreadPoolExecutor() as pool, connection.execute_wrapper(commit_when_awaited):
-        archived = pool.submit(archive)
+    with connection.execute_wrapper(commit_when_awaited):
+        archived = Background(lambda: engine.store.transact(copy))
         assert copied.wait(10)
         assert queue.erase("acme") == Erasure(done=True, completed=1)
         archived.result()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import enum
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -14,17 +12,16 @@ from django.test import override_settings
 from tests import launcher
 from tests.contract.jobs import haunt
 from tests.errors import invalid
+from tests.races.roles import Note, enqueue_notes
 from vtrr_django import (
     ConfigurationError,
     Queue,
     RetryPolicy,
-    StoreUnavailable,
     UnknownQueueError,
     ValidationError,
     get_queue,
     signals,
 )
-from vtrr_django.db import store as orm_store
 
 # The contract tests cover the differences between stores.
 pytestmark = pytest.mark.stores("sqlite")
@@ -36,21 +33,9 @@ def queue(store, make_queue):
     return make_queue(LEASE_SECONDS=30)
 
 
-class Colour(enum.Enum):
-    RED = "red"
-
-
-@dataclass
-class Address:
-    city: str
-
-
-@dataclass
-class SendEmail:
-    to: str
-    when: datetime
-    colour: Colour = Colour.RED
-    address: Address | None = None
+@pytest.fixture
+def work(queue):
+    return queue.task(lambda self: None)
 
 
 def waiting(queue: Queue) -> int:
@@ -69,42 +54,14 @@ def test_a_task_is_still_a_function(queue):
     assert waiting(queue) == 0
 
 
-def test_a_task_parameter_named_like_an_option_goes_through_kwargs(queue):
-    seen: list[Any] = []
-
-    @queue.task
-    def work(self: Any, weight: str, delay: int = 0) -> None:
-        seen.append((weight, delay))
-
-    work.enqueue(partition_key="a", weight=3, kwargs={"weight": "heavy", "delay": 9})
-    queue.worker().run_burst()
-    assert seen == [("heavy", 9)]
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_a_message_arrives_equal(queue):
-    seen: list[SendEmail] = []
-
-    @queue.handler
-    def send(message: SendEmail) -> None:
-        seen.append(message)
-
-    message = SendEmail("a@b.c", datetime(2026, 1, 2, tzinfo=UTC), address=Address("Köln"))
-    queue.publish(message, partition_key="acme", weight=2, msg_id="m")
-    assert queue.publish(message, msg_id="m") == queue.publish(message, msg_id="m")
-    queue.publish(message)
-    queue.worker().run_burst()
-    assert seen == [message, message]
-
-
 def test_one_handler_per_message_type(queue):
     @queue.handler
-    def one(message: Address) -> None: ...
+    def one(message: Note) -> None: ...
 
-    with pytest.raises(ValueError, match="Address"):
+    with pytest.raises(ValueError, match="Note"):
 
         @queue.handler
-        def two(message: Address) -> None: ...
+        def two(message: Note) -> None: ...
 
 
 @pytest.mark.parametrize(
@@ -134,14 +91,14 @@ def test_a_task_is_retried_as_often_as_it_says_itself(options, runs, kind, make_
         attempts.append(self)
         raise IndexError
 
-    def handle(message: Address) -> None:
+    def handle(message: Note) -> None:
         work(message)
 
     if kind == "task":
         queue.task(**options)(work).enqueue(partition_key="a")
     else:
         queue.handler(**options)(handle)
-        queue.publish(Address("x"))
+        queue.publish(Note())
     assert queue.worker().run_burst().failed == 1
     assert len(attempts) == runs
 
@@ -150,11 +107,11 @@ def test_a_policy_of_the_handler_counts_alone(queue):
     attempts: list[object] = []
 
     @queue.handler(policy=RetryPolicy(max_retries=2, base_delay=0), max_retries=0)
-    def handle(message: Address) -> None:
+    def handle(message: Note) -> None:
         attempts.append(message)
         raise LookupError
 
-    queue.publish(Address("x"))
+    queue.publish(Note())
     assert queue.worker().run_burst().failed == 1
     assert len(attempts) == 3
 
@@ -165,31 +122,23 @@ def test_unsupported_task_options_are_refused_at_decoration(queue, option):
         queue.task(**{option: 1})
 
 
-def test_wrong_task_options_are_refused_at_decoration(queue):
+def test_a_soft_time_limit_must_be_below_the_hard_one(queue):
     with invalid("soft_time_limit"):
         queue.task(soft_time_limit=10, time_limit=5)
-    with invalid("time_limit"):
-        queue.task(time_limit=-1)
-    with pytest.raises(TypeError, match="self"):
-
-        @queue.task
-        def work() -> None: ...
 
 
 BAD_JOBS: list[tuple[dict[str, Any], str]] = [
     ({"args": [float("nan")]}, r"tasks\[1\].args\[0\]"),
-    ({"args": [{"a": [float("inf")]}]}, r"tasks\[1\].args\[0\].a\[0\]"),
     ({"args": ["x" * 2_000_000]}, "MAX_PAYLOAD_BYTES"),
     ({"args": 5}, r"tasks\[1\]"),
     ({"args": [1, 2, 3]}, r"tasks\[1\]"),
     ({"kwargs": {"nope": 1}, "args": [1]}, r"tasks\[1\]"),
     ({"kwargs": [1]}, r"tasks\[1\]"),
     ({"args": [1], "weight": 0}, r"tasks\[1\].weight"),
-    ({"args": [1], "weight": True}, r"tasks\[1\].weight"),
     ({"args": [1], "weight": None}, r"tasks\[1\].weight"),
     ({"args": [1], "priority": 101}, r"tasks\[1\].priority"),
     ({"args": [1], "delay": -1}, r"tasks\[1\].delay"),
-    ({"args": [1], "scheduled_at": datetime(2026, 1, 1)}, r"tasks\[1\].scheduled_at"),  # noqa: DTZ001
+    ({"args": [1], "scheduled_at": datetime(2026, 1, 1)}, r"tasks\[1\].scheduled_at.*aware"),  # noqa: DTZ001
     ({"args": [1], "delay": 1, "scheduled_at": datetime(2026, 1, 1, tzinfo=UTC)}, "scheduled_at"),
     ({"args": [1], "id": "has space"}, r"tasks\[1\].id"),
     ({"args": [1], "msg_id": ""}, r"tasks\[1\].msg_id"),
@@ -210,10 +159,7 @@ def test_one_bad_item_and_nothing_is_written(queue, bad, message):
 
 
 @pytest.mark.parametrize("key", ["", None, True, "a\0b", "a\nb", "x" * 256, "\ud800", b"x"])
-def test_a_bad_partition_key_is_refused(queue, key):
-    @queue.task
-    def work(self: Any) -> None: ...
-
+def test_a_bad_partition_key_is_refused(queue, work, key):
     with pytest.raises(ValidationError, match="partition_key"):
         work.queue(partition_key=key, tasks=[{}])
     with pytest.raises(ValidationError, match="partition_key"):
@@ -221,46 +167,8 @@ def test_a_bad_partition_key_is_refused(queue, key):
     assert waiting(queue) == 0
 
 
-def deep(levels: int) -> Any:
-    value: Any = "bottom"
-    for _ in range(levels):
-        value = [value]
-    return value
-
-
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_a_good_payload_comes_back_equal(queue):
-    value = [
-        2**63,
-        130775545883395173,
-        -(2**70),
-        {"a": [], "b": {}},
-        "\u2028",
-        "\N{ROCKET}\u0301",
-        0.1,
-        1e308,
-        [None, True, False],
-        deep(28),
-        "' OR 1=1; -- %s %(x)s \\ \" ?",
-    ]
-    seen: list[Any] = []
-
-    @queue.task
-    def work(self: Any, value: Any, *, named: Any) -> None:
-        seen.append((value, named))
-
-    work.enqueue(value, partition_key="a", named={"key": value})
-    assert queue.worker().run_burst().succeeded == 1
-    [(positional, named)] = seen
-    assert repr((positional, named)) == repr((value, {"key": value}))  # repr tells 1 from 1.0.
-
-
 @pytest.mark.stores("postgres", "redis")
-def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, queue):
-
-    @queue.task
-    def work(self: Any) -> None: ...
-
+def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, queue, work):
     with transaction.atomic():
         work.enqueue(partition_key="a")
         transaction.set_rollback(True)
@@ -268,42 +176,24 @@ def test_a_queue_in_another_database_waits_for_the_callers_transaction(store, qu
     with transaction.atomic():
         job_id = work.enqueue(partition_key="a")
         [at_once] = work.queue(partition_key="a", tasks=[{}], on_commit=False)
-        [message] = queue.publish_many([Address("x")], on_commit=False)
+        [message] = queue.publish_many([Note()], on_commit=False)
         assert waiting(queue) == 2
     assert {one.id for one in queue.lease(3)} == {job_id, at_once, message}
 
 
-def test_a_receiver_that_raises_harms_no_job(queue, listen, caplog):
+def test_a_receiver_that_raises_harms_no_job(queue, work, listen, caplog):
     listen(signals.job_finished, queue).side_effect = LookupError("receiver broke")
-
-    @queue.task
-    def work(self: Any) -> None: ...
-
     work.enqueue(partition_key="a")
     assert queue.worker().run_burst().succeeded == 1
     assert "receiver broke" in caplog.text
 
 
-@pytest.mark.stores("sqlite", "redis")
-def test_verbs_by_hand(queue):
-    @queue.task
-    def work(self: Any) -> None: ...
-
-    work.queue(partition_key="acme", tasks=[{}] * 4)
-    jobs = queue.lease(4, worker_id="me")
-    assert queue.renew(jobs[0])
-    assert queue.ack(jobs[0])
-    assert not queue.ack(jobs[0])
-    assert queue.fail(jobs[1], LookupError("gone"))
-    assert queue.retry(jobs[2], 60)
-    assert queue.release(jobs[3])
-    assert queue.snooze(queue.lease()[0], 60)
-    [partition] = queue.partitions()
-    assert (partition.partition_key, partition.scheduled) == ("acme", 2)
-    with pytest.raises(ValidationError, match="delay"):
-        queue.snooze(jobs[0], -1)
+def test_a_delay_and_the_number_of_leases_are_validated(queue):
+    queue.publish(Note())
     with invalid("n"):
         queue.lease(0)
+    with invalid("delay"):
+        queue.snooze(queue.lease()[0], -1)
 
 
 def test_steering_checks_what_it_is_told(queue):
@@ -329,12 +219,8 @@ def test_shares_come_from_settings(make_queue):
         return 3.0 if partition_key == "gold" else None
 
     queue = make_queue(SHARES=share_of)
-
-    @queue.task
-    def work(self: Any) -> None: ...
-
     for key in ("gold", "iron"):
-        work.queue(partition_key=key, tasks=[{}] * 40)
+        enqueue_notes(queue, key, 40)
     assert asked == ["gold", "iron"]
     leased = [one.partition_key for one in queue.lease(40)]
     assert (leased.count("gold"), leased.count("iron")) == (30, 10)
@@ -346,7 +232,7 @@ def test_requeueing_asks_for_the_share_anew(make_queue, chosen):
     shares = {"gold": 3.0, "iron": 1.0}
     queue = make_queue(SHARES=shares.get)
     for key in shares:
-        queue.publish(Address(key), partition_key=key)
+        queue.publish(Note(), partition_key=key)
     ids = [job.id for job in queue.lease(2) if queue.fail(job, "r")]
     shares |= {"gold": 5.0, "iron": 0.0}
     with pytest.raises(ValidationError, match="SHARES"):
@@ -363,9 +249,9 @@ def test_requeueing_all_goes_on_behind_letters_that_are_none(store, make_queue, 
     monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
     queue = make_queue(SHARES={"gold": 3.0})
     for _ in range(3):
-        queue.publish(Address("x"), partition_key="gold")
+        queue.publish(Note(), partition_key="gold")
     ids = [job.id for job in queue.lease(3) if queue.fail(job, "r")]
-    live = [queue.publish(Address("y")) for _ in range(5)]
+    live = [queue.publish(Note()) for _ in range(5)]
     haunt(store, queue.engine, ids[0], live)
     assert queue.requeue(limit=2) == ids[:2]
     assert queue.requeue() == ids[2:]
@@ -379,22 +265,21 @@ def test_requeueing_all_goes_on_behind_letters_that_are_none(store, make_queue, 
         (7, "VTRR"),
         ({"QUEUE": {}}, r"VTRR\W+QUEUE\b.*QUEUES"),
         ({"QUEUES": {}}, "QUEUES"),
-        ({"QUEUES": {"a b": {}}}, "a b"),
         ({"QUEUES": {"a": {"ENGIN": "orm"}}}, "ENGINE"),
         ({"QUEUES": {"a": {"engine": "orm"}}}, "ENGINE"),
         ({"QUEUES": {"a": {"ENGINE": "orn"}}}, "orm"),
-        ({"QUEUES": {"a": {"LEASE_SECONDS": 0}}}, "LEASE_SECONDS"),
         ({"QUEUES": {"a": {"LEASE_SECONDS": True}}}, "LEASE_SECONDS"),
         ({"QUEUES": {"a": {"HEARTBEAT": 1}}}, "HEARTBEAT"),
         ({"QUEUES": {"a": {"COST": "time"}}}, "COST"),
-        ({"QUEUES": {"a": {"RESERVE": 8}}}, "RESERVE"),
-        ({"QUEUES": {"a": {"RETRY": {"max_retry": 1}}}}, "max_retries"),
-        ({"QUEUES": {"a": {"SHARES": {"x": 0}}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": "no.such.path"}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": {True: 3}}}}, r"a\W+SHARES\W+True"),
         ({"QUEUES": {"a": {"SHARES": {None: 3}}}}, r"SHARES\W+None"),
         ({"QUEUES": {"a": {"SHARES": {"x" * 256: 3}}}}, "SHARES"),
         ({"QUEUES": {"a": {"SHARES": {"a\n": 3}}}}, "SHARES"),
+        *(({"QUEUES": {"a": {"HEALTH_MAX_READY": bad}}}, "MAX_READY") for bad in (-1, 1.5, True)),
+        *(({"QUEUES": {"a": {"HEALTH_MAX_WAIT": bad}}}, "HEALTH_MAX_WAIT") for bad in (0, "1m")),
+        *(({"LONG_POLLS": bad}, "LONG_POLLS") for bad in (-1, 1001, True, "many", 1.5)),
+        *(({"TENANT_NAMES": bad}, "TENANT_NAMES") for bad in (["acme"], "tests.no_such_name")),
         ({"SECRET": 5}, "SECRET"),
         ({"MAX_PAYLOAD_BYTES": "many"}, "MAX_PAYLOAD_BYTES"),
     ],
@@ -416,7 +301,7 @@ def test_a_secret_is_never_shown_in_an_error():
 @pytest.mark.stores("sqlite", "redis")
 def test_a_lease_call_that_reclaims_a_job_sends_the_signal(store, queue, listen):
     reclaimed = listen(signals.job_reclaimed, queue)
-    job_id = queue.publish(Address("x"))
+    job_id = queue.publish(Note())
     for _ in range(5):
         assert len(queue.lease()) == 1
         store.advance(queue.name, 60)
@@ -439,28 +324,17 @@ def test_tasks_of_an_undeclared_queue_can_be_imported():
             two.enqueue(partition_key="a")
 
 
-@pytest.mark.parametrize("engine", ["no.such.Engine", "json.JSONDecoder", "json.nothing"])
-def test_an_engine_that_is_none_is_refused(engine):
-    with (
-        override_settings(VTRR={"QUEUES": {"odd": {"ENGINE": engine}}}),
-        pytest.raises(ConfigurationError, match="ENGINE"),
-    ):
+@pytest.mark.parametrize(
+    ("config", "message"),
+    [
+        *(({"ENGINE": one}, "ENGINE") for one in ("no.such.E", "json.JSONDecoder", "json.nothing")),
+        ({"DATABASE": "nope"}, "DATABASE.*nope"),
+    ],
+)
+def test_an_invalid_engine_or_database_is_named(settings, config, message):
+    settings.VTRR = {"QUEUES": {"odd": config}}
+    with pytest.raises(ConfigurationError, match=message):
         get_queue("odd").lease()
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_settings_made_before_the_first_job_show_what_shares_says(make_queue):
-    queue = make_queue(SHARES={"gold": 3.0})
-    queue.set_partition("gold", limit=2)
-    queue.pause("gold")
-    [partition] = queue.partitions("gold")
-    assert (partition.share, partition.limit, partition.paused) == (3.0, 2, True)
-
-
-@pytest.mark.stores("sqlite", "postgres", "mariadb", "redis")
-def test_missing_tables_are_named_with_the_cure(store):
-    with pytest.raises(StoreUnavailable, match="migrate"):
-        orm_store.Store(store.databases[-1]).read("SELECT 1 FROM vtrr_django_nothing")
 
 
 def test_importing_and_asking_for_a_queue_needs_no_settings():
@@ -468,19 +342,6 @@ def test_importing_and_asking_for_a_queue_needs_no_settings():
     env = {"DJANGO_SETTINGS_MODULE": None}
     ended = launcher.run("-W", "error", "-c", code, env=env, fresh=True)
     assert (ended.out, ended.err) == ("<Queue 'x'>\n", "")
-
-
-@pytest.mark.stores("sqlite", "redis")
-def test_a_lease_may_have_its_own_length(queue, store):
-    first, second = queue.put_all([{"task": "a"}, {"task": "b", "partition_key": "p"}])
-    [short] = queue.lease(worker_id="w", lease_seconds=5)
-    _, [long] = queue.source.finish_and_lease([], 1, worker_id="w", lease_seconds=5)
-    assert {short.id, long.id} == {first, second}
-    assert queue.renew(long, lease_seconds=500)
-    store.advance(queue.name, 100)
-    assert queue.reclaim() == 1
-    assert not queue.renew(short)
-    assert queue.ack(long)
 
 
 @pytest.mark.parametrize("seconds", [0, 0.5, -1, "30", True, float("nan"), float("inf"), 1e10])

@@ -9,10 +9,12 @@ import sys
 from types import SimpleNamespace
 
 import pytest
+from django.contrib.auth.models import Group
 from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.errors import invalid
+from tests.oversized import cycle, doubled
 from vtrr_django.domain.payloads import payload
 from vtrr_django.domain.payloads.payload import dump_payload, dump_result, load_payload
 from vtrr_django.domain.values import describe
@@ -106,12 +108,6 @@ def nest(depth, kind=list):
     value = kind()
     for _ in range(depth - 1):
         value = [value] if kind is list else {"a": value}
-    return value
-
-
-def cyclic():
-    value = []
-    value.append({"again": value})
     return value
 
 
@@ -218,6 +214,7 @@ REFUSED = [
     (b"x", "", "base64"),
     (Plain.ONE, "", ".value"),
     (Note("x"), "", "handler"),
+    (Group(pk=1), "", ".pk"),
     (SimpleNamespace(_meta=1, pk=2), "", "primary key"),
     (SimpleNamespace(_meta=1), "", "SimpleNamespace"),
     (SimpleNamespace(pk=1), "", "SimpleNamespace"),
@@ -230,7 +227,7 @@ REFUSED = [
     (never_equal(int)(1), "", "int"),
     (never_equal(float)(1), "", "float"),
     (never_equal(list)(), "", "Unequal"),
-    (cyclic(), "[0].again" * 15, "30"),
+    (cycle(), "[0][0].again" * 10, "30"),
 ]
 
 
@@ -288,10 +285,7 @@ def test_extreme_nesting_is_refused(kind):
 
 
 def test_a_structure_that_unfolds_beyond_bounds_is_refused_at_once():
-    value = [1, 2]
-    for _ in range(28):
-        value = [value, value]
-    path, problem = refusal([value])
+    path, problem = refusal([doubled(28, value=[1, 2])])
     assert path == "payload"
     assert "MAX_PAYLOAD_BYTES" in problem
 
@@ -398,21 +392,14 @@ def test_keys_beside_args_and_kwargs_are_ignored():
         '{"args": {}, "kwargs": {}}',
         '{"args": [], "kwargs": []}',
         b"\xff\xfe\xfd",
+        *('"swordfish"', '["swordfish"]', '{"args": "swordfish"}', "swordfish"),
         "[" * 100_000,
         '{"args": [' + "1" * 5000 + '], "kwargs": {}}',
     ],
     ids=lambda text: repr(text[:30]),
 )
-def test_what_is_no_payload_is_refused(text):
+def test_an_invalid_payload_is_rejected_but_not_quoted(text):
     with invalid("payload") as caught:
         load_payload(text)
     assert len(str(caught.value)) < 300
-
-
-@pytest.mark.parametrize(
-    "text", ['"swordfish"', '["swordfish"]', '{"args": "swordfish"}', "swordfish"]
-)
-def test_a_spoilt_payload_is_refused_without_a_bit_of_it(text):
-    with pytest.raises(ValidationError) as caught:
-        load_payload(text)
     assert "swordfish" not in str(caught.value)
