@@ -1,4 +1,4 @@
-"""import-linter cannot see the modules that are imported by name."""
+"""Modules that are imported by name, which import-linter cannot see."""
 
 import re
 from pathlib import Path
@@ -6,6 +6,7 @@ from pathlib import Path
 import grimp
 
 import vtrr_django
+from vtrr_django.domain.job import Attempt, LeasedJob
 
 BY_NAME = re.compile(r'import_(?:string|module)\(\s*"(vtrr_django[\w.]*)"')
 
@@ -24,3 +25,8 @@ def test_no_import_cycle_hides_in_a_string():
     for importer, name in imports:
         imported = name if name in graph.modules else name.rpartition(".")[0]
         assert not graph.chain_exists(imported, importer.removesuffix(".__init__")), name
+
+
+def test_a_workers_processes_can_unpickle_the_jobs_of_another_release():
+    modules = LeasedJob.__module__, Attempt.__module__
+    assert modules == ("vtrr_django.domain.job", "vtrr_django.domain.attempts")

@@ -8,7 +8,8 @@ from django.db.models import F
 
 from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, put, take
 from tests.contract.stores import every_store, one_sql_store
-from vtrr_django.domain.job import LEASE_TIMEOUT, OutcomeKind, attempts
+from vtrr_django.domain import attempts
+from vtrr_django.domain.job import LEASE_TIMEOUT, OutcomeKind
 from vtrr_django.models import CompletedJob, JobResult
 
 pytestmark = one_sql_store

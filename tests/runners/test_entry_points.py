@@ -150,6 +150,18 @@ def test_a_unique_task_has_a_job_for_each_request(entry):
     assert [len(send(entry)) for _ in range(2)] == [1, 2]
 
 
+@pytest.mark.parametrize("entry", [entry_points.CeleryCall], indirect=True)
+@pytest.mark.parametrize("unique", ["until_started", "until_finished"])
+def test_a_unique_tasks_message_is_neither_lost_to_an_expiry_nor_repeated(entry, unique):
+    entry.declare(unique=unique)
+    send(entry, expires=0.01)
+    time.sleep(0.02)
+    for _ in range(2):
+        send(entry, task_id="delivered twice")
+        run_jobs(entry.queue)
+        assert len(entry_points.calls) == 1
+
+
 @supported("The current tenant")
 def test_the_current_tenant_is_the_default(entry):
     entry.declare()

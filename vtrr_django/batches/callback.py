@@ -47,12 +47,8 @@ def dump_callback(queue: BaseQueue, then: object, key: str) -> dict[str, Any]:
     check_supported(queue, other, "then")
     given = then.options if isinstance(then, TaskWithOptions) else {}
     if ignored := [name for name in _IGNORED if given.get(name)]:
-        message = (
-            "The callback %s ignores %s. It has its batch's id, is never merged, and runs first."
-        )
-        logger.warning(
-            message, target.item["task"], ", ".join(ignored), extra={"queue": queue.name}
-        )
+        text = "The callback %s has its batch's id and top priority, and is not merged, despite %s."
+        logger.warning(text, target.item["task"], ", ".join(ignored), extra={"queue": queue.name})
     item = {"partition_key": key, **target.item, "priority": MAX_PRIORITY}
     with other.build([item], runnable=target.runnable) as [built]:
         job = target.prepare(built, datetime.now(UTC))

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 
-from vtrr_django.domain.job.attempts import Attempt
+from vtrr_django.domain.attempts import Attempt
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.job.progress import LISTENERS, check_progress
 from vtrr_django.domain.job.states import State

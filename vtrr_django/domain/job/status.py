@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal
 
+from vtrr_django.domain.attempts import Attempt
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.job.attempts import Attempt
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.job.progress import STOPPED, Progress, has_stop_option
 from vtrr_django.domain.job.states import State

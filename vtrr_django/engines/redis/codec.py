@@ -9,6 +9,7 @@ from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
 from vtrr_django.db.fields import from_microseconds, to_microseconds
+from vtrr_django.domain.attempts import encode_error, read_attempts
 from vtrr_django.domain.chunks import batched, batched_by_size
 from vtrr_django.domain.job import (
     LeasedJob,
@@ -19,7 +20,6 @@ from vtrr_django.domain.job import (
     Reclaimed,
     check_same_job,
 )
-from vtrr_django.domain.job.attempts import encode_error, read_attempts
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.domain.values import MAX_ID_LENGTH, MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH
 from vtrr_django.engines.sql.history import EndedJob, Failure, timeout_failure

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.job.attempts import read_attempts
+from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
 from vtrr_django.engines.redis.codec import text

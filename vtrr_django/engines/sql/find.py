@@ -11,7 +11,7 @@ from django.utils import timezone
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.job.attempts import read_attempts
+from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT

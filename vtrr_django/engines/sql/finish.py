@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from itertools import starmap
 
 from vtrr_django.db.cursor import Cursor, placeholders
+from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.job.attempts import append_attempt, encode_error
 from vtrr_django.domain.leasing.fairness import after_charge, new_average
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History

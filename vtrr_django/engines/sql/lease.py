@@ -19,8 +19,8 @@ from operator import attrgetter
 from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict
+from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.job.attempts import read_attempts
 from vtrr_django.domain.leasing.fairness import after_lease, initial_charge
 from vtrr_django.domain.leasing.tokens import new_token
 from vtrr_django.domain.settings.config import QueueConfig

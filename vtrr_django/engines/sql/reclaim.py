@@ -14,8 +14,8 @@ from itertools import starmap
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
+from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry, Reclaimed
-from vtrr_django.domain.job.attempts import append_attempt
 from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.heads import HeadScan

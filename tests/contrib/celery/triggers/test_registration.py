@@ -21,6 +21,7 @@ from kombu.transport import virtual
 
 from tests import launcher, services
 from tests.backend import tasks as django_tasks
+from tests.batches.helpers import summary
 from tests.contract.stores import STORES
 from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.races.waiting import PATIENCE
@@ -240,6 +241,17 @@ def test_eager(app, queue):
     assert queue.stats()["ready"] == 0
     left = [one.name for one in threading.enumerate() if queue.name in one.name]
     assert left == [], "with a connection of its own, to a database that tests want to drop"
+
+
+@pytest.mark.stores("sqlite", "redis")
+def test_an_eager_batch_calls_back(app, make_queue):
+    app.conf.task_always_eager = True
+    queue, seen = make_queue(CELERY_QUEUE="eager"), []
+    job = queue.task(seen.append, bind=False, name=queue.name)
+    with queue.batch(then=job, partition_key="a") as batch:
+        job.queue(tasks=[{"args": [1]}, {"args": [2]}])
+    assert seen == [1, 2, summary(batch.id, completed=2)]
+    stop_consumers()
 
 
 @pytest.mark.stores("redis")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar, copy_context
 from dataclasses import replace
@@ -107,11 +108,13 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
 def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     queue, request = task.vtrr_queue, task.request
     schema, retries = schemas.of_request(request), request.retries or 0
-    item = {"task": name, "args": args, "kwargs": kwargs, "partition_key": schema}
-    if not is_unique_call(item, queue.resolve(name)):
+    item: dict[str, Any] = {"task": name, "args": args, "kwargs": kwargs, "partition_key": schema}
+    if request.expires:  # Messages that were merged into this job would expire with it.
+        item |= {"expires": maybe_make_aware(maybe_iso8601(request.expires)), "unique": False}
+    if is_unique_call(item, queue.resolve(name)):  # Its msg_id is taken, so its id finds repeats.
+        item["id"] = str(uuid.uuid5(uuid.NAMESPACE_URL, f"celery/{request.id}"))
+    else:
         item["msg_id"] = f"celery/{request.id}"
-    if request.expires:
-        item["expires"] = maybe_make_aware(maybe_iso8601(request.expires))
     if not request.is_eager:
         DjangoHooks().before_store()
     try:

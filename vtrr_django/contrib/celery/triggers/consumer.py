@@ -117,9 +117,13 @@ class Consumer:
     def flush(self) -> None:
         """Save pending outcomes and statistics."""
         self.tracker.flush()
-        if self.tracker.monitor.has_run_members:  # A callback may be due.
-            self.maintenance.run_now("archive")
+        self.call_back()
         self.maintenance.run_now("measure")
+
+    def call_back(self) -> None:
+        """Finish the batches whose last members have run in this process."""
+        if self.tracker.monitor.has_run_members:
+            self.maintenance.run_now("archive")
 
 
 def _on_overdue(lease: Lease) -> None:

@@ -63,13 +63,32 @@ class TriggerSender(ABC):
     def task_of(self, job: LeasedJob, app: Any) -> Any:
         """Return a job's own Celery task, or None if this process doesn't have it."""
 
-    def dispatch(self, count: int) -> int:
-        """Send up to ``count`` triggers and return the number sent."""
-        return self._send(count)
+    def dispatch(self, count: int | None) -> int:
+        """Send up to ``count`` triggers, or one for each ready job. Return the number sent."""
+        sent = 0
+        if self.app.conf.task_always_eager:
+            self._apply(self.task(), None)  # This may propagate the job's exception.
+            return 1
+        try:
+            task = self.task()
+            sent_directly = self._send_directly(task, count)
+            if sent_directly is not None:
+                return sent_directly
+            with acquire_producer(task.app) as producer:
+                capacity = self._capacity(producer, task.app)
+                if count is None:
+                    count = self._queue.engine.waiting() if capacity > 0 else 0
+                for _ in range(min(count, capacity)):
+                    self._apply(task, producer)
+                    sent += 1
+            redis_triggers.prepare(task.app)
+        except Exception as error:  # noqa: BLE001 - the jobs are already stored
+            self._log_error(error)
+        return sent
 
     def dispatch_waiting(self) -> int:
         """Send triggers for all ready jobs and return the number sent."""
-        return self._send(None)
+        return self.dispatch(None)
 
     def wake(self, delay: float) -> None:
         """Send a trigger for a job that is due in ``delay`` seconds.
@@ -138,28 +157,6 @@ class TriggerSender(ABC):
     def send_after_crash(self) -> bool:
         """Send a trigger that arrives when an abandoned lease has expired, and reclaims it."""
         return self.send_later(self._queue.config.lease_seconds + 1)
-
-    def _send(self, count: int | None) -> int:
-        sent = 0
-        if self.app.conf.task_always_eager:
-            self._apply(self.task(), None)  # This may propagate the job's exception.
-            return 1
-        try:
-            task = self.task()
-            sent_directly = self._send_directly(task, count)
-            if sent_directly is not None:
-                return sent_directly
-            with acquire_producer(task.app) as producer:
-                capacity = self._capacity(producer, task.app)
-                if count is None:
-                    count = self._queue.engine.waiting() if capacity > 0 else 0
-                for _ in range(min(count, capacity)):
-                    self._apply(task, producer)
-                    sent += 1
-            redis_triggers.prepare(task.app)
-        except Exception as error:  # noqa: BLE001 - the jobs are already stored
-            self._log_error(error)
-        return sent
 
     def _send_directly(self, task: Any, count: int | None) -> int | None:
         """Use the Redis fast path. Return None if it is unavailable."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Any, Final, NoReturn
 
 from celery.exceptions import Ignore
@@ -43,7 +43,10 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
     signal_state = pool.soft_limit.enter()
     tokens = TASK.set(task), RUNNING.set(None)
     try:
-        with borrowed_connections() if eager else nullcontext():
+        with ExitStack() as stack:
+            if eager:
+                stack.enter_context(borrowed_connections())
+                stack.callback(consumer.call_back)  # There is no maintenance thread.
             _Trigger(consumer, task, eager, slot).run(retried)
     finally:
         if slot is not None:

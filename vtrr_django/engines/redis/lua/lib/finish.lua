@@ -5,7 +5,7 @@
 -- KEYS     lease lease_info inflight inflight_task meta details timeouts task
 --          attempts finished outbox_completed outbox_failed outbox_results
 --
--- attempts       hash: id -> the log of earlier attempts (see domain/job/attempts.py)
+-- attempts       hash: id -> the log of earlier attempts (see domain/attempts.py)
 -- inflight       sorted set: id, scored by lease expiry in seconds
 -- inflight_task  hash: id -> the JSON moved from `task`
 -- lease          hash: id -> token

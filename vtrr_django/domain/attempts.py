@@ -2,6 +2,8 @@
 
 Each entry has the lease's start in microseconds, the worker's id, and the error as JSON. The error
 is empty if the lease expired. ``finish.lua`` writes the same format.
+
+This module can't move: a worker's processes may run different releases, and pickle ``Attempt``.
 """
 
 from __future__ import annotations
