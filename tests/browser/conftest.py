@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from contextlib import closing
 
 import pytest
 from django.test import override_settings
 
 from tests import services
+from tests.api.signing import staff_user
 from tests.browser.site_process import Site
 from tests.own_redis import PROGRAM, OwnRedis
 from vtrr_django import get_queue
@@ -41,11 +42,8 @@ def chromium():
 @pytest.fixture(scope="session")
 def redis_server():
     services.need_program(PROGRAM)
-    server = OwnRedis()
-    try:
+    with closing(OwnRedis()) as server:
         yield server
-    finally:
-        server.close()
 
 
 @pytest.fixture(scope="session")
@@ -62,22 +60,8 @@ def vtrr(redis_server):
 
 @pytest.fixture(scope="session")
 def site(django_db_setup, vtrr):
-    site = Site(vtrr)
-    try:
+    with closing(Site(vtrr)) as site:
         yield site
-    finally:
-        site.close()
-
-
-@pytest.fixture(scope="session")
-def unfold_site(django_db_setup, vtrr):
-    services.need_package("unfold")
-    # Unfold calls what a newer Django deprecates.
-    site = Site(vtrr, "tests.browser.site.unfold_settings", warnings="ignore")
-    try:
-        yield site
-    finally:
-        site.close()
 
 
 @pytest.fixture(autouse=True)
@@ -121,36 +105,7 @@ def board(browser):
 
 
 @pytest.fixture
-def unfold(chromium, unfold_site):
-    """The browser at the site that django-unfold draws."""
-    from tests.browser.pages import Browser
-
-    browser = Browser(chromium, unfold_site)
-    yield browser
-    browser.check()
-
-
-@pytest.fixture
-def boss(browser, person):
+def boss(browser):
     """The browser, with a superuser signed in."""
-    browser.sign_in(person("boss", superuser=True))
+    browser.sign_in(staff_user(is_superuser=True))
     return browser
-
-
-@pytest.fixture
-def person(transactional_db):
-    """Return what makes a member of staff with these permissions of the app."""
-    from django.contrib.auth.models import Permission, User
-
-    def make(name: str, *permissions: str, superuser: bool = False, staff: bool = True) -> Any:
-        user = User.objects.create_user(
-            name, password=f"password of {name}", is_staff=staff, is_superuser=superuser
-        )
-        rights = Permission.objects.filter(
-            content_type__app_label="vtrr_django", codename__in=permissions
-        )
-        assert rights.count() == len(permissions)
-        user.user_permissions.set(rights)
-        return user
-
-    return make

@@ -12,16 +12,17 @@ import json
 import os
 import sys
 import tempfile
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from PIL import Image
 
+from tests.launcher import ROOT
 from tests.own_redis import OwnRedis
 
 WIDTH = 1200
 MOST_BYTES = 120_000
-ROOT = Path(__file__).resolve().parents[2]
 
 DASHBOARD = "../../../vtrr/#/"
 
@@ -40,19 +41,16 @@ def main() -> None:
     """Make them."""
     folder = Path(sys.argv[1]) if sys.argv[1:] else ROOT / "docs"
     folder.mkdir(parents=True, exist_ok=True)
-    redis = OwnRedis()
-    try:
-        with tempfile.TemporaryDirectory() as scratch:
-            _take(folder, redis, Path(scratch))
-    finally:
-        redis.close()
+    with closing(OwnRedis()) as redis, tempfile.TemporaryDirectory() as scratch:
+        _take(folder, redis, Path(scratch))
 
 
 def _take(folder: Path, redis: OwnRedis, scratch: Path) -> None:
     vtrr = _prepare(redis, scratch)
     from django.contrib.auth.models import User
 
-    from tests.browser import chromium, demonstration, urls
+    from tests.admin.helpers import QUEUES
+    from tests.browser import chromium, demonstration
     from tests.browser.board import Board
     from tests.browser.pages import Browser
     from tests.browser.site_process import Site
@@ -62,14 +60,14 @@ def _take(folder: Path, redis: OwnRedis, scratch: Path) -> None:
     try:
         browser = Browser(driver, site)
         browser.sign_in(User.objects.create_superuser("ada"))
-        browser.open(urls.QUEUES)
+        browser.open(QUEUES)
         browser.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'false')")
         for name, (path, scheme, width, height) in PICTURES.items():
             browser.resize(width)
             browser.prefer(scheme)
             demonstration.refresh()
             browser.driver.get("about:blank")
-            browser.open(urls.QUEUES + path)
+            browser.open(QUEUES + path)
             if path.startswith(DASHBOARD):
                 Board(browser).wait_until_shown()
             _save(folder / f"{name}.png", _picture(browser, width, height))

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
-from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
+from tests import launcher
+from tests.api.server import announced_url
+from tests.management.manage import environment
 from tests.races.waiting import PATIENCE
-
-ROOT = Path(__file__).resolve().parents[2]
 
 
 class Site:
@@ -31,21 +28,9 @@ class Site:
         *,
         warnings: str = "error",
     ) -> None:
-        self._process = subprocess.Popen(
-            [sys.executable, "-W", warnings, "-m", "tests.browser.site"],
-            cwd=ROOT,
-            env=os.environ
-            | {"DJANGO_SETTINGS_MODULE": settings, "VTRR_TEST_SETTINGS": json.dumps(vtrr)},
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        assert self._process.stdout is not None
-        port = self._process.stdout.readline().strip()
-        if not port:
-            self.close()
-            raise AssertionError("the site did not start; it said why above")
-        self.address = f"http://127.0.0.1:{port}"
+        env = environment(vtrr, settings=settings)
+        self._process = launcher.start("-W", warnings, "-m", "tests.browser.site", env=env)
+        self.address = announced_url(self._process)
 
     def told(self) -> dict[str, Any]:
         """Return the reports of the browser and the log since it was last asked."""
@@ -54,5 +39,5 @@ class Site:
         return found
 
     def close(self) -> None:
-        """Let it end."""
-        self._process.communicate(timeout=PATIENCE)
+        """Stop the process."""
+        self._process.kill()

@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.admin.helpers import all_urls, fill
-from tests.browser import urls
+from tests.admin.helpers import FAILED, QUEUES, all_urls, fill, job_url, queue_url
 from tests.browser.accessibility import PHONE, assert_accessible, is_too_wide
 from tests.browser.data import HOSTILE, IDS, LONG_NAME, fill_with_hostile, put
 from vtrr_django.models import CompletedJob, FailedJob
@@ -23,7 +22,7 @@ def test_every_page_is_accessible(boss, queue):
 
 def test_growing_backlog_is_purged_with_the_keyboard(boss, queue):
     put(queue, "acme")
-    boss.open(urls.queue(queue.name, "purge"))
+    boss.open(queue_url(queue, "purge"))
     put(queue, "acme")
     boss.follow(".vtrr-danger")
     assert_accessible(boss)
@@ -49,11 +48,11 @@ def test_untrusted_names_are_text_and_fit_on_a_phone(boss, queue):
 
     for url in [
         *all_urls(queue),
-        *(urls.queue(queue.name, page, key=LONG_NAME) for page in ("partition", "purge", "erase")),
-        urls.queue(queue.name, "jobs", "ready", partition=LONG_NAME),
-        urls.job(queue.name, widest),
-        *(f"{urls.FAILED}{queue.name}:{widest}/{page}/" for page in ("change", "history")),
-        f"{urls.FAILED}?task={LONG_NAME}&partition={LONG_NAME}",
+        *(queue_url(queue, page, key=LONG_NAME) for page in ("partition", "purge", "erase")),
+        queue_url(queue, "jobs", "ready", partition=LONG_NAME),
+        job_url(queue, widest),
+        *(f"{FAILED}{queue.name}:{widest}/{page}/" for page in ("change", "history")),
+        f"{FAILED}?task={LONG_NAME}&partition={LONG_NAME}",
     ]:
         boss.open(url)
         assert is_too_wide(boss) == "", url
@@ -79,9 +78,9 @@ def test_the_table_of_queues_fits_beside_the_sidebar(boss, queue, width):
     """With numbers as wide as those of a large site: the last column is not cut."""
     put(queue, "acme")
     boss.resize(width)
-    boss.open(urls.QUEUES)
+    boss.open(QUEUES)
     boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
-    boss.open(urls.QUEUES)
+    boss.open(QUEUES)
     assert boss.ask("return document.querySelector('#nav-sidebar').checkVisibility()")
 
     needed, there = boss.ask(_FILL)

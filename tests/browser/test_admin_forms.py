@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.browser import urls
+from tests.admin.helpers import FAILED, queue_url
 from tests.browser.data import fail, put, waiting
 from tests.browser.site.choices import BATCH
 from vtrr_django.models import FailedJob
@@ -10,7 +10,7 @@ from vtrr_django.models import FailedJob
 
 def test_one_checkbox_selects_all_jobs(boss, queue):
     put(queue, "acme", "globex")
-    boss.open(urls.queue(queue.name, "jobs", "ready"))
+    boss.open(queue_url(queue, "jobs", "ready"))
 
     boss.click("[data-vtrr-all]")
     boss.follow(".vtrr-danger")
@@ -23,7 +23,7 @@ def test_back_button_clears_selected_jobs(boss, queue, scripts):
     """A browser restores checkboxes by position, which would select a different job."""
     first, selected, last = put(queue, "acme", "acme", "acme")
     boss.run_scripts(scripts)
-    boss.open(urls.queue(queue.name, "jobs", "ready"))
+    boss.open(queue_url(queue, "jobs", "ready"))
     boss.click(f"[value='{selected}']")
     boss.follow(".vtrr-danger")
 
@@ -35,7 +35,7 @@ def test_back_button_clears_selected_jobs(boss, queue, scripts):
 
 def test_back_button_clears_selected_failed_jobs(boss, queue):
     _, newest = fail(queue, "acme", "acme")
-    boss.open(urls.FAILED)
+    boss.open(FAILED)
     boss.click("tr:first-child .action-select")
     boss.choose_action("discard")
     queue.discard([newest])
@@ -48,7 +48,7 @@ def test_back_button_clears_selected_failed_jobs(boss, queue):
 
 def test_search_and_settings_forms(boss, queue):
     put(queue, "acme", "globex")
-    boss.open(urls.queue(queue.name))
+    boss.open(queue_url(queue))
     boss.fill("#vtrr-q", "glo")
     boss.follow(".vtrr-search button")
     boss.follow("#partitions tbody th a")
@@ -58,7 +58,7 @@ def test_search_and_settings_forms(boss, queue):
         boss.follow(f"#vtrr-{field} + button")
     assert [(one.share, one.limit) for one in queue.partitions("globex")] == [(2.5, 3)]
 
-    boss.open(urls.queue(queue.name, "jobs", "ready"))
+    boss.open(queue_url(queue, "jobs", "ready"))
     boss.fill("#vtrr-partition", "acme")
     boss.follow(".vtrr-search button")
     assert boss.texts(".vtrr-name a") == ["acme"]
@@ -67,7 +67,7 @@ def test_search_and_settings_forms(boss, queue):
 def test_erasing_a_tenant(boss, queue):
     fail(queue, "a&b +c")
     _, kept = put(queue, "a&b +c", "a")
-    boss.open(urls.queue(queue.name, "partition", key="a&b +c"))
+    boss.open(queue_url(queue, "partition", key="a&b +c"))
 
     boss.follow("a[href*='/erase/']")
     boss.follow("button.vtrr-danger")
@@ -80,7 +80,7 @@ def test_erasing_a_tenant(boss, queue):
 def test_commas_in_numbers_reach_the_server(boss, queue):
     """Chromium drops a comma that is typed into <input type="number">."""
     queue.set_partition("acme", limit=4)
-    boss.open(urls.queue(queue.name))
+    boss.open(queue_url(queue))
     boss.follow("#partitions tbody th a")
 
     for field, typed, level in (
@@ -99,7 +99,7 @@ def started(boss, queue):
     """Start a bulk action of three batches without JavaScript, and return its page's path."""
     fail(queue, *["acme"] * 3 * BATCH)
     boss.run_scripts(False)
-    boss.open(urls.FAILED)
+    boss.open(FAILED)
     for checkbox in boss.all(".action-select"):
         checkbox.click()
     boss.choose_action("requeue")
@@ -113,7 +113,7 @@ def test_bulk_action_without_javascript(boss, queue, started):
 
     boss.follow("#vtrr-run-on")
     boss.follow("#vtrr-run-stop")
-    assert boss.path == urls.FAILED
+    assert boss.path == FAILED
 
     boss.leave(boss.driver.back)
     assert (boss.path, boss.all("#vtrr-run")) == (started, [])

@@ -4,6 +4,7 @@ import json
 
 from tests.admin.helpers import add_failed
 from tests.admin.html import numbers
+from tests.api.signing import staff_user
 from tests.browser.board import REFUSED
 from tests.browser.conftest import SECRET
 from tests.browser.data import both_engines, complete, fail, measure_now, put, take, waiting
@@ -62,20 +63,20 @@ def test_revoked_secret_shows_the_login_form(board, browser):
     board.wait_for_queue("orders")
 
 
-def test_staff_use_their_session_and_permissions(board, browser, person, queue):
+def test_staff_use_their_session_and_permissions(board, browser, queue):
     browser.allow("403 (Forbidden)")
-    browser.sign_in(person("boss", superuser=True))
+    browser.sign_in(staff_user(is_superuser=True))
     board.open(queue.name)
     board.wait_until_shown()
     board.act("#pause")
 
-    browser.sign_in(person("viewer", "view_queuestate"))
+    browser.sign_in(staff_user("view_queuestate"))
     board.open(queue.name)
     board.wait_until_shown()
     assert "steer_queues" in board.act("#pause", fails=True)
     assert queue.depth().paused
 
-    browser.sign_in(person("clerk"))
+    browser.sign_in(staff_user())
     board.open(queue.name)
     assert "view_queuestate" in board.error("secret")
 

@@ -14,7 +14,6 @@ from tests.browser.data import (
     put,
 )
 from tests.races.waiting import until
-from vtrr_django import get_queue
 from vtrr_django.admin.markup import escape_invisible
 
 
@@ -41,8 +40,7 @@ def test_every_view_is_accessible(board, browser, queue):
         browser.click(f"{dialog} [data-close]")
 
 
-def test_nothing_moves_when_figures_and_messages_come(board, browser):
-    queue = get_queue("orders")
+def test_nothing_moves_when_figures_and_messages_come(board, browser, queue):
     put(queue, "acme", "globex")
     board.enter(queue.name)
     browser.ask(

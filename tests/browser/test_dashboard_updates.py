@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import socket
-
+from tests.api.server import announced_url
 from tests.browser.conftest import SECRET
 from tests.browser.data import complete, put
 from tests.management.manage import manage
@@ -87,7 +86,7 @@ def test_the_dashboard_recovers_after_a_server_restart(board, browser, queue, vt
     command = ("vtrr_serve", "--port", str(port))
 
     with manage(tmp_path, *command, vtrr=vtrr, env=SITE) as server:
-        until(lambda: answers(port) or not server.running, lambda: server.err)
+        announced_url(server)
         board.enter(queue.name)
         board.wait_for_facts(ready="0")
         assert browser.texts("#trouble") == [""]
@@ -97,16 +96,10 @@ def test_the_dashboard_recovers_after_a_server_restart(board, browser, queue, vt
     put(queue, "acme")
 
     with manage(tmp_path, *command, vtrr=vtrr, env=SITE) as server:
-        until(lambda: answers(port) or not server.running, lambda: server.err)
+        announced_url(server)
         board.wait_for_facts(ready="1")
         until(lambda: browser.texts("#trouble") == [""], "the trouble to be over")
         board.act("#pause")
         assert queue.depth().paused
         assert SECRET not in server.err
         browser.driver.get("about:blank")
-
-
-def answers(port: int) -> bool:
-    """Return whether something listens."""
-    with socket.socket() as client:
-        return client.connect_ex(("127.0.0.1", port)) == 0

@@ -4,8 +4,7 @@ from uuid import UUID
 
 import pytest
 
-from tests.admin.helpers import all_urls, fill
-from tests.browser import urls
+from tests.admin.helpers import FAILED, QUEUES, all_urls, fill, queue_url
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import put
 from vtrr_django.domain.statistics.histogram import Histogram
@@ -24,9 +23,9 @@ def test_largest_backlogs_are_on_the_first_screen(boss, queue):
     queue.pause("globex")
     WorkerSighting.objects.all().delete()
     boss.resize(1366, 650)  # What a browser's toolbars leave of a 1366x768 screen.
-    boss.open(urls.QUEUES)
+    boss.open(QUEUES)
     boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
-    boss.open(f"{urls.QUEUES}{queue.name}/")
+    boss.open(f"{QUEUES}{queue.name}/")
 
     assert len(boss.all(".vtrr-note")) == 3
     assert boss.texts("#partitions .vtrr-key") == ["(42)"]
@@ -63,7 +62,7 @@ def test_long_keys_and_names_fit(boss, queue):
         waits.add(hours * 3600)
     assert PartitionSample.objects.update(retried=1200, failed=340, waits=waits.dump())
     boss.resize(1400)
-    boss.open(urls.FAILED)
+    boss.open(FAILED)
     boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
     djangos_own = boss.ask(_BREADCRUMBS)
 
@@ -72,7 +71,7 @@ def test_long_keys_and_names_fit(boss, queue):
         assert (boss.ask(_HIDDEN_WIDTH), boss.ask(_BREADCRUMBS)) == (0, djangos_own), url
 
     boss.resize(390)
-    boss.open(urls.queue(queue.name))
+    boss.open(queue_url(queue))
     [area] = boss.ask(_BOXES, "#partitions .vtrr-scroll")
     [button] = boss.ask(_BOXES, "#partitions tbody button")
     assert button["right"] <= area["right"]

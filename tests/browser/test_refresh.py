@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.browser import urls
+from tests.admin.helpers import queue_url
 from tests.browser.data import measure_now, put
 from tests.races.waiting import until
 
@@ -21,7 +21,7 @@ def page(boss, queue):
     script = command("Page.addScriptToEvaluateOnNewDocument", {"source": FASTER})
     put(queue, "acme")
     measure_now(queue)
-    boss.open(urls.queue(queue.name))
+    boss.open(queue_url(queue))
     yield boss
     command("Page.removeScriptToEvaluateOnNewDocument", script)
     boss.ask("sessionStorage.clear()")
@@ -49,7 +49,7 @@ def test_the_page_is_updated_unless_it_is_in_use(page, queue):
     assert ready(page) == "2"
 
     page.click("#vtrr-refresh input")
-    page.open(urls.queue(queue.name))
+    page.open(queue_url(queue))
     put(queue, "acme")
     wait_two_intervals(page)
     assert ready(page) == "3"

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
-from tests.browser import urls
+from tests import services
+from tests.admin.helpers import COMPLETED, FAILED, QUEUES, job_url, queue_url
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import LONG_NAME, complete, fail, put, waiting
-from vtrr_django import get_queue
+from tests.browser.site_process import Site
 
 
-@pytest.fixture
-def boss(unfold, person):
-    unfold.sign_in(person("boss", superuser=True))
-    return unfold
+@pytest.fixture(scope="module")
+def site(django_db_setup, vtrr):
+    """Replace the site of the other fixtures with one that uses django-unfold."""
+    services.need_package("unfold")
+    # Unfold calls what a newer Django deprecates.
+    with closing(Site(vtrr, "tests.browser.site.unfold_settings", warnings="ignore")) as site:
+        yield site
 
 
 # Cells of a list whose text is cut, or that do not fill their row. Only older versions stack them.
@@ -26,8 +32,7 @@ return [...document.querySelectorAll("#result_list tbody :is(td, th)")].filter((
 """
 
 
-def test_every_page_renders_and_fits_on_a_phone(boss):
-    queue = get_queue("orders")
+def test_every_page_renders_and_fits_on_a_phone(boss, queue):
     reason = ValueError(f"no such file {LONG_NAME} " * 9)
     [done] = complete(queue, LONG_NAME, task_name=LONG_NAME)
     [dead] = fail(queue, LONG_NAME, task_name=LONG_NAME, reason=reason, parent_id=done)
@@ -36,25 +41,25 @@ def test_every_page_renders_and_fits_on_a_phone(boss):
     wide, cut = {}, {}
     for page in (
         "/admin/",
-        urls.QUEUES,
-        urls.queue("orders"),
-        urls.queue("orders", "partition", key=LONG_NAME),
-        urls.queue("orders", "jobs", "ready"),
-        urls.queue("orders", "tasks"),
-        urls.queue("orders", "purge", key=LONG_NAME),
-        urls.job("orders", dead),
-        urls.job("orders", done),
-        urls.FAILED,
-        f"{urls.FAILED}?queue=orders",
-        urls.COMPLETED,
-        f"{urls.FAILED}orders:{dead}/change/",
-        f"{urls.FAILED}orders:{dead}/history/",
-        f"{urls.COMPLETED}orders:{done}/change/",
+        QUEUES,
+        queue_url(queue),
+        queue_url(queue, "partition", key=LONG_NAME),
+        queue_url(queue, "jobs", "ready"),
+        queue_url(queue, "tasks"),
+        queue_url(queue, "purge", key=LONG_NAME),
+        job_url(queue, dead),
+        job_url(queue, done),
+        FAILED,
+        f"{FAILED}?queue=orders",
+        COMPLETED,
+        f"{FAILED}orders:{dead}/change/",
+        f"{FAILED}orders:{dead}/history/",
+        f"{COMPLETED}orders:{done}/change/",
     ):
         boss.open(page)
         assert page == "/admin/" or "orders" in boss.text or dead in boss.text, page
         wide[page], cut[page] = is_too_wide(boss), boss.ask(_CUT)
-    boss.open(f"{urls.FAILED}orders:{dead}/change/")
+    boss.open(f"{FAILED}orders:{dead}/change/")
     boss.follow("button[value=copy]")
     wide["confirm"] = is_too_wide(boss)
 
@@ -64,16 +69,16 @@ def test_every_page_renders_and_fits_on_a_phone(boss):
 
 def test_buttons_work(boss, queue):
     put(queue, "acme", "globex")
-    boss.open(urls.queue(queue.name))
+    boss.open(queue_url(queue))
     boss.follow(".vtrr-bar [action$='/pause/'] button")
     assert queue.depth().paused
 
-    boss.open(urls.queue(queue.name, "partition", key="acme"))
+    boss.open(queue_url(queue, "partition", key="acme"))
     boss.fill("#vtrr-share", "3")
     boss.follow("#vtrr-share + button")
     assert [one.share for one in queue.partitions("acme")] == [3]
 
-    boss.open(urls.queue(queue.name, "jobs", "ready"))
+    boss.open(queue_url(queue, "jobs", "ready"))
     boss.click("[data-vtrr-all]")
     boss.follow(".vtrr-danger")
     assert waiting(queue) == []
@@ -81,7 +86,7 @@ def test_buttons_work(boss, queue):
 
 def test_failed_jobs_are_requeued(boss, queue):
     one, two = fail(queue, "acme", "globex")
-    boss.open(f"{urls.FAILED}{queue.name}:{one}/change/")
+    boss.open(f"{FAILED}{queue.name}:{one}/change/")
     boss.follow("button[value=requeue]")
     boss.follow(".vtrr-bulk button")
     assert [job.id for job in waiting(queue)] == [one]

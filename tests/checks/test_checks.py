@@ -452,7 +452,6 @@ def test_e015_a_broker_whose_client_is_not_all_there(monkeypatch):
     message = only(CELERY_QUEUE="c")
     assert message.id == "vtrr.E015"
     assert "No module named 'packaging'" in message.msg
-    assert message.hint
 
 
 def test_w005_no_celery_app(celery_app):

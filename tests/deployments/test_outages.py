@@ -1,7 +1,6 @@
 """An outage that is longer than the lease doesn't restart running jobs."""
 
 import signal
-from contextlib import contextmanager
 from datetime import UTC, datetime
 
 import pytest
@@ -39,18 +38,9 @@ def test_a_new_worker_lets_the_holder_reconnect(make_site, runner):
     assert_runs_once(site, job_id)
 
 
-@contextmanager
-def frozen(server):
-    server.freeze()
-    try:
-        yield
-    finally:
-        server.thaw()
-
-
 @pytest.mark.stores("sqlite", "redis")
 @pytest.mark.disrupts_store
-def test_a_call_that_hung_reclaims_nothing(make_site, store, disposable_redis):
+def test_a_call_that_hung_reclaims_nothing(make_site, store):
     site = make_site("worker", LEASE_SECONDS=LEASE_SECONDS)
     job_id, holder = site.enqueue(), site.start_worker()
     site.wait_for_starts(1)
@@ -60,7 +50,7 @@ def test_a_call_that_hung_reclaims_nothing(make_site, store, disposable_redis):
     with transaction.atomic():  # The holder must not be stopped while it has SQLite's lock.
         holder.signal(signal.SIGSTOP)
     job = site.queue.engine.job(job_id)
-    with frozen(disposable_redis) if store.name == "redis" else transaction.atomic():
+    with store.server().frozen() if store.name == "redis" else transaction.atomic():
         outlast(site, job)
     site.until(lambda: site.queue.engine.job(job_id) != job)
     holder.signal(signal.SIGCONT)

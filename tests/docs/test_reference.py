@@ -89,22 +89,16 @@ def test_checks():
 
 
 def test_metrics():
-    names = {name for row in table_rows(section("monitoring", "Prometheus")) for name in row[0]}
+    names = first_column("monitoring", "Prometheus")
     assert names == set(re.findall(r'"(vtrr_\w+)"[:,]', source("prometheus.py")))
 
 
 @pytest.mark.stores("sqlite")
-def test_signal_arguments(make_queue, store, request):
-    names = {value: name for name, value in vars(signals).items() if isinstance(value, Signal)}
-    sent = {}
-
-    def receiver(signal, sender, queue, **arguments):
-        sent[names[signal]] = set(arguments)
-
-    for signal in names:
-        signal.connect(receiver)
-        request.addfinalizer(lambda signal=signal: signal.disconnect(receiver))
+def test_signal_arguments(make_queue, store, listen):
     queue = make_queue()
+    receivers = {
+        name: listen(one, queue) for name, one in vars(signals).items() if isinstance(one, Signal)
+    }
     queue.task(lambda self: None).enqueue(partition_key="acme")
     queue.retry(queue.lease(1)[0], 0)
     queue.lease(1)
@@ -113,7 +107,11 @@ def test_signal_arguments(make_queue, store, request):
     queue.worker(burst=True).run()
 
     without_remarks = re.sub(r" \(.*?\)", "", section("tasks", "Signals"))
-    assert {name: set(arguments) for [name], arguments in table_rows(without_remarks)} == sent
+    documented = {
+        name: {"signal", "sender", "queue", *arguments}
+        for [name], arguments in table_rows(without_remarks)
+    }
+    assert documented == {name: set(one.call_args.kwargs) for name, one in receivers.items()}
 
 
 def test_make_targets():

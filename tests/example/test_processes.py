@@ -2,11 +2,11 @@
 
 import signal
 import time
-from pathlib import Path
 
 import pytest
 
 from example_project.demo.processes import DemoFailed, Processes, signals_as_interrupts, time_limit
+from tests.management.manage import is_running
 from tests.races.waiting import until
 
 
@@ -14,13 +14,6 @@ def start(processes, tmp_path, name, script):
     """Start a script, and return the first line that it prints."""
     processes.start(name, "sh", "-c", script)
     return until((tmp_path / f"{name}.log").read_text, f"{name} to start").splitlines()[0]
-
-
-def has_ended(pid):
-    try:
-        return ") Z " in Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return True
 
 
 def test_a_process_that_ignores_sigterm_is_killed_with_its_children(tmp_path, monkeypatch):
@@ -31,7 +24,7 @@ def test_a_process_that_ignores_sigterm_is_killed_with_its_children(tmp_path, mo
         pids = start(processes, tmp_path, "worker", script).split()
         raise RuntimeError
 
-    until(lambda: all(map(has_ended, pids)), "the process and its child to end")
+    until(lambda: not any(is_running(int(pid)) for pid in pids), "the process and its child to end")
 
 
 def test_a_process_that_exits_is_reported_and_its_children_are_killed(tmp_path):
@@ -41,7 +34,7 @@ def test_a_process_that_exits_is_reported_and_its_children_are_killed(tmp_path):
             until(processes.check, "the worker to exit")
 
     assert f"{child}\noops" in processes.tails()
-    until(lambda: has_ended(child), "the child to end")
+    until(lambda: not is_running(int(child)), "the child to end")
 
 
 @pytest.mark.parametrize("second_signal", ["INT", "TERM"])

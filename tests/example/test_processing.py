@@ -85,17 +85,6 @@ def test_words_and_characters_cut_by_a_chunks_edge_count_once(write, shift):
     assert (findings.lines, findings.words) == (2, len(text.split()))
 
 
-@pytest.mark.parametrize(
-    "content", [b"\xff\xfe\x00", b"abc\x00def", b"\x01\x02", b"caf\xe9 au lait", "né".encode()[:-1]]
-)
-def test_bytes_that_are_not_text_are_of_unknown_type(write, content):
-    findings = examine(write(content), {})
-
-    assert findings.content_type == "application/octet-stream"
-    assert findings.lines is None
-    assert not findings.problem
-
-
 def test_an_empty_file_has_its_own_type(write):
     findings = examine(write(b""), {})
 
@@ -111,10 +100,19 @@ def test_an_empty_file_has_its_own_type(write):
         (b"\x1f\x8b\x08\x00", "application/gzip"),
         (b"RIFF\x00\x00\x00\x00WAVEfmt ", "audio/wav"),
         (b"\x00\x00\x00\x20ftypisom", "video/mp4"),
+        (b"\xff\xfe\x00", "application/octet-stream"),
+        (b"abc\x00def", "application/octet-stream"),
+        (b"\x01\x02", "application/octet-stream"),
+        (b"caf\xe9 au lait", "application/octet-stream"),
+        ("né".encode()[:-1], "application/octet-stream"),
     ],
 )
 def test_the_type_is_detected_from_the_content(write, content, content_type):
-    assert examine(write(content), {}).content_type == content_type
+    findings = examine(write(content), {})
+
+    assert findings == Findings(
+        sha256=hashlib.sha256(content).hexdigest(), content_type=content_type
+    )
 
 
 @pytest.mark.parametrize(

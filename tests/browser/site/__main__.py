@@ -1,9 +1,8 @@
-"""The site as a process: says its port, and ends when nobody holds its input any more."""
+"""The site as a process: it prints its URL and serves until it is killed."""
 
 from __future__ import annotations
 
 import sys
-import threading
 from typing import Any
 
 import django
@@ -28,16 +27,9 @@ def main() -> None:
     batches.REQUEST_SECONDS, batches.BATCH_SIZE = 0.0, BATCH  # type: ignore[misc]
     server = ThreadedWSGIServer(("127.0.0.1", 0), _Quiet)
     server.set_app(StaticFilesHandler(get_wsgi_application()))
-
-    def end() -> None:
-        sys.stdin.read()
-        server.shutdown()
-
-    threading.Thread(target=end, daemon=True).start()
-    sys.stdout.write(f"{server.server_port}\n")
+    sys.stdout.write(f"http://127.0.0.1:{server.server_port}\n")
     sys.stdout.flush()
-    server.serve_forever(poll_interval=0.05)
-    server.server_close()
+    server.serve_forever()
 
 
 if __name__ == "__main__":

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from django.contrib.contenttypes.models import ContentType
 from django.http import HttpRequest, HttpResponse
 
 GetResponse = Callable[[HttpRequest], HttpResponse]
@@ -27,25 +26,14 @@ POLICY = "; ".join(
 )
 
 
-def fresh_content_types(get_response: GetResponse) -> GetResponse:
-    """Forget content types: after each test the database is emptied behind this process's back."""
-
-    def middleware(request: HttpRequest) -> HttpResponse:
-        ContentType.objects.clear_cache()
-        return get_response(request)
-
-    return middleware
-
-
 def strict_policy(get_response: GetResponse) -> GetResponse:
     """Allow the browser what comes from this site in files of its own, and nothing else.
 
     A page with a policy of its own keeps it; here the browser also reports what goes against it.
     """
-    answer = fresh_content_types(get_response)
 
     def middleware(request: HttpRequest) -> HttpResponse:
-        response = answer(request)
+        response = get_response(request)
         own = response.get("Content-Security-Policy")
         response["Content-Security-Policy"] = f"{own}; {REPORTS}" if own else POLICY
         return response

@@ -8,4 +8,4 @@ from tests.browser.site.settings import INSTALLED_APPS as _APPS
 from tests.settings import MIDDLEWARE as _MIDDLEWARE
 
 INSTALLED_APPS = ["unfold", *_APPS]
-MIDDLEWARE = ["tests.browser.site.middleware.fresh_content_types", *_MIDDLEWARE]
+MIDDLEWARE = _MIDDLEWARE

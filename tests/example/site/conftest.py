@@ -7,10 +7,10 @@ import pytest
 from django.contrib.auth.models import User
 from django.core.files.base import ContentFile
 from django.core.files.storage import default_storage
-from django.test import Client
 from PIL import Image
 
 from example_project.uploads.models import Upload, original_path
+from tests.admin.helpers import log_in
 
 
 @pytest.fixture(autouse=True)
@@ -33,16 +33,12 @@ def bob(db):
 
 @pytest.fixture
 def as_ann(ann):
-    client = Client()
-    client.force_login(ann)
-    return client
+    return log_in(ann)
 
 
 @pytest.fixture
 def as_bob(bob):
-    client = Client()
-    client.force_login(bob)
-    return client
+    return log_in(bob)
 
 
 @pytest.fixture

@@ -12,6 +12,7 @@ from django.test import Client
 from example_project.uploads import presentation, processing
 from example_project.uploads.models import Upload
 from example_project.uploads.tasks import GIVEN_UP, queue
+from tests.admin.helpers import log_in
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
@@ -71,8 +72,7 @@ def test_cancelling_stops_the_running_file_and_skips_the_rest(as_ann, monkeypatc
 
 def test_only_the_owner_can_see_and_cancel_a_batch(ann, as_ann, as_bob):
     url = upload(as_ann, b"text")["cancel_url"]
-    without_token = Client(enforce_csrf_checks=True)
-    without_token.force_login(ann)
+    without_token = log_in(ann, enforce_csrf_checks=True)
 
     assert batches(as_bob) == []
     assert as_bob.post(url).status_code == 404

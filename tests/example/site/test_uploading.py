@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import transaction
-from django.test import Client
 
 from example_project.uploads import services
 from example_project.uploads.models import Upload
+from tests.admin.helpers import log_in
 from vtrr_django import get_queue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Job
@@ -200,8 +200,7 @@ def test_a_disk_that_fails_half_way_leaves_nothing(as_ann, media, monkeypatch):
 
 
 def test_a_post_without_a_token_is_refused_kindly(ann):
-    client = Client(enforce_csrf_checks=True)
-    client.force_login(ann)
+    client = log_in(ann, enforce_csrf_checks=True)
 
     response = client.post("/", {"files": [a_file()]})
 
