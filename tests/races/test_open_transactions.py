@@ -12,8 +12,10 @@ from django.db import connections, transaction
 from tests.races.roles import Note, Rollback, enqueue_notes
 from tests.races.stores import many_writers, one_writer, other_levels, unhindered
 from tests.races.threads import Background, Halt
+from tests.races.waiting import until
 from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
+from vtrr_django.models import Job
 
 pytestmark = pytest.mark.extended
 
@@ -207,3 +209,15 @@ def test_no_enqueue_waits_for_a_transaction_that_published_again(store, make_que
     queue.publish(Note(), partition_key="a", msg_id="known")
     with _open(queue, lambda: queue.publish(Note(), partition_key="a", msg_id="known")):
         assert Background(lambda: queue.publish(Note(), partition_key="b")).result(30)
+
+
+@many_writers
+def test_a_job_that_is_being_finished_does_not_delay_the_other_shutdown_marks(store, make_queue):
+    queue = make_queue()
+    enqueue_notes(queue, "a", 2)
+    finishing, running = jobs = queue.lease(2)
+    marked = Job.objects.using(queue.config.database).filter(stopping_token=running.token)
+    with _open(queue, lambda: queue.ack(finishing)):
+        marking = Background(lambda: queue.engine.mark_stopping({j.token: j.id for j in jobs}))
+        until(marked.exists, "the running job's mark")
+    marking.result()

@@ -263,7 +263,10 @@ class SQLEngine(Engine):
         )
 
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
-        self.store.transact(partial(self._finisher.mark_stopping, leases=leases, stopping=stopping))
+        mark = partial(self._finisher.mark_stopping, leases=leases, stopping=stopping)
+        # The worker may be killed while it waits for one job's row, so commit the others first.
+        for lock in dict.fromkeys((self.store.dialect.lock_skip, self.store.dialect.lock_wait)):
+            self.store.transact(partial(mark, lock=lock))
 
     def grant_grace(self, seconds: float, gap: float) -> None:
         since = time.monotonic() - gap

@@ -213,9 +213,12 @@ class Finisher:
         self._charge(cursor, owed)
         return done
 
-    def mark_stopping(self, cursor: Cursor, leases: Mapping[str, str], stopping: bool) -> None:
-        jobs = self._lock(cursor, set(leases.values())).values()
-        seqs = [job.seq for job in jobs if leases.get(job.token) == job.id]
+    def mark_stopping(
+        self, cursor: Cursor, leases: Mapping[str, str], stopping: bool, lock: str
+    ) -> None:
+        lookup = _TOKENS._replace(columns="id, token, seq", lock=lock)
+        rows = lookup.rows(cursor, self.name, leases.values())
+        seqs = [seq for job_id, token, seq in rows if leases.get(token) == job_id]
         update_all(cursor, f"stopping_token = {'token' if stopping else 'NULL'}", [], seqs)
 
     def tokens(self, cursor: Cursor, ids: Sequence[str]) -> dict[str, str]:
