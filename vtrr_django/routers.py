@@ -35,11 +35,13 @@ class VTRRRouter:
 
     def db_for_read(self, model: type[Model], **hints: Any) -> str | None:
         """Return the database of the queues, when they share one."""
-        return self._only_database(model)
+        # With several, Django falls back to the instance's database, then to "default".
+        if model._meta.app_label != APP_LABEL:
+            return None
+        databases = queue_databases()
+        return next(iter(databases)) if len(databases) == 1 else None
 
-    def db_for_write(self, model: type[Model], **hints: Any) -> str | None:
-        """Return the database of the queues, when they share one."""
-        return self._only_database(model)
+    db_for_write = db_for_read
 
     def allow_relation(self, obj1: Model, obj2: Model, **hints: Any) -> bool | None:
         """Relate rows of this app inside one database only; leave the rest to Django."""
@@ -52,13 +54,6 @@ class VTRRRouter:
         if app_label != APP_LABEL:
             return None
         return db.startswith(FILE_ALIAS_PREFIX) or db in queue_databases()
-
-    def _only_database(self, model: type[Model]) -> str | None:
-        # With several, Django falls back to the instance's database, then to "default".
-        if model._meta.app_label != APP_LABEL:
-            return None
-        databases = queue_databases()
-        return next(iter(databases)) if len(databases) == 1 else None
 
 
 def queue_databases() -> set[str]:
