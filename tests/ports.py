@@ -6,8 +6,6 @@ server that is away can even be given that server's own port and be connected to
 ports are from below that range, and who has one holds a lock on it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

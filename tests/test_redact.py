@@ -1,7 +1,5 @@
 """``VTRR["REDACT"]``: what it hides stays hidden, whatever goes wrong in it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What is missing is skipped, with a reason; in CI it fails."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests import services

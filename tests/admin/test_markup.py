@@ -1,7 +1,5 @@
 """How names that somebody else chose are written."""
 
-from __future__ import annotations
-
 import pytest
 
 from vtrr_django.admin import markup

@@ -1,7 +1,5 @@
 """``store`` as in the contract, a queue in it, and whoever asks about that over HTTP."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """The page of the dashboard, as it is sent; ``tests/browser`` uses it."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Run the examples of the HTTP API and client pages against a real server."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Error responses that all endpoints share."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

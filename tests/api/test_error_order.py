@@ -1,7 +1,5 @@
 """The order of errors, which must reveal nothing to an unauthenticated client."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Validation of query parameters."""
 
-from __future__ import annotations
-
 import pytest
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("echoes")]

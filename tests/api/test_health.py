@@ -1,7 +1,5 @@
 """``GET /health`` shows its status to anyone, and its findings only to authorized clients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

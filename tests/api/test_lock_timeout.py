@@ -1,7 +1,5 @@
 """Requests don't wait long for a locked database."""
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 import threading

@@ -1,7 +1,5 @@
 """Requests run the maintenance of their queue."""
 
-from __future__ import annotations
-
 import logging
 from unittest.mock import Mock
 

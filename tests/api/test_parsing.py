@@ -1,7 +1,5 @@
 """Reading and parsing request bodies."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

@@ -1,7 +1,5 @@
 """Requests that wait for jobs."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Statistics over HTTP."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 

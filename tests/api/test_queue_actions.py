@@ -1,7 +1,5 @@
 """Pausing, resuming and requeueing over HTTP."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.admin.helpers import fail_jobs

@@ -1,7 +1,5 @@
 """``vtrr_serve``: a real process, real sockets, and clients of all kinds."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

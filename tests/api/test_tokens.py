@@ -1,7 +1,5 @@
 """Encoding and decoding the lease tokens of HTTP clients."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Addresses that are not UTF-8."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 from urllib.parse import unquote

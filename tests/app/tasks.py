@@ -1,7 +1,5 @@
 """Tasks for tests that start real workers; they tell what they do by files."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import multiprocessing

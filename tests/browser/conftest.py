@@ -1,7 +1,5 @@
 """A browser, a site, two queues (one in the database, one in Redis), and people who sign in."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """The site of these tests as a process."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.request import urlopen

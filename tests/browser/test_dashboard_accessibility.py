@@ -1,7 +1,5 @@
 """The dashboard for all: keyboard, screen reader, dark, phone; and with hostile names."""
 
-from __future__ import annotations
-
 from tests.browser.accessibility import PHONE, assert_accessible, is_too_wide
 from tests.browser.data import (
     HOSTILE,

@@ -1,7 +1,5 @@
 """The dashboard while time goes by: it follows, it does not get in the way, it waits."""
 
-from __future__ import annotations
-
 from tests.api.server import announced_url
 from tests.browser.conftest import SECRET
 from tests.browser.data import complete, put

@@ -1,7 +1,5 @@
 """What the other tests rest on: a page that does what none may do is noticed."""
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -1,7 +1,5 @@
 """The same pages as django-unfold draws them: they come, and their buttons work."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

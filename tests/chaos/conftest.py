@@ -1,7 +1,5 @@
 """The seed and the length of a chaos run."""
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -1,7 +1,5 @@
 """Fixtures of the client's tests."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.server import (

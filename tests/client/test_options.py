@@ -1,7 +1,5 @@
 """The ``http_options`` argument."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Requests: signed, tried again where that is safe, and their errors."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import traceback

@@ -1,7 +1,5 @@
 """Coming in: what is stored, what stands in for what, and what a transaction means."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finding and ending the leases of a process that died."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.contract.jobs import drain, end, put, take

@@ -1,7 +1,5 @@
 """One tenant's scheduled or blocked jobs, and the number of tenants, don't delay the others."""
 
-from __future__ import annotations
-
 import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext

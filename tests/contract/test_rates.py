@@ -1,7 +1,5 @@
 """Tenants' rates, throttles and plans in every engine. The oracle checks the order of jobs."""
 
-from __future__ import annotations
-
 import pytest
 from django.db import connections
 from django.test.utils import CaptureQueriesContext

@@ -1,7 +1,5 @@
 """Frequent statements read few rows, whatever the database's statistics say about the tables."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

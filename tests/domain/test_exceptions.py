@@ -1,7 +1,5 @@
 """Exceptions cross process borders: results, pools and logs pickle them."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

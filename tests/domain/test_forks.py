@@ -1,7 +1,5 @@
 """What is done at a fork."""
 
-from __future__ import annotations
-
 import os
 
 from vtrr_django.domain.forks import at_fork

@@ -1,7 +1,5 @@
 """Which tests of the example can run under the settings in force."""
 
-from __future__ import annotations
-
 import os
 
 # The site's tests need the site's settings; test_site.py starts pytest again with those.

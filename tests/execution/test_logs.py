@@ -1,7 +1,5 @@
 """How long one activity pauses that fails."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

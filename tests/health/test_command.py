@@ -1,7 +1,5 @@
 """``vtrr_health``: what it prints, and how it ends."""
 
-from __future__ import annotations
-
 import io
 import json
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """The health view and its permissions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

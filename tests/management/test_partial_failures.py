@@ -1,7 +1,5 @@
 """What a command tells when a store fails half way, or at a look after the act."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

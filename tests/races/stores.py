@@ -1,7 +1,5 @@
 """Which stores a test is about; each mark says why it is not about all."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.contract.stores import SQL_STORES

@@ -1,7 +1,5 @@
 """Suspend and resume processes, as if their machine were sleeping."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

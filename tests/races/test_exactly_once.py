@@ -1,7 +1,5 @@
 """Leasing and enqueuing at full speed from several processes: each job runs exactly once."""
 
-from __future__ import annotations
-
 import pytest
 
 pytestmark = pytest.mark.extended

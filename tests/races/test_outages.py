@@ -1,7 +1,5 @@
 """A process that uses a queue directly while its store is unavailable."""
 
-from __future__ import annotations
-
 import pytest
 
 

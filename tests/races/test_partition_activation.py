@@ -5,8 +5,6 @@ long as others keep the workers busy, only ``reclaim()`` sweeps. So each test ha
 neighbour and asks for the job among the next leases, where fairness puts it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

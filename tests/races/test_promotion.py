@@ -1,7 +1,5 @@
 """Workers that promote due jobs at the same time keep each tenant's order."""
 
-from __future__ import annotations
-
 from tests.contract.jobs import drain, put
 from tests.races.breakpoints import wrap_step
 from tests.races.stores import crossing_rows

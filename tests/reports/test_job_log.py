@@ -1,7 +1,5 @@
 """What is logged about jobs, by whom, and how often."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

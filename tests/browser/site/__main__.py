@@ -1,7 +1,5 @@
 """The site as a process: it prints its URL and serves until it is killed."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

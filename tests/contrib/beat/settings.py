@@ -3,8 +3,6 @@
 For the tests in ``inside``, and for the processes that they start.
 """
 
-from __future__ import annotations
-
 import os
 
 from tests.contrib.celery.project.plan import VARIABLE

@@ -1,7 +1,5 @@
 """``store`` as in the contract, a queue in it with one handler, and a file."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.contrib.liteworks.files import SMALL_BATCH, File, send_email

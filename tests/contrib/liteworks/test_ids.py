@@ -1,7 +1,5 @@
 """Ids and msg_ids of liteworks, here."""
 
-from __future__ import annotations
-
 import json
 import os
 

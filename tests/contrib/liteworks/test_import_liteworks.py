@@ -1,7 +1,5 @@
 """Importing a liteworks file."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 

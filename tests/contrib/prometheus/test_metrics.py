@@ -1,7 +1,5 @@
 """The Prometheus metrics, view and collector."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A store or a database that does not answer: the scrape succeeds, and says so."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Series of tenants: only where asked for, and a bounded number of them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Cursors: what was written comes back, and nothing else is taken for one."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """What hangs together: the server of an address, and which failures are its silence."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

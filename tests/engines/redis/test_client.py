@@ -1,7 +1,5 @@
 """The way to Redis: what settings lead to, and what is said of those that lead nowhere."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

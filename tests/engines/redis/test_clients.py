@@ -1,7 +1,5 @@
 """Clients that decode responses or do not, in both protocols, with both parsers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The index of scheduled jobs is cleaned up, and tolerates workers that don't maintain it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.contract.jobs import drain, put

@@ -1,7 +1,5 @@
 """The Lua files: their headers say what they use, and they keep the rules of the design."""
 
-from __future__ import annotations
-
 import re
 from importlib import resources
 from pathlib import Path

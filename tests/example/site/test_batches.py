@@ -1,7 +1,5 @@
 """Each upload request is a batch with a progress bar, a cancel button and a summary."""
 
-from __future__ import annotations
-
 import uuid
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Upload files and process them with a real worker in this process."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What goes into ``beat_schedule`` and into the admin's form, beside the rows."""
 
-from __future__ import annotations
-
 import uuid
 from typing import Any
 from unittest.mock import Mock

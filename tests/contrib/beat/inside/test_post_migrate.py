@@ -1,7 +1,5 @@
 """The rows after ``migrate``; in which database they are."""
 
-from __future__ import annotations
-
 import io
 import logging
 from typing import Any

@@ -1,7 +1,5 @@
 """Settings of the project: those of the tests, and what the plan says."""
 
-from __future__ import annotations
-
 import os
 
 from tests.contrib.celery.project.plan import current

@@ -1,7 +1,5 @@
 """How many triggers are sent, when, and to where. No worker takes any of them."""
 
-from __future__ import annotations
-
 import logging
 import socket
 
