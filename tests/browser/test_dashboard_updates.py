@@ -76,9 +76,9 @@ def test_a_hidden_tab_does_not_poll(board, browser, queue):
 
 
 def test_the_dashboard_recovers_after_a_server_restart(board, browser, queue, vtrr, tmp_path):
-    browser.allow("ERR_CONNECTION_REFUSED")
-    browser.allow("ERR_EMPTY_RESPONSE")
-    browser.allow("ERR_CONNECTION_RESET")
+    # Chromium's error depends on how far a poll has got when the server is killed.
+    for error in "CONNECTION_REFUSED", "SOCKET_NOT_CONNECTED", "CONNECTION_RESET", "EMPTY_RESPONSE":
+        browser.allow(f"ERR_{error}")
     port = claim_port()
     board.home = f"http://127.0.0.1:{port}/"
     command = ("vtrr_serve", "--port", str(port))
