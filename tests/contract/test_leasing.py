@@ -290,3 +290,11 @@ def test_leasing_with_server_side_binding(store, monkeypatch, request):
     request.addfinalizer(connection.close)
     engine = store.engine()
     assert put(engine, "a", "b") == [one.id for one in drain(engine)]
+
+
+def test_a_tie_is_broken_by_a_tenants_new_first_job(store):
+    engine = store.engine()
+    _, _, _, older = put(engine, *"abab")
+    take(engine, 2)
+    [urgent] = put(engine, "a", priority=10)
+    assert [take(engine)[0].id for _ in range(2)] == [older, urgent]

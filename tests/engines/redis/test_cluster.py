@@ -13,6 +13,7 @@ from tests.contract.jobs import drain, job
 from tests.engines.redis.test_checks import ids
 from tests.engines.redis.test_client import DJANGO, given
 from tests.own_redis import PROGRAM
+from tests.ports import claim_port
 from tests.races.threads import together
 from tests.races.waiting import until
 from tests.redis_setups import ClusterSetup, send
@@ -227,7 +228,8 @@ def test_a_replica_replaces_the_node_in_the_url(own_redis):
 def test_a_node_that_announces_an_unreachable_address(own_redis, caplog):
     stopped = own_redis()
     stopped.stop()
-    node = own_redis({"cluster-enabled": "yes", "cluster-announce-port": stopped.port})
+    ports = {"cluster-port": claim_port(), "cluster-announce-port": stopped.port}
+    node = own_redis({"cluster-enabled": "yes", **ports})
     send(node, "CLUSTER", "ADDSLOTS", *range(16384))
     until(lambda: "cluster_state:ok" in send(node, "CLUSTER", "INFO"), "the cluster")
     engine = from_url("q", node.url())

@@ -75,7 +75,9 @@ def lock_candidates(
         candidate = Candidate(*values)
         candidate.eligible, candidate.outdated = eligible, True
         by_id[candidate.id] = candidate
-    rows = _eligible(cursor, queue, n, cursor.dialect.lock_skip) if has_eligible else []
+    # An outdated partition has its old place in the index, and must not displace another.
+    count = n + sum(bool(one.eligible) for one in by_id.values())
+    rows = _eligible(cursor, queue, count, cursor.dialect.lock_skip) if has_eligible else []
     if not rows and not by_id:
         rows = _wait_for_eligible(cursor, queue, n, stuck)
     # A new period may have begun while this transaction waited for a lock.
