@@ -9,6 +9,7 @@ from __future__ import annotations
 import codecs
 import contextlib
 import hashlib
+import io
 import os
 import re
 import secrets
@@ -103,14 +104,18 @@ class UnusableImage(Exception):
 
 
 class TextCounter:
-    """Counts lines and words of UTF-8 text (UTF-16 with a byte order mark), chunk by chunk.
+    """Counts lines and words of text, chunk by chunk. Lines end with LF, CRLF or CR.
 
+    A byte order mark selects UTF-8 or UTF-16. Other text is UTF-8, or else Windows-1252.
     ``is_text`` turns False for good at the first byte that cannot be text.
     """
 
     def __init__(self, head: bytes) -> None:
         utf16 = head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        self._decoder = codecs.getincrementaldecoder("utf-16" if utf16 else "utf-8-sig")()
+        encoding = "utf-16" if utf16 else "utf-8-sig"
+        self._decoder: codecs.IncrementalDecoder = codecs.getincrementaldecoder(encoding)()
+        self._may_be_windows = not (utf16 or head.startswith(codecs.BOM_UTF8))
+        self._line_ends = io.IncrementalNewlineDecoder(None, translate=True)
         self._newlines = 0
         self._words = 0
         self._last = ""
@@ -120,7 +125,7 @@ class TextCounter:
         if not self.is_text:
             return
         try:
-            text = self._decoder.decode(chunk, final)
+            text = self._line_ends.decode(self._decode(chunk, final), final)
         except UnicodeDecodeError:
             self.is_text = False
             return
@@ -128,6 +133,16 @@ class TextCounter:
             self.is_text = False
         elif text:
             self._count(text)
+
+    def _decode(self, chunk: bytes, final: bool) -> str:
+        pending, _ = self._decoder.getstate()
+        try:
+            return self._decoder.decode(chunk, final)
+        except UnicodeDecodeError:
+            if not self._may_be_windows:
+                raise
+        self._decoder = codecs.getincrementaldecoder("cp1252")()
+        return self._decoder.decode(pending + chunk, final)
 
     def _count(self, text: str) -> None:
         self._newlines += text.count("\n")

@@ -61,6 +61,8 @@ def png_claiming(width: int, height: int) -> bytes:
         ("  spaces   everywhere  ", 1, 2, "utf-8-sig"),
         ("žluťoučký kůň\n日本語", 2, 3, "utf-16"),
         ("😀 emoji\n", 1, 2, "utf-8"),
+        ("name;price\r\nMüller;5 €\r\n", 2, 3, "cp1252"),
+        ("one\rtwo\r\rfour\r", 4, 3, "utf-8"),
     ],
 )
 def test_text_is_counted(write, text, lines, words, encoding):
@@ -85,6 +87,15 @@ def test_words_and_characters_cut_by_a_chunks_edge_count_once(write, shift):
     assert (findings.lines, findings.words) == (2, len(text.split()))
 
 
+@pytest.mark.parametrize("end", ["\r\nCafé", "é \ntwo"])
+def test_windows_text_is_counted_across_a_chunks_edge(write, end):
+    text = "x" * (processing.CHUNK_BYTES - 2) + " " + end
+
+    findings = examine(write(text.encode("cp1252")), {})
+
+    assert (findings.lines, findings.words) == (2, len(text.split()))
+
+
 def test_an_empty_file_has_its_own_type(write):
     findings = examine(write(b""), {})
 
@@ -103,8 +114,8 @@ def test_an_empty_file_has_its_own_type(write):
         (b"\xff\xfe\x00", "application/octet-stream"),
         (b"abc\x00def", "application/octet-stream"),
         (b"\x01\x02", "application/octet-stream"),
-        (b"caf\xe9 au lait", "application/octet-stream"),
-        ("né".encode()[:-1], "application/octet-stream"),
+        (b"caf\xe9 \x81", "application/octet-stream"),
+        ("né".encode("utf-8-sig")[:-1], "application/octet-stream"),
     ],
 )
 def test_the_type_is_detected_from_the_content(write, content, content_type):
