@@ -106,6 +106,10 @@ def test_pauses_grow_and_respect_retry_after(clock):
     api.queue().stats()
     assert pauses[-1] <= 2 * transport.MAX_BACKOFF
 
+    api.faults.append(says(503, {"error": "x"}, retry_after="2, 2"))
+    api.queue().stats()
+    assert 2 <= pauses[-1] <= 2 + transport.MIN_BACKOFF
+
 
 # -- errors ----------------------------------------------------------------------------
 

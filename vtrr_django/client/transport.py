@@ -21,6 +21,7 @@ from vtrr_django.client.errors import parse_response
 from vtrr_django.client.serialization import ResponseBody
 from vtrr_django.domain.http.signature import signed_headers
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.limits.throttles import parse_retry_after
 
 MIN_BACKOFF, MAX_BACKOFF = 0.25, 5.0
 CONNECT_TIMEOUT: Final = 5.0
@@ -152,4 +153,4 @@ class Transport:
 
 def _retry_after(result: httpx.Response | httpx.RequestError) -> float:
     header = result.headers.get("retry-after", "") if isinstance(result, httpx.Response) else ""
-    return min(MAX_BACKOFF, float(header)) if header.isascii() and header.isdecimal() else 0.0
+    return min(MAX_BACKOFF, max(0.0, parse_retry_after(header) or 0.0))

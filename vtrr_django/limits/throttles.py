@@ -5,9 +5,11 @@ A job that gets a 429 usually raises an exception, which would roll the throttle
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 
 from django.db import Error, connections
@@ -24,15 +26,31 @@ from vtrr_django.execution.logs import label, logger
 _deferred: dict[str, list[Callable[[], None]]] = {}
 """The throttles that running jobs have requested inside a transaction, by lease token."""
 
+_HEADER_VALUE = re.compile(r"[\d. ]+(?=,|$)|[^,][^:]*:[^,]*|[^,]+")
+"""Seconds, a date, or anything else. The commas before a date's time don't end the value."""
+
+
+def parse_retry_after(header: str) -> float | None:
+    """Return the seconds in a ``Retry-After`` header, or None if it has no valid value.
+
+    HTTP clients join the values of a repeated header with commas. The longest one applies.
+    """
+    waits = []
+    for text in _HEADER_VALUE.findall(header):
+        with suppress(ValueError):  # The text can have either form.
+            waits.append(float(text))
+        with suppress(ValueError, OverflowError):
+            date = parsedate_to_datetime(text)
+            waits.append(
+                max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - time.time())
+            )
+    return max(waits, default=None)
+
 
 def check_throttle(value: object) -> float:
     """Return the seconds in a duration, or in the text of a ``Retry-After`` header."""
-    if isinstance(value, str):
-        text = value
-        with suppress(ValueError):  # The text can have either form.
-            value = max(0.0, parsedate_to_datetime(text).timestamp() - time.time())
-        with suppress(ValueError):
-            value = float(text)
+    if isinstance(value, str) and (seconds := parse_retry_after(value)) is not None:
+        value = seconds
     if isinstance(value, str | bytes):
         problem = f"Must be seconds, a timedelta or a Retry-After value, not {describe(value)}."
         raise ValidationError("seconds", problem)
