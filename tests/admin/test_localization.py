@@ -88,6 +88,34 @@ def test_share_is_read_in_the_users_number_format(queue, root, settings, languag
         assert tenant_stats(queue).share == 1.125
 
 
+@pytest.mark.parametrize(
+    ("language", "ambiguous", "spellings", "accepted"),
+    [
+        ("de", "10.000/d", ["10000/d", "10/d"], "0.125/s"),
+        ("de", "5/1.500s", ["5/1500s", "5/1.5s"], "1.125/s"),
+        ("fr", "1,500/h", ["1500/h", "1.5/h"], "1.500/h"),
+    ],
+)
+def test_an_ambiguous_rate_is_rejected(
+    queue, root, settings, language, ambiguous, spellings, accepted
+):
+    settings.LANGUAGE_CODE = language
+
+    def post(rate):
+        return root.post(action_url(queue, "rate"), {"partition": "acme", "rate": rate})
+
+    with translation.override(language):
+        assert set(spellings) <= set(error_message(post(ambiguous)).rstrip(".").split())
+        assert queue.partitions() == []
+        post(accepted)
+        assert tenant_stats(queue).rate == accepted
+
+
+def test_a_rate_can_have_a_thousand_separator_in_english(queue, root):
+    root.post(action_url(queue, "rate"), {"partition": "acme", "rate": "10,000/d"})
+    assert tenant_stats(queue).rate == "10000/d"
+
+
 # Test data, identifiers and unit symbols.
 UNTRANSLATED = {"acme", "root", "orm", "msg_id", "min"}
 

@@ -659,6 +659,31 @@ def test_w026_a_rate_that_no_queue_names(settings):
     assert (message.id, message.obj) == ("vtrr.W026", "settings.VTRR['RATES']['forgotten']")
 
 
+@pytest.mark.parametrize(
+    ("queue", "key"),
+    [
+        ({"RATE": "10.000/d"}, "['RATE']"),
+        ({"PARTITION_RATE": "10.000 per day", "RATE": "0.120/s"}, "['PARTITION_RATE']"),
+        (
+            {"PARTITION_RATE": {"a": "10.000/d", "b": "10,000/d", "c": None}},
+            "['PARTITION_RATE']['a']",
+        ),
+    ],
+)
+def test_w027_an_ambiguous_rate(settings, queue, key):
+    settings.VTRR = {"QUEUES": {"q": queue}}
+    message = only()
+    assert (message.id, message.obj) == ("vtrr.W027", f"settings.VTRR['QUEUES']['q']{key}")
+    assert "is read as 10/d" in message.msg
+
+
+def test_w027_reports_a_shared_rate_once(settings):
+    queues = {"a": {"RATE": "api"}, "b": {"RATE": "api"}}
+    settings.VTRR = {"RATES": {"api": "10.000/d"}, "QUEUES": queues}
+    message = only()
+    assert (message.id, message.obj) == ("vtrr.W027", "settings.VTRR['RATES']['api']")
+
+
 def test_w026_accepts_the_parsed_settings_of_standalone_queues(settings):
     settings.VTRR = conf.parse({})
     assert list(check_rates()) == []

@@ -9,7 +9,7 @@ import pytest
 from django.core.management import CommandError
 
 from tests.app import tasks
-from tests.management.manage import call, call_worker, is_running, start_worker
+from tests.management.manage import call, call_worker, is_running, run_burst, start_worker
 from tests.management.output import numbers
 from tests.management.project import counts, occupy
 from tests.races.waiting import until
@@ -106,3 +106,10 @@ def test_a_burst_gives_up_if_no_process_can_start(monkeypatch, caplog):
 def test_invalid_options_fail_before_any_process_starts(arguments, named):
     with pytest.raises(CommandError, match=named):
         call("vtrr_worker", *arguments, "--skip-checks")
+
+
+@pytest.mark.parametrize(("size", "warnings"), [("536870912", 1), ("2000000k", 0)])
+def test_max_memory_in_bytes_is_reported_once(tmp_path, size, warnings):
+    ended = run_burst(tmp_path, f"--max-memory={size}")
+    assert ended.status == 0
+    assert ended.err.count("If you meant bytes, write 512M.") == warnings

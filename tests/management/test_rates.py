@@ -28,6 +28,14 @@ def test_vtrr_share_sets_and_resets_a_rate(ocr, capsys):
     assert "rate 1/m" in call(*command, "--unset-rate")
 
 
+def test_vtrr_share_warns_about_an_ambiguous_rate(ocr, capsys):
+    command = ("vtrr_share", "--queue=ocr", "--partition=acme")
+    call(*command, "--rate=10,000/d")
+    assert capsys.readouterr().err == ""
+    assert "rate 10.000/d" in call(*command, "--rate=10.000/d")
+    assert "is read as 10/d. Write 10000/d or 10/d." in capsys.readouterr().err
+
+
 @pytest.mark.extended
 def test_vtrr_stats_shows_rates_and_throttles(ocr):
     put(ocr.engine, "acme")

@@ -63,3 +63,14 @@ def test_the_checks_import_the_tenants_function(make_queue):
     queue.schedule("bad", Note(), every=5, tenants="builtins.missing")
     [error] = [one for one in run_checks(tags=["vtrr"]) if one.id == "vtrr.E022"]
     assert "'bad'" in error.msg
+
+
+@pytest.mark.stores("sqlite")
+def test_the_checks_warn_about_a_step_that_exceeds_its_field(make_queue):
+    queue = make_queue()
+    queue.schedule("largest", Note(), cron="*/60 */24 */31 */12 */7")
+    queue.schedule("minutes", Note(), cron="*/90 * * * *")
+    queue.schedule("others", Note(), cron="0 5,0-23/25 1/32 */13 */8")
+    messages = [one.msg for one in run_checks(tags=["vtrr"]) if one.id == "vtrr.W028"]
+    terms = ["'*/90'", "'0-23/25'", "'1/32'", "'*/13'", "'*/8'"]
+    assert all(term in message for term, message in zip(terms, messages, strict=True))

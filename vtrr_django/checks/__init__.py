@@ -16,7 +16,13 @@ from vtrr_django.checks.engines import check_engines, check_redis, check_redis_s
 from vtrr_django.checks.http import check_loopback, check_secrets
 from vtrr_django.checks.leases import check_leases, check_limits
 from vtrr_django.checks.orphans import check_orphans_in_databases, check_orphans_in_stores
-from vtrr_django.checks.settings import check_middleware, check_rates, check_settings, check_unused
+from vtrr_django.checks.settings import (
+    check_ambiguous_rates,
+    check_middleware,
+    check_rates,
+    check_settings,
+    check_unused,
+)
 from vtrr_django.checks.tasks import check_tasks
 
 TAG = "vtrr"
@@ -31,6 +37,7 @@ def register() -> None:
         check_redis,
         check_unused,
         check_rates,
+        check_ambiguous_rates,
         check_middleware,
         check_databases,
         check_router,

@@ -12,7 +12,9 @@ from django.core.checks import CheckMessage, Error
 from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.conf import errors, parsers
+from vtrr_django.conf.rates import rate_warning
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import get_queue
 
@@ -65,6 +67,25 @@ def check_rates(**kwargs: Any) -> Iterator[CheckMessage]:
                 obj=f"settings.VTRR['RATES'][{name!r}]",
                 id="vtrr.W026",
             )
+
+
+def check_ambiguous_rates(**kwargs: Any) -> Iterator[CheckMessage]:
+    """W027: A rate's decimal point may have been meant as a thousand separator."""
+    rates: dict[str, object] = {}
+    for name, config in configured_queues():
+        if config.rate is not None:
+            kind, _, shared = config.rate.bucket.partition(":")
+            named = f"settings.VTRR['RATES'][{shared!r}]"
+            rates[named if kind == "rate" else queue_path(name, "RATE")] = config.rate.rate
+        path = queue_path(name, "PARTITION_RATE")
+        if isinstance(config.partition_rate, Mapping):
+            rates |= {f"{path}[{key!r}]": rate for key, rate in config.partition_rate.items()}
+        else:
+            rates[path] = config.partition_rate
+    for path, rate in rates.items():
+        if isinstance(rate, Rate) and (warning := rate_warning(rate)):
+            hint = "In a rate, a point marks decimals and a comma marks thousands."
+            yield checks.Warning(warning, hint=hint, obj=path, id="vtrr.W027")
 
 
 def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:

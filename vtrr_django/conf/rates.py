@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 from vtrr_django.conf import parsers
 from vtrr_django.conf.errors import Errors, did_you_mean
+from vtrr_django.conf.numbers import AmbiguousNumberError, parse_number
 from vtrr_django.domain.settings.config import QueueConfig, QueueRate
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.exceptions import ConfigurationError
+
+_ONE_SEPARATOR = re.compile(r"(?<![\d.,_])\d+[.,]\d+(?![\d.,_])")
 
 
 def named_rates(value: Any, path: str) -> dict[str, Rate | None]:
@@ -55,3 +59,23 @@ def resolve(
         shared = None if rate is None else QueueRate(rate, bucket, database, tuple(sharing))
         resolved[name] = replace(queues[name], rate=shared)
     return resolved
+
+
+def rate_spellings(text: str, *, thousand_separator: str, decimal_separator: str) -> list[str]:
+    """Return both meanings of a valid rate if it is ambiguous in a locale, or an empty list."""
+    for number in _ONE_SEPARATOR.finditer(text.lower().partition("burst")[0]):
+        if "," in number[0] and decimal_separator != ",":
+            continue  # Unlike other numbers, a rate never has a decimal comma.
+        try:
+            parse_number(number[0], float, thousand_separator=thousand_separator)
+        except AmbiguousNumberError as error:
+            return [text[: number.start()] + one + text[number.end() :] for one in error.spellings]
+    return []
+
+
+def rate_warning(rate: Rate) -> str | None:
+    """Return a warning if a rate's decimal point may have been meant as a thousand separator."""
+    if spellings := rate_spellings(rate.text, thousand_separator=".", decimal_separator="."):
+        large, small = spellings
+        return f"The rate {rate} is ambiguous, and is read as {small}. Write {large} or {small}."
+    return None

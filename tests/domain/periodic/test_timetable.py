@@ -31,6 +31,21 @@ def test_cron_across_clock_changes(cron, zone, after, expected):
     assert [at := timetable.first(at, zone) for _ in expected] == list(map(utc, expected))
 
 
+@pytest.mark.parametrize(
+    ("weekdays", "expected"),
+    [
+        ("SAT-SUN", {6, 7}),
+        ("MON-SUN", {1, 2, 3, 4, 5, 6, 7}),
+        ("fri-Sun,tue", {2, 5, 6, 7}),
+        ("tue,3-0/2", {2, 3, 5, 7}),
+        ("sun-sun,0-0", {7}),
+    ],
+)
+def test_a_weekday_range_can_end_on_sunday(weekdays, expected):
+    timetable, at = Timetable.of(f"0 9 * * {weekdays}", None), utc("01-01 00:00")
+    assert {(at := timetable.first(at, "UTC")).isoweekday() for _ in range(7)} == expected
+
+
 def test_intervals_do_not_depend_on_when_a_worker_started():
     timetable = Timetable.of(None, timedelta(minutes=5))
     assert timetable.first(utc("01-01 10:03:20"), "Asia/Kathmandu") == utc("01-01 10:05")

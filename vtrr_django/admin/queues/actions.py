@@ -21,6 +21,7 @@ from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.conf.rates import rate_spellings
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import check_rate
@@ -174,6 +175,14 @@ class ActionView(ButtonView):
     def rate(self) -> None:
         key, text = self._read_setting("rate")
         rate = check_rate(text, "rate")
+        if text and (
+            spellings := rate_spellings(
+                text,
+                thousand_separator=get_format("THOUSAND_SEPARATOR"),
+                decimal_separator=get_format("DECIMAL_SEPARATOR"),
+            )
+        ):
+            raise _ambiguous("rate", text, spellings)
         self.attempt(lambda: self.queue.set_partition(key, rate=text))
         reset = gettext("Reset the rate to the default.")
         self.changed(gettext("Set the rate to {value}.").format(value=rate) if rate else reset)
@@ -275,13 +284,17 @@ def _parse(text: str, kind: type[Number], name: str) -> Number:
     """Parse a number from a form. The queue checks its range."""
     try:
         return parse_number(text, kind, thousand_separator=get_format("THOUSAND_SEPARATOR"))
+    except AmbiguousNumberError as error:
+        raise _ambiguous(name, text, error.spellings) from error
     except ValueError as error:
-        spellings: list[Any] = error.spellings if isinstance(error, AmbiguousNumberError) else []
-        if spellings:
-            message = gettext("{value} is ambiguous. Write {spellings}.")
-        elif kind is int:
+        if kind is int:
             message = gettext("Must be an integer, not {value}.")
         else:
             message = gettext("Must be a number, not {value}.")
-        message = message.format(value=markup.plain_name(text), spellings=get_text_list(spellings))
-        raise ValidationError(name, message) from error
+        raise ValidationError(name, message.format(value=markup.plain_name(text))) from error
+
+
+def _ambiguous(name: str, text: str, spellings: list[Any]) -> ValidationError:
+    message = gettext("{value} is ambiguous. Write {spellings}.")
+    message = message.format(value=markup.plain_name(text), spellings=get_text_list(spellings))
+    return ValidationError(name, message)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
@@ -22,6 +23,12 @@ _NICKNAMES: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+
+_FIELD_SIZES: Final = {"minute": 60, "hour": 24, "day of month": 31, "month": 12, "weekday": 7}
+
+_UNTIL_SUNDAY: Final = re.compile(
+    r"\b(mon|tue|wed|thu|fri|sat|0*[1-7])-(?:sun|0+)\b", re.IGNORECASE
+)
 
 
 @dataclass(frozen=True)
@@ -56,11 +63,20 @@ class Timetable:
                 "cron", 'Install cronsim with "pip install cronsim" (the vtrr-django[cron] extra).'
             ) from None
         try:
-            next(CronSim(" ".join(fields), _EPOCH))
+            next(CronSim(_for_cronsim(" ".join(fields)), _EPOCH))
         except (CronSimError, StopIteration) as error:
             problem = str(error) or "It is never due"
             raise ValidationError("cron", f"{describe(cron)} is invalid. {problem}.") from None
         return cls(cron=" ".join(fields))
+
+    def oversized_steps(self) -> list[tuple[str, str]]:
+        """Return the field's name and the term for each step that exceeds its field's range."""
+        return [
+            (name, term)
+            for (name, size), field in zip(_FIELD_SIZES.items(), self.cron.split(), strict=False)
+            for term in field.split(",")
+            if int(term.partition("/")[2] or 1) > size
+        ]
 
     def first(self, after: datetime, zone: str) -> datetime:
         """Return the first due time after a timestamp, in UTC."""
@@ -69,7 +85,7 @@ class Timetable:
         from cronsim import CronSim  # noqa: PLC0415
 
         # In a repeated hour, cronsim can return a time from the first pass.
-        times = CronSim(self.cron, after.astimezone(ZoneInfo(zone)))
+        times = CronSim(_for_cronsim(self.cron), after.astimezone(ZoneInfo(zone)))
         return next(due for time in times if (due := time.astimezone(UTC)) > after)
 
     def newest(self, after: datetime, until: datetime, zone: str) -> datetime | None:
@@ -85,6 +101,12 @@ class Timetable:
             else:
                 until = middle
         return found
+
+
+def _for_cronsim(cron: str) -> str:
+    """Write Sunday as 7 where it ends a range, because cronsim reads "sat-sun" as 6 to 0."""
+    others, _, weekdays = cron.rpartition(" ")
+    return " ".join([others, _UNTIL_SUNDAY.sub(r"\1-7", weekdays)])
 
 
 def check_zone(value: object, path: str) -> str:

@@ -152,3 +152,14 @@ def parse_max_memory(text: str) -> int:
     if size < _UNITS["m"]:
         raise CommandError(f"--max-memory must be a size such as 512M or 2G, not {text!r}.")
     return int(size)
+
+
+def max_memory_warning(text: str) -> str | None:
+    """Return a warning if a size without a unit is about a terabyte or more."""
+    megabytes = parse_max_memory(text) // _UNITS["m"]
+    if megabytes < 1_000_000 or not text.strip()[-1].isdigit():
+        return None
+    return (
+        f"--max-memory {text} is read as megabytes, so it will probably never be reached. "
+        f"If you meant bytes, write {round(megabytes / _UNITS['m'])}M."
+    )

@@ -6,6 +6,8 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
+from vtrr_django.conf.rates import rate_warning
+from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import TenantCommand, describe_throttle, quoted
 from vtrr_django.queues.queue import Queue
@@ -75,6 +77,8 @@ class Command(TenantCommand):
             for name in ("share", "limit", "rate")
             if options[f"unset_{name}"] or options[name] is not None
         }
+        if (rate := check_rate(changes.get("rate"), "rate")) and (warning := rate_warning(rate)):
+            self.warn(f"Warning: {warning}", options)
         if changes:
             queue.set_partition(key, **changes)
         with count_progress(lambda: 1 if changes else 0):

@@ -29,6 +29,7 @@ from vtrr_django.management.commands._logging import log_to_stderr
 from vtrr_django.management.commands._worker_options import (
     add_worker_arguments,
     check_options,
+    max_memory_warning,
     parse_max_memory,
 )
 from vtrr_django.queues.queue import Queue
@@ -89,7 +90,9 @@ class Command(QueueCommand):
         check_options(options)
         queues = _queues(options["queue"])
         worker = _worker(queues, options)
+        warning = None
         if options["max_memory"] is not None:
+            warning = max_memory_warning(str(options["max_memory"]))
             options["max_memory"] = parse_max_memory(str(options["max_memory"]))
         with log_to_stderr(options["verbosity"]):
             if files := launch.inherited_files():
@@ -99,6 +102,8 @@ class Command(QueueCommand):
             elif options["reload"]:
                 self._work_and_reload(queues, worker, options)
             else:
+                if warning:
+                    logger.warning(warning)
                 self._start(queues, worker, options)
 
     def _start(self, queues: Sequence[Queue], worker: Worker, options: dict[str, Any]) -> None:
