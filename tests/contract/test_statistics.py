@@ -12,7 +12,7 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
-from vtrr_django.domain.payloads.payload import add_option
+from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.models import BatchMember, CompletedJob, Partition, RuntimeAverage
@@ -97,7 +97,7 @@ def flooded(store, statistics):
 
 def use(store, engine):
     """Call everything that a busy producer or worker calls."""
-    member = add_option('{"args":[],"kwargs":{}}', BATCH_OPTION, BATCH)
+    member = change_options('{"args":[],"kwargs":{}}', {BATCH_OPTION: BATCH})
     for batch in (1, 5):
         first, *others = take(engine, batch)
         assert engine.take_msg_id(first.id, first.token, "running", "spare")

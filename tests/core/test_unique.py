@@ -97,7 +97,7 @@ def test_a_pending_retry_neither_absorbs_nor_delays_nor_overlaps_a_new_job(store
 
 
 def test_leasing_returns_although_postponed_jobs_keep_becoming_ready(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.unique.MAX_WAIT", 0)
+    monkeypatch.setattr("vtrr_django.core.unique.starting.MAX_WAIT", 0)
     queue = make_queue()
     task = declare(queue, unique="until_started")
     for expected in (1, 0):

@@ -7,6 +7,7 @@ from typing import Any
 from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.core.enqueue import Exempt, enqueue
 from vtrr_django.domain.payloads.payload import restore_arguments
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
@@ -32,6 +33,8 @@ def publish(call: ApiCall) -> dict[str, Any]:
         _with_options(job, f"jobs[{index}]" if path else "") if "options" in job else job
         for index, job in enumerate(jobs)
     ]
+    if call.data.get("successor"):
+        return {"ids": enqueue(call.queue, items, exempt=Exempt.BACKLOG)}
     return {"ids": call.queue.put_all(items, path=path)}
 
 

@@ -12,9 +12,9 @@ from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
 from vtrr_django.core.enqueue import CHUNK
 from vtrr_django.domain import values
 from vtrr_django.domain.calls.job_options import ITEM_KEYS
-from vtrr_django.domain.calls.unique import PREFIXES
 from vtrr_django.domain.http import protocol as http_protocol
 from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.job.keys import PREFIXES
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
@@ -135,6 +135,10 @@ _JOB = _component(
         **{name: _ITEM_FIELDS[name] for name in ITEM_KEYS},
         options=Field(
             _OPTIONS.schema, _OPTIONS.clean, "What the Python client stores with the arguments."
+        ),
+        successor=fields.boolean(
+            "Exempt the job from PARTITION_BACKLOG, because it is the one follow-up of a running "
+            "job. This is ignored in a list of jobs."
         ),
     ),
 )

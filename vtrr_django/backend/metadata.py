@@ -11,8 +11,8 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.backend.compat import task_package
 from vtrr_django.backend.task import FairMixin, with_options
-from vtrr_django.domain.calls.unique import is_unique
 from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.job.status import JobStatus
 
 

@@ -16,10 +16,13 @@ from vtrr_django.batches.callback import check_supported
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.enqueue import Exempt, Insertion, must_wait
 from vtrr_django.db.transactions import pending_callbacks
+from vtrr_django.domain import chunks
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_tenant import tenant
-from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
+from vtrr_django.limits.drafts import duplicates
 from vtrr_django.limits.pending import JobIndex
 
 
@@ -41,12 +44,19 @@ class BatchBlock:
         id: The batch's id.
     """
 
-    def __init__(self, queue: BaseQueue, batch_id: str, fields: dict[str, Any] | None) -> None:
+    def __init__(
+        self,
+        queue: BaseQueue,
+        batch_id: str,
+        fields: dict[str, Any] | None,
+        parent: LeasedJob | None = None,
+    ) -> None:
         self.id = batch_id
         self.is_open = False
         self.left_out: set[str] = set()
         self._queue = queue
-        self._fields = fields  # None if the batch exists.
+        self._fields, self._parent = fields, parent  # Without fields, it extends the parent's.
+        self._count = self._size = 0
         self._calls: list[tuple[BaseQueue, Sequence[NewJob], _Commit | None]] = []
         self._indexes: dict[BaseQueue, JobIndex] = defaultdict(JobIndex)
         self._depths: dict[str, int] | None = None
@@ -83,10 +93,11 @@ class BatchBlock:
     def add(self, queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
         """Collect jobs. Return their ids, or those of their duplicates."""
         check_supported(self._queue, queue, "queue")
+        self._reserve(jobs)
         ids = [job.id for job in jobs]
         if any(job.given_id or job.msg_id is not None for job in jobs):
             queue.engine.lock_for_writing()
-            known = queue.engine.duplicates(jobs)
+            known = duplicates(queue.engine, jobs)
             ids = list(map(str, map(self._indexes[queue].get_or_add, jobs, known)))
         commit = None
         for alias in (DEFAULT_DB_ALIAS, queue.config.database):
@@ -94,6 +105,18 @@ class BatchBlock:
                 commit = _Commit(connections[alias])
         self._calls.append((queue, jobs, commit))
         return ids
+
+    def _reserve(self, jobs: Sequence[NewJob]) -> None:
+        """Apply the limits of one call to the whole block, whose jobs are all kept in memory."""
+        count, size = self._count + len(jobs), self._size + sum(len(job.payload) for job in jobs)
+        if count > chunks.MAX_ITEMS or (size > chunks.MAX_TOTAL_BYTES and count > 1):
+            raise ValidationError(
+                "batch",
+                f"One block can have {chunks.MAX_ITEMS:,} jobs with {chunks.MAX_TOTAL_BYTES:,} "
+                f"bytes of arguments, but this call would make it {count:,} jobs with {size:,} "
+                "bytes. Pass ids instead of data, or let a member add jobs with extend_batch().",
+            )
+        self._count, self._size = count, size
 
     def _kept_jobs(self) -> dict[BaseQueue, list[NewJob]]:
         """Return each queue's jobs, except those whose savepoint or transaction was rolled back."""
@@ -106,14 +129,17 @@ class BatchBlock:
         return kept
 
     def _save(self) -> None:
-        from vtrr_django.batches.saving import save  # noqa: PLC0415 - it imports models
+        from vtrr_django.batches import saving  # noqa: PLC0415 - it imports models
 
         insertions = []
         for queue, jobs in self._kept_jobs().items():
             check_backlog(queue.engine, jobs)
             insertions.append(Insertion(queue, jobs, exempt=Exempt.TASK_ENQUEUED))
         self._calls.clear()
-        work = partial(save, self._queue, self.id, self._fields, insertions)
+        if self._fields is None:
+            work = partial(saving.extend, self._queue, self._parent, insertions)
+        else:
+            work = partial(saving.create, self._queue, self.id, self._fields, insertions)
         if any(
             must_wait(engine, True)
             for engine in {self._queue.engine, *(one.engine for one in insertions)}

@@ -14,7 +14,7 @@ from vtrr_django.core.targets import target_of
 from vtrr_django.domain.calls.job_options import Trait, options_with
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, COUNTS, BatchStatus
-from vtrr_django.domain.payloads.payload import add_option, with_arguments
+from vtrr_django.domain.payloads.payload import change_options, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
 from vtrr_django.exceptions import UnknownQueueError, ValidationError
 from vtrr_django.tasks.using import TaskWithOptions
@@ -63,7 +63,8 @@ def load_callback(queue: BaseQueue, stored: str, batch: BatchStatus) -> tuple[Ba
     """Return the callback's queue and its job."""
     fields = json.loads(stored)
     summary = {name: getattr(batch, name) for name in ("id", *COUNTS)}
-    payload = add_option(with_arguments(fields.pop("payload"), [summary]), BATCH_OPTION, batch.id)
+    payload = with_arguments(fields.pop("payload"), [summary])
+    payload = change_options(payload, {BATCH_OPTION: batch.id})
     other = queue.sibling(fields.pop("queue"))
     return other, NewJob(batch.id, str(batch.callback), payload, given_id=True, **fields)
 

@@ -18,10 +18,10 @@ from django.db.models import OuterRef, QuerySet, Subquery
 from django.db.models.functions import Coalesce
 
 from vtrr_django.batches.callback import callback_is_live, load_callback
+from vtrr_django.batches.cancelling import cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, Reader
 from vtrr_django.core.base import BaseQueue, logger
-from vtrr_django.core.enqueue import Insertion
-from vtrr_django.core.running_jobs import RunningJobs
+from vtrr_django.core.enqueue import Exempt, Insertion
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import delete_rows
 from vtrr_django.db.fields import InstantField, from_microseconds
@@ -122,7 +122,7 @@ class Batches(Reader):
             return False
         for page in self.pages(batch_id, PENDING):
             if cancel:
-                self._cancel(page)
+                self._cancel(batch_id, page)
             missing = self._missing(page)
             for name, ids in self._by_queue(missing).items():
                 self.queue.sibling(name).engine.archive(sys.maxsize)
@@ -142,21 +142,20 @@ class Batches(Reader):
         )
         if self.store.with_retries(lambda: batch.update(cancel_requested_at=requested_at)):
             for page in self.pages(batch_id, PENDING):
-                self._cancel(page)
+                self._cancel(batch_id, page)
             self.finish_after_commit([batch_id])
 
-    def _cancel(self, members: Iterable[BatchMember]) -> None:
-        """Delete these members' waiting jobs, and ask their running jobs to stop."""
+    def _cancel(self, batch_id: str, members: Iterable[BatchMember]) -> None:
         for name, ids in self._by_queue(members).items():
-            engine = self.queue.sibling(name).engine
-            for job_id in engine.live_ids(list(set(ids).difference(engine.cancel(ids)))):
-                RunningJobs(engine, self.store).stop(job_id)
+            cancel_members(self.queue.sibling(name).engine, self.store, batch_id, ids)
 
     def _record(self, batch_id: str, queue: str, ids: list[str], cursor: Cursor) -> None:
         # A locked row is being changed by a transaction that may stay open for long.
         where, lock = f" AND state + 0 = {PENDING}", cursor.dialect.lock_skip
         rows = Lookup(MEMBER, "job_id", "id, job_id, batch", where, lock=lock)
         pks = {job: pk for pk, job, batch in rows.rows(cursor, queue, ids) if batch == batch_id}
+        for requeued in self.queue.sibling(queue).engine.live_ids(list(pks)):
+            del pks[requeued]
         states = dict.fromkeys(pks, CANCELLED)
         for table, state in _HISTORY.items():
             states |= {job: state for (job,) in Lookup(table, "id", "id").rows(cursor, queue, pks)}
@@ -170,14 +169,18 @@ class Batches(Reader):
         if self.read(self.in_state(batch_id, PENDING)[:1]) or not (found := self.read(batch)):
             return False
         jobs: list[NewJob] = []
-        other = self.queue
+        other, statuses = self.queue, self.statuses(batch)
+        if not statuses or statuses[0].pending:
+            return False
         if found[0].callback_job is not None:
-            [status] = self.statuses(self.batches.filter(id=batch_id))
-            other, *jobs = load_callback(self.queue, found[0].callback_job, status)
-        insertion = Insertion(other, jobs)
+            other, *jobs = load_callback(self.queue, found[0].callback_job, statuses[0])
+        insertion = Insertion(other, jobs, exempt=Exempt.SETTINGS)
 
         def write(cursor: Cursor) -> bool:
             if not list(batch.select_for_update(skip_locked=True).values_list("id")):
+                return False
+            if self.statuses(batch) != statuses:  # A member was requeued.
+                self.queue.engine.changed_batches.add(batch_id)
                 return False
             batch.update(finished_at=from_microseconds(cursor.now()))
             # On Redis, the job exists if an earlier attempt failed to commit.

@@ -2,84 +2,132 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.enqueue import Insertion
+from vtrr_django.core.unique.merging import join
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import batched
-from vtrr_django.domain.job.batch_status import BATCH_OPTION
-from vtrr_django.domain.payloads.payload import add_option
+from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
+from vtrr_django.domain.job.batch_status import owner_options, owners
+from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.models.batches import CANCELLED, MEMBER, PENDING, Batch, BatchMember
 
 _MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state"))
 
 
-def save(
-    queue: BaseQueue, batch_id: str, fields: dict[str, Any] | None, insertions: Sequence[Insertion]
+def create(
+    queue: BaseQueue, batch_id: str, fields: dict[str, Any], insertions: Sequence[Insertion]
 ) -> None:
-    """Create a batch with these ``fields``, or add members to it if they are None."""
-    store, state = Store(queue.config.database), PENDING
-    store.lock_for_writing()
-    batches = Batch.objects.using(store.alias)
-    if fields is None:
-        batch = store.with_retries(batches.filter(id=batch_id, finished_at=None).first)
-        if batch is None:  # This is a callback, a requeued member, or no member at all.
-            for insertion in insertions:
-                insertion.run()
-            return
-        state = PENDING if batch.cancel_requested_at is None else CANCELLED
-    # Redis comes last, because it cannot be rolled back.
-    additions = sorted((_Addition(batch_id, one) for one in insertions), key=lambda a: a.in_redis)
-
-    def write(cursor: Cursor) -> None:
-        if fields is not None:
-            now = from_microseconds(cursor.now())
-            batches.create(id=batch_id, queue=queue.name, created_at=now, **fields)
-        for addition in additions:
-            addition.write(cursor, state)
-
-    store.transact(write, timeouts=slow(sum(len(one.jobs) for one in insertions)))
-    for insertion in insertions:
-        insertion.announce()
-    if fields is not None and not any(one.has_members for one in additions):
+    """Create a batch with these ``fields`` and members."""
+    Store(queue.config.database).lock_for_writing()
+    additions = [_Addition(one, {batch_id: PENDING}, [batch_id]) for one in insertions]
+    _save(queue, additions, {"id": batch_id, "queue": queue.name, **fields})
+    if not additions or any(one.repeats for one in additions):  # Those may have ended.
         Batches(queue).finish_after_commit([batch_id])
 
 
-class _Addition:
-    """The jobs of one queue. Those that duplicate an existing job don't become members."""
+def extend(queue: BaseQueue, parent: LeasedJob | None, insertions: Sequence[Insertion]) -> None:
+    """Add members to the unfinished batches that are waiting for ``parent``."""
+    store, states = Store(queue.config.database), {}
+    store.lock_for_writing()
+    if parent is not None and parent.batch_id is not None:
+        members = BatchMember.objects.using(store.alias).filter(
+            queue=parent.queue, job_id=parent.id
+        )
+        ids = members.filter(state=PENDING).values("batch")
+        batches = Batch.objects.using(store.alias).filter(id__in=ids, finished_at=None)
+        rows = store.with_retries(lambda: list(batches.values_list("id", "cancel_requested_at")))
+        states = {batch_id: CANCELLED if cancelled else PENDING for batch_id, cancelled in rows}
+    if parent is None or not states:
+        for insertion in insertions:
+            insertion.run()
+        return
+    names = [batch_id for batch_id, state in states.items() if state == PENDING]
+    names += [""] if "" in owners(parent.options) else []
+    _save(queue, [_Addition(one, states, names) for one in insertions])
 
-    def __init__(self, batch_id: str, insertion: Insertion) -> None:
-        self.batch_id, self.insertion, self.queue = batch_id, insertion, insertion.queue
-        self.in_redis, jobs = insertion.engine.transaction_alias is None, insertion.jobs
-        insertion.jobs = [
-            job._replace(payload=add_option(job.payload, BATCH_OPTION, batch_id)) for job in jobs
+
+def _save(queue: BaseQueue, additions: list[_Addition], new: dict[str, Any] | None = None) -> None:
+    store = Store(queue.config.database)
+
+    def write(cursor: Cursor) -> None:
+        if new is not None:
+            now = from_microseconds(cursor.now())
+            Batch.objects.using(store.alias).create(created_at=now, **new)
+        # Redis comes last, because it cannot be rolled back.
+        for addition in sorted(additions, key=lambda one: one.in_redis):
+            addition.write(cursor)
+
+    store.transact(write, timeouts=slow(sum(len(one.insertion.jobs) for one in additions)))
+    for addition in additions:
+        addition.announce()
+
+
+class _Addition:
+    """The jobs of one queue. If one duplicates an existing job, that becomes the member.
+
+    Attributes:
+        repeats: The calls whose ``id`` or ``msg_id`` has matched another job, by that job's id.
+    """
+
+    def __init__(self, insertion: Insertion, states: Mapping[str, int], names: list[str]) -> None:
+        """``states`` has the new members' state in each batch, and ``names`` their owners."""
+        self.insertion, self.queue, self._states = insertion, insertion.queue, states
+        self.in_redis, self._is_wanted = insertion.engine.transaction_alias is None, bool(names)
+        options = owner_options(names)
+        insertion.jobs = jobs = [
+            job._replace(payload=change_options(job.payload, options)) for job in insertion.jobs
         ]
         given = [job for job in jobs if job.given_id]
-        existing = set(insertion.engine.duplicates(given)) if given else set()
-        self._new = {job.id for job in jobs} - existing
+        self._existing = set(insertion.engine.duplicates(given)) if given else set()
+        self._new = {job.id for job in jobs} - self._existing
+        self.repeats: dict[str, list[NewJob]] = defaultdict(list)
 
-    @property
-    def has_members(self) -> bool:
-        return not self._new.isdisjoint(self.insertion.ids)
-
-    def write(self, cursor: Cursor, state: int) -> None:
-        name = self.queue.name
-        rows = [(name, job_id, self.batch_id, state) for job_id in sorted(self._new)]
-        insert_rows(cursor, [_MEMBERS], rows)
-        if state != PENDING:
+    def write(self, cursor: Cursor) -> None:
+        self._add_members(cursor, self._new)
+        if not self._is_wanted:
             return
         if self.in_redis:  # This keeps the jobs from being archived before their rows are visible.
-            current_period(cursor, name, cursor.dialect.lock_wait)
+            current_period(cursor, self.queue.name, cursor.dialect.lock_wait)
         if not (self.in_redis and self.insertion.ids):  # The transaction may be repeated.
             self.insertion.write()
+        ids = self._member_ids()
+        self._add_members(cursor, ids - self._new)
         members = BatchMember.objects.using(self.queue.config.database)
-        for merged in batched(list(self._new.difference(self.insertion.ids)), MAX_KEYS):
-            members.filter(queue=name, job_id__in=merged, batch=self.batch_id).delete()
+        members = members.filter(queue=self.queue.name, batch__in=list(self._states))
+        for merged in batched(list(self._new - ids), MAX_KEYS):
+            members.filter(job_id__in=merged).delete()
+
+    def _member_ids(self) -> set[str]:
+        ids = set()
+        self.repeats.clear()
+        for job, job_id in zip(self.insertion.jobs, self.insertion.stored_ids, strict=True):
+            if isinstance(job_id, MatchedId) and job_id.owner != (job.partition_key, job.task_name):
+                continue  # The call was dropped with a warning.
+            ids.add(str(job_id))
+            if job_id in self._existing or not (job_id in self._new or is_unique(job.msg_id)):
+                self.repeats[job_id].append(job._replace(msg_id=None))
+        return ids
+
+    def _add_members(self, cursor: Cursor, ids: set[str]) -> None:
+        pairs = self._states.items()
+        rows = [(self.queue.name, job_id, *pair) for job_id in sorted(ids) for pair in pairs]
+        insert_rows(cursor, [_MEMBERS], rows)
+
+    def announce(self) -> None:
+        if self.repeats:  # This locks jobs, so it must not join the caller's transaction.
+            engine = self.insertion.engine
+            after_commit(engine.transaction_alias, lambda: join(engine, self.repeats))
+        self.insertion.announce()

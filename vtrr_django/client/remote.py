@@ -14,7 +14,9 @@ from vtrr_django.client.serialization import batches, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
+from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
+from vtrr_django.domain.context.successors import is_successor
 from vtrr_django.domain.http.protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
@@ -187,7 +189,9 @@ class RemoteQueue(RemoteLeases):
                 body = yield from self._transport.request("jobs", content)
             except QuotaExceeded as error:
                 error.done = len(ids)
-                raise
+                if not is_successor(current_job(), [job.id for job in jobs]):
+                    raise
+                body = yield from self._send_successor(batch[0], error)
             except ValidationError as error:
                 match = _JOB_PATH.match(error.path)
                 if match is None or not path:
@@ -197,6 +201,12 @@ class RemoteQueue(RemoteLeases):
                 raise ValidationError(item_path, error.problem) from error
             ids += body.get_list("ids", str, len(batch))
         return ids
+
+    def _send_successor(self, job: bytes, refusal: QuotaExceeded) -> Flow[Any]:
+        try:
+            return (yield from self._transport.request("jobs", job[:-1] + b',"successor":true}'))
+        except ValidationError:
+            raise refusal from None  # The server is older.
 
     def throttle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
         """Start no jobs for a while. See :meth:`Queue.throttle`."""

@@ -15,6 +15,7 @@ from django.utils.module_loading import import_string
 from vtrr_django import conf
 from vtrr_django.core import events
 from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
+from vtrr_django.core.unique.merging import settle_requeued
 from vtrr_django.db.store import Store
 from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.job import Reclaimed
@@ -90,6 +91,7 @@ class BaseQueue(TaskRegistry):
     def _set_engine(self, engine: Engine) -> Engine:
         """Set an engine's callbacks before making it visible to other threads."""
         engine.on_reclaimed = self._on_reclaimed
+        engine.on_requeued = partial(settle_requeued, engine)
         engine.on_left_undone = self._on_cleanup_failed
         engine.shares_of = self.limits.shares_of
         engine.on_unknown_plans = partial(look_up_plans, engine)

@@ -17,19 +17,21 @@ from vtrr_django.core import events
 from vtrr_django.core.atomic import require_database
 from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.dispatch import dispatch_on_commit
-from vtrr_django.core.unique import Commit, repeat_after_commit
+from vtrr_django.core.unique.requests import Commit, repeat_after_commit, store_requests
 from vtrr_django.db.store import in_transaction, is_manual
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.calls.unique import is_unique
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
+from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.exceptions import ConfigurationError, VTRRError
 from vtrr_django.execution.logs import job_label
-from vtrr_django.limits.backlog import backlog_errors, check_backlog
+from vtrr_django.limits.backlog import check_backlog, compare_backlogs, read_limits
 from vtrr_django.limits.pending import PendingEnqueue
 from vtrr_django.limits.plans import Declared, read_declared
+from vtrr_django.limits.settings import read_each
 from vtrr_django.tasks.items import Items
 
 CHUNK = 500
@@ -44,10 +46,12 @@ class Exempt(Flag):
     """The jobs don't get the caller's ``CONTEXT``, because they weren't requested there."""
     BACKLOG = auto()
     """``PARTITION_BACKLOG`` doesn't apply, because the work has already been accepted."""
+    SETTINGS = auto()
+    """A failing function in the settings rejects no job. Workers look up the tenants' limits."""
     RERUN = auto()
     """``RERUN_FINISHED_IDS`` doesn't apply, because the ids are idempotency keys."""
     ALL_OR_NONE = auto()
-    """Jobs are stored in chunks, and ``QuotaExceeded`` is raised after those of other tenants."""
+    """Jobs are stored in chunks. A tenant's error is raised after the other tenants' jobs."""
     TASK_ENQUEUED = auto()
     """The caller sends Django's ``task_enqueued`` itself."""
 
@@ -76,6 +80,7 @@ def store(
     jobs: Sequence[NewJob],
     on_commit: bool | None = None,
     exempt: Exempt = Exempt.NOTHING,
+    declared: Declared | None = None,
 ) -> list[str]:
     """Store jobs now, after the caller's commit, or with the open batch.
 
@@ -92,21 +97,33 @@ def store(
         return _store_unknown(queue, jobs, on_commit, exempt & ~Exempt.RERUN | Exempt.BACKLOG)
     if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
         return batch.add(queue, jobs)
-    insertion = Insertion(queue, jobs, exempt=exempt)
+    insertion = Insertion(queue, jobs, declared, exempt)
     if must_wait(engine, engine.config.enqueue_on_commit if on_commit is None else on_commit):
         return insertion.run_after_commit()
     return insertion.run()
 
 
 def _store_in_chunks(queue: BaseQueue, jobs: Sequence[NewJob], exempt: Exempt) -> list[str]:
-    errors = backlog_errors(queue.engine, jobs)
-    skipped = {error.partition_key for error in errors}
-    chunks = batched([job for job in jobs if job.partition_key not in skipped], CHUNK)
-    ids = [job_id for chunk in chunks for job_id in store(queue, chunk, None, exempt)]
-    if errors:
-        errors[0].done = len(ids)
-        errors[0].add_note(f"Skipped tenants: {len(errors):,}. Enqueued jobs: {len(ids):,}.")
-        raise errors[0]
+    engine, config = queue.engine, queue.config
+    limits: dict[str, int] = {}
+
+    def read(keys: list[str]) -> dict[str, Declared]:
+        declared = read_declared(config, keys)
+        limits.update(read_limits(config, keys))
+        return dict.fromkeys(keys, declared)
+
+    engine.lock_for_writing()
+    settings, unreadable = read_each(read, dict.fromkeys(job.partition_key for job in jobs))
+    full = compare_backlogs(engine, jobs, limits, current_job())
+    errors: dict[str, VTRRError] = unreadable | {error.partition_key: error for error in full}
+    ids: list[str] = []
+    for chunk in batched([job for job in jobs if job.partition_key not in errors], CHUNK):
+        declared = Declared.union([settings[job.partition_key] for job in chunk])
+        ids += store(queue, chunk, None, exempt, declared)
+    if error := next(iter(errors.values()), None):
+        error.done = len(ids)
+        error.add_note(f"Skipped tenants: {len(errors):,}. Enqueued jobs: {len(ids):,}.")
+        raise error
     return ids
 
 
@@ -132,6 +149,7 @@ class Insertion:
 
     Attributes:
         ids: After :meth:`write`, the ids of the jobs or of their duplicates.
+        stored_ids: The same, but with the ids of drafts that a commit will merge into those.
     """
 
     def __init__(
@@ -147,9 +165,14 @@ class Insertion:
             config = self.engine.config
             if callable(config.shares) or config.has_plans:  # A function may query the database.
                 self.engine.lock_for_writing()
-            declared = read_declared(config, {job.partition_key for job in jobs})
+            keys = {job.partition_key for job in jobs}
+            if Exempt.SETTINGS in exempt:
+                declared = Declared(self.engine.shares_of(keys), {})
+            else:
+                declared = read_declared(config, keys)
         self._declared = declared
         self.ids: list[str] = []
+        self.stored_ids: list[str] = []
 
     @property
     def new_jobs(self) -> list[NewJob]:
@@ -179,15 +202,19 @@ class Insertion:
 
     def write(self) -> None:
         """Insert the jobs. A transaction that is retried calls this again."""
-        engine, plans = self.engine, self._declared.plans
+        engine, (shares, plans) = self.engine, self._declared
         if self.jobs and engine.config.rerun_finished_ids and Exempt.RERUN in self._exempt:
             self.jobs = _unknown(self.jobs, engine.known(self.jobs))
-        if not engine.has_unique_jobs and any(is_unique(job.msg_id) for job in self.jobs):
+        has_unique = any(is_unique(job.msg_id) for job in self.jobs)
+        if has_unique and not engine.has_unique_jobs:
             problem = f"The ENGINE of queue {engine.name!r} doesn't support unique jobs."
             raise ConfigurationError(problem)
         if plans:  # This locks tenants, so it must not join the caller's transaction.
             after_commit(engine.transaction_alias, lambda: engine.declare(plans))
-        self.ids = engine.enqueue(self.jobs, self._declared.shares) if self.jobs else []
+        if has_unique:
+            self.ids, self.stored_ids = store_requests(engine, self.jobs, shares)
+        else:
+            self.ids = self.stored_ids = engine.enqueue(self.jobs, shares) if self.jobs else []
 
     def announce(self) -> list[str]:
         """Send the signals and triggers. Return the ids for the caller."""

@@ -1,4 +1,4 @@
-"""The rows that describe running jobs on both engines: their progress, and requests to stop."""
+"""The rows that describe live jobs on both engines: progress, stop requests and merged ids."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Final
 
+from django.db.models import QuerySet
+
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
@@ -16,6 +18,7 @@ from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job.merging import StoredJob
 from vtrr_django.domain.job.progress import (
     LISTENERS,
     MAX_TEXT_LENGTH,
@@ -25,22 +28,28 @@ from vtrr_django.domain.job.progress import (
     Report,
 )
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.payloads.payload import add_option
+from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.base import Engine
 from vtrr_django.execution.error_text import storable
-from vtrr_django.models import JobProgress, StopRequest
+from vtrr_django.models import JobProgress, MergedJob, StopRequest
 
 _COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at")
 _REQUESTS = Table(StopRequest._meta.db_table, _COLUMNS, overwrite=True)
 _PROGRESS = Table(JobProgress._meta.db_table, (*_COLUMNS, "done", "total", "text"), overwrite=True)
 
-_KEPT: Final = {JobProgress: timedelta(days=1), StopRequest: timedelta(0)}
-"""How old a finished job's row must be before it is pruned."""
+_MERGED = Table(MergedJob._meta.db_table, (*_COLUMNS, "merged_into"), overwrite=True)
+
+_KEPT: Final = {
+    JobProgress: (timedelta(days=1), "id"),
+    StopRequest: (timedelta(0), "id"),
+    MergedJob: (timedelta(days=1), "merged_into"),
+}
+"""How old a row must be before it is pruned, and the field of the job that must have ended."""
 
 
 @dataclass
 class RunningJobs:
-    """One queue's progress and stop requests."""
+    """One queue's progress, stop requests and merged ids."""
 
     engine: Engine
     store: Store
@@ -87,7 +96,7 @@ class RunningJobs:
     def _request(self, job: JobInfo) -> bool:
         """Save the row that workers poll, and the option that reaches the job's next lease."""
         enqueued_at = job.enqueued_at or UNKNOWN_TIME
-        payload = add_option(job.payload, STOP_OPTION, enqueued_at.isoformat())
+        payload = change_options(job.payload, {STOP_OPTION: enqueued_at.isoformat()})
         if payload != job.payload and not self.engine.replace_payload(job, payload):
             return False
         row = self._columns(job.id, job.partition_key, enqueued_at)
@@ -101,17 +110,42 @@ class RunningJobs:
         rows = StopRequest.objects.using(self.store.alias).filter(queue=self.engine.name)
         return self.store.with_retries(lambda: dict(rows.values_list("id", "enqueued_at")))
 
+    def record_merges(self, merges: Sequence[tuple[StoredJob, str]]) -> None:
+        """Remember, for each job, the id of the job that will do its work."""
+        rows = [[*self._columns(j.id, j.partition_key, j.enqueued_at), into] for j, into in merges]
+        targets = {job.id: into for job, into in merges}
+
+        def write(cursor: Cursor) -> None:
+            earlier = self._merged.filter(merged_into__in=targets)
+            for old in set(earlier.values_list("merged_into", flat=True)):
+                self._merged.filter(merged_into=old).update(merged_into=targets[old])
+            insert_rows(cursor, [_MERGED], rows)
+
+        self.store.transact(write)
+
+    def merged_into(self, ids: Sequence[str]) -> dict[str, str]:
+        """Map the ids of those jobs that were merged to the jobs that replaced them."""
+        found: dict[str, str] = {}
+        for page in batched(ids, BATCH_SIZE):
+            rows = self._merged.filter(id__in=page).values_list("id", "merged_into")
+            found.update(self.store.with_retries(partial(list, rows)))
+        return found
+
+    @property
+    def _merged(self) -> QuerySet[MergedJob]:
+        return MergedJob.objects.using(self.store.alias).filter(queue=self.engine.name)
+
     def prune(self) -> None:
         """Delete the old rows of jobs that have ended."""
-        for model, age in _KEPT.items():
+        for model, (age, field) in _KEPT.items():
             rows = model._default_manager.using(self.store.alias).filter(queue=self.engine.name)
             old = rows.filter(updated_at__lt=datetime.now(UTC) - age)
             ids: list[str] = self.store.with_retries(
-                partial(list, old.values_list("id", flat=True))
+                partial(list, old.values_list(field, flat=True))
             )
             for page in batched(ids, BATCH_SIZE):
                 if ended := set(page) - self.engine.live_ids(page):
-                    self.store.with_retries(old.filter(id__in=ended).delete)
+                    self.store.with_retries(old.filter(**{f"{field}__in": ended}).delete)
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's rows, and yield after each batch."""

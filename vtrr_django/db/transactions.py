@@ -36,6 +36,27 @@ def after_commit(alias: str | None, callback: Callback) -> None:
         transaction.on_commit(callback, using=alias, robust=True)
 
 
+def after_commit_once(alias: str, name: object, callback: Callback) -> None:
+    """Like :func:`after_commit`, but :func:`named_callback` returns it while it is pending."""
+    after_commit(alias, callback)
+    connection = connections[alias]
+    vars(connection).setdefault("vtrr_named", {})[name] = callback, connection.run_on_commit
+
+
+def named_callback(alias: str, name: object) -> Callback | None:
+    """Return the open transaction's callback with this name, if it has one."""
+    connection = connections[alias]
+    named: dict[object, tuple[Callback, object]] = vars(connection).get("vtrr_named", {})
+    if name not in named:
+        return None
+    callback, entries = named.pop(name)
+    # A commit or any rollback replaces the list.
+    if entries is connection.run_on_commit or callback in pending_callbacks(connection):
+        named[name] = callback, connection.run_on_commit
+        return callback
+    return None
+
+
 def pending_callbacks(connection: BaseDatabaseWrapper) -> Iterator[Callback]:
     """Yield the callbacks that no rollback has removed, newest first."""
     return (entry[1] for entry in reversed(connection.run_on_commit))

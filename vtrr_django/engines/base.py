@@ -26,6 +26,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
 from vtrr_django.domain.leasing.listener import Listener
@@ -70,7 +71,10 @@ class Engine(ABC):
     """Whether :meth:`set_rate`, :meth:`declare` and :meth:`throttle` are implemented."""
 
     has_unique_jobs: bool = False
-    """Whether it has :meth:`take_msg_id`, and keys from ``domain.unique`` match only live jobs."""
+    """Whether it has :meth:`take_msg_id`, and keys from ``job.keys`` match only live jobs."""
+
+    merges_jobs: bool = False
+    """Whether :meth:`read_jobs` and :meth:`change_jobs` are implemented."""
 
     has_batches: bool = False
     """Whether it keeps its history in SQL, and updates the members of batches there."""
@@ -80,6 +84,9 @@ class Engine(ABC):
 
     on_reclaimed: Callable[[Sequence[Reclaimed]], None]
     """Called after the commit whenever expired leases are reclaimed."""
+
+    on_requeued: Callable[[Sequence[NewJob]], None]
+    """Called with requeued jobs once they are stored, so that drafts can be merged."""
 
     on_left_undone: Callable[[Exception], None]
     """Called with errors after a lease or finish was committed. Reclaim completes the work."""
@@ -95,6 +102,7 @@ class Engine(ABC):
         self.config = config
         self.changed_batches = set()
         self.on_reclaimed = lambda reclaimed: None
+        self.on_requeued = lambda jobs: None
         self.on_left_undone = lambda error: None
         self.shares_of = lambda partition_keys: NO_SHARES
         self.on_unknown_plans = lambda partition_keys: None
@@ -137,6 +145,22 @@ class Engine(ABC):
         returns False if the token is outdated.
         """
         self._unsupported("unique jobs")
+
+    def read_jobs(self, ids: Sequence[str] = (), msg_ids: Sequence[str] = ()) -> list[StoredJob]:
+        """Return the live jobs that have these ids or ``msg_id`` values, in any order."""
+        return []
+
+    def ids_with_prefix(self, prefix: str) -> list[str]:
+        """Return up to 1,000 live jobs whose ``msg_id`` starts like this, if an index has them."""
+        return []
+
+    def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
+        """Apply each change atomically, without waiting for locks. No job is in two of them.
+
+        Return False for one if any of its jobs is locked or has changed since it was read, or
+        another job has its new ``msg_id``. Batches that had an absorbed job get the changed one.
+        """
+        self._unsupported("merging jobs")
 
     @abstractmethod
     def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
@@ -296,7 +320,7 @@ class Engine(ABC):
 
         Without ``ids``, this requeues up to ``limit`` jobs, oldest first. A job loses its
         ``msg_id`` if a live job or an older job in the same call has it. If a failed job is already
-        live, only its failed row is deleted.
+        live, only its failed row is deleted. With ``merges_jobs``, unique jobs become drafts.
         """
 
     @abstractmethod

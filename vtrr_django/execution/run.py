@@ -9,10 +9,10 @@ from contextvars import copy_context
 from dataclasses import replace
 from typing import Any
 
-from vtrr_django.domain.calls.unique import WAITING
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import set_job_tenant
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Outcome, OutcomeKind
+from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.job.progress import LISTENERS
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.values import check_delay
@@ -101,13 +101,16 @@ class Runner:
     ) -> Outcome | None:
         job = lease.job
         lease.started_at = started_at = time.monotonic()
+        has_started = False
         try:
             if restored is not None:
                 restored.enter()
+            _check_start(lease)
+            has_started = True
             _start(lease, runnable, context)
             outcome = self.call(lease, runnable, context)
         except BaseException as exc:  # noqa: BLE001 - the exception decides the outcome
-            lease.runtime = time.monotonic() - started_at
+            lease.runtime = time.monotonic() - started_at if has_started else 0.0
             if restored is not None:
                 restored.raised = exc
             if lease.saved:
@@ -255,8 +258,8 @@ def _decode_arguments(lease: Lease) -> bool:
 
 
 def _start_unique(lease: Lease) -> bool:
-    """Let the next ``until_started`` job be enqueued. If this one must wait, return False."""
-    if str(lease.job.msg_id).startswith(WAITING):
+    """Return False if a unique job must wait for an identical one."""
+    if is_unique(lease.job.msg_id):
         try:
             with lease.tracker.store_connections():
                 started = lease.tracker.source.start_unique(lease.job)
@@ -265,14 +268,20 @@ def _start_unique(lease: Lease) -> bool:
             started = postpone(lease, error_text.reason(error))
         if isinstance(started, Outcome):
             lease.outcome = started
+        else:
+            lease.job = started
     return lease.outcome is None
 
 
-def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
-    """Report that the job is starting, unless it has expired or been stopped."""
+def _check_start(lease: Lease) -> None:
+    """Raise an exception if the job has expired or been stopped."""
     if lease.job.options is not None or lease.tracker.monitor.requests:
         lease.tracker.monitor.begin(lease.job)
         check_expiry(lease)
+
+
+def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
+    """Report that the job is starting."""
     try:
         lease.tracker.source.job_started(lease.job, lease.tracker.worker_id)
     except Exception:  # noqa: BLE001 - a receiver must not fail the job

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import partial
 from typing import Final
 
 from vtrr_django.domain.job import QueueStats
@@ -14,6 +13,7 @@ from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
 from vtrr_django.health.schedules import schedules_finding
+from vtrr_django.health.stuck import limits_finding, starving_finding
 from vtrr_django.health.tenants import tenants_finding
 from vtrr_django.health.workers import workers_finding
 from vtrr_django.queues.queue import Queue
@@ -25,11 +25,6 @@ MAX_OUTBOX_JOBS: Final = 10_000
 
 MAX_MEMORY_USE: Final = 0.9
 """A full Redis stays just below its limit while workers finish jobs, so this is a warning."""
-
-STARVING_SECONDS: Final = 5.0
-"""Tenants are only checked for locks if their jobs have waited this long."""
-
-_MAX_CHECKED, _MAX_NAMES = 50, 3
 
 
 def check_health(queues: Iterable[Queue] | None = None) -> HealthReport:
@@ -67,7 +62,8 @@ def _run_checks(
     if depth is not None:
         yield _backlog(probe, depth)
         yield _age(probe, depth)
-        yield _starving(probe, depth)
+        yield starving_finding(probe, depth)
+        yield limits_finding(probe)
         if totals is not None:
             yield workers_finding(probe, depth, totals)
             yield reclaim_finding(probe, depth, totals)
@@ -151,26 +147,6 @@ def _age(probe: Probe, depth: QueueStats) -> Finding | None:
     )
     status: Status = "critical" if wait > limit and not paused else "ok"
     return finding("age", status, message, oldest_wait_seconds=wait, limit_seconds=limit)
-
-
-def _starving(probe: Probe, depth: QueueStats) -> Finding | None:
-    """Name the tenants that workers skip. They fall behind, so they are soon the next ones."""
-    engine = probe.queue.engine
-    if depth.oldest_wait_seconds < STARVING_SECONDS or depth.paused or not engine.transaction_alias:
-        return None
-    late = [t for t in probe.waiting if t.may_run and probe.wait_seconds(t) >= STARVING_SECONDS]
-    keys = [tenant.partition_key for tenant in sorted(late, key=lambda one: one.virtual_time)]
-    query = partial(engine.stuck_partitions, keys[:_MAX_CHECKED])
-    if not (stuck := probe.query_store(query, "checking tenants for locks")):
-        return None
-    names = ", ".join(map(repr, stuck[:_MAX_NAMES]))
-    if len(stuck) > _MAX_NAMES:
-        names += f" and {len(stuck) - _MAX_NAMES} more"
-    message = (
-        f"An open database transaction has locked these tenants, so their jobs cannot start: "
-        f"{names}. If this continues, end that transaction."
-    )
-    return finding("starving", "warning", message, tenants=len(stuck), partition_key=stuck[0])
 
 
 def _outbox(probe: Probe, depth: QueueStats) -> Finding | None:

@@ -28,11 +28,12 @@ class Finding:
     """The result of one check.
 
     Attributes:
-        id: "store", "database", "workers", "backlog", "age", "starving", "reclaim", "tenants",
-            "outbox", "beat" or "schedules". A finding about the whole report has the ID "settings".
+        id: "store", "database", "workers", "backlog", "age", "starving", "limits", "reclaim",
+            "tenants", "outbox", "beat" or "schedules". A finding about the whole report has the ID
+            "settings".
         status: "ok", "warning" or "critical".
         sentence: A description. It can include worker IDs and a store's error message, but never
-            job arguments. Only "starving" names tenants.
+            job arguments. Only "starving" and "limits" name tenants.
         facts: The values listed in docs/monitoring.md. Durations are in seconds, and unknown values
             are None.
     """

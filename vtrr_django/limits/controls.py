@@ -10,10 +10,12 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import Rate
+from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.base import Engine, Unset
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
+from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.limiter import Limiter
 from vtrr_django.limits.plans import declared_shares, logger, update_plans
+from vtrr_django.limits.settings import read_each
 from vtrr_django.limits.throttles import throttle
 from vtrr_django.stats.unblocking import is_blocked, is_unblocked
 
@@ -51,17 +53,19 @@ class Limits:
 
     def shares_of(self, partition_keys: Collection[str]) -> dict[str, float]:
         """Read ``SHARES``, logging any error. The next enqueue will raise it."""
-        try:
-            return declared_shares(self._queue.config.shares, partition_keys)
-        except (ConfigurationError, ValidationError) as error:
+        if (setting := self._queue.config.shares) is None:
+            return {}
+        shares, errors = read_each(partial(declared_shares, setting), partition_keys)
+        if error := next(iter(errors.values()), None):
             logger.error(
-                "Could not read SHARES for queue %s. Tenants keep their previous share, or 1, "
+                "Could not read SHARES for %s in queue %s. They keep their previous share, or 1, "
                 "until their next enqueue. Error: %s",
+                pluralize(len(errors), "tenant"),
                 self._queue.name,
                 error,
                 exc_info=error,
             )
-            return {}
+        return shares
 
     def _shares(self, key: str | None) -> dict[str, float]:
         return {} if key is None else self.shares_of([key])

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections import Counter, deque
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from uuid import uuid4
@@ -26,6 +27,8 @@ _SHARE_SECONDS = 1.0
 _SETTLE_SECONDS = 0.05
 """An allowance for the time between spending a token and recording its lease."""
 
+_RECENT_LEASES = 100
+
 
 class Limiter:
     """Leases from an engine as many jobs as the rate allows."""
@@ -37,6 +40,8 @@ class Limiter:
         self._rate = rate
         self._row = BucketRow(rate.bucket, Store(rate.database))
         self._share, self._share_expires = 1.0, 0.0
+        # When this process spent the tokens of its latest leases.
+        self._recent: deque[tuple[float, set[str]]] = deque(maxlen=_RECENT_LEASES)
 
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
@@ -61,6 +66,8 @@ class Limiter:
         except Exception:
             self._settle(request, 0)  # Even if jobs were leased, they will not start.
             raise
+        if jobs:
+            self._recent.appendleft((time.monotonic(), {job.token for job in jobs}))
         return done, with_wait(jobs, self._settle(request, len(jobs)))
 
     def _request(self, n: int) -> Reservation:
@@ -82,13 +89,19 @@ class Limiter:
             return None
         return None if wait is None else Wait(wait / SECOND, whole_queue=True)
 
-    def refund(self, ages: Sequence[float]) -> None:
-        """Return the tokens of unstarted jobs, given the seconds since their leases."""
+    def refund(self, ages: Mapping[str, float]) -> None:
+        """Return the tokens of unstarted jobs, given the seconds since each lease by its token."""
+        now, recent = time.monotonic(), self._recent.copy()
+        spent = Counter(
+            next((at for at, tokens in recent if token in tokens), now - age - _SETTLE_SECONDS)
+            for token, age in ages.items()
+        )
 
         def refund(bucket: SharedBucket, now: int) -> None:
-            for age in ages:
-                held = round(min((age + _SETTLE_SECONDS) * SECOND, MAX_REFILL))
-                bucket.empty_at = bucket.empty_at and self._rate.rate.refund(bucket.empty_at, held)
+            for at, count in spent.items():
+                held = round(min((time.monotonic() - at) * SECOND, MAX_REFILL))
+                if bucket.empty_at is not None:
+                    bucket.empty_at = self._rate.rate.refund(bucket.empty_at, held, count)
 
         try:
             self._row.change(refund)

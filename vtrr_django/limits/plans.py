@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from vtrr_django.domain.settings.config import QueueConfig, Shares
-from vtrr_django.domain.settings.per_tenant import Plan, read_setting
+from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate, check_rate
 from vtrr_django.domain.values import check_limit, check_share, pluralize
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.limits.settings import read_each, read_setting
 
 logger = logging.getLogger("vtrr_django.queue")
 
@@ -28,6 +29,11 @@ class Declared(NamedTuple):
 
     shares: Mapping[str, float]
     plans: Mapping[str, Plan]
+
+    @classmethod
+    def union(cls, parts: Collection[Declared]) -> Declared:
+        shares = {key: share for part in parts for key, share in part.shares.items()}
+        return cls(shares, {key: plan for part in parts for key, plan in part.plans.items()})
 
 
 def read_declared(config: QueueConfig, keys: Collection[str]) -> Declared:
@@ -49,13 +55,7 @@ def _check_rate(value: object, path: str) -> Rate | None:
 
 def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:
     """Store the tenants' current plans. Log and return those that could not be read."""
-    plans: dict[str, Plan] = {}
-    errors: dict[str, Exception] = {}
-    for key in keys:
-        try:
-            plans |= read_plans(engine.config, [key])
-        except (ConfigurationError, ValidationError) as error:
-            errors[key] = error
+    plans, errors = read_each(partial(read_plans, engine.config), keys)
     if first := next(iter(errors.values()), None):
         logger.error(
             "Could not read the limits of %s in queue %s. They keep their previous "

@@ -1,4 +1,4 @@
-"""The progress of running jobs, and requests to stop them."""
+"""The progress of running jobs, requests to stop them, and the ids of merged jobs."""
 
 from __future__ import annotations
 
@@ -44,3 +44,14 @@ class StopRequest(RunningJobFields):
     class Meta:
         default_permissions = ()
         constraints = [models.UniqueConstraint(fields=["queue", "id"], name="vtrr_stop_id")]
+
+
+class MergedJob(RunningJobFields):
+    """The id of a unique job that was merged into an identical one."""
+
+    merged_into = KeyField(max_length=values.MAX_ID_LENGTH)
+
+    class Meta:
+        default_permissions = ()
+        constraints = [models.UniqueConstraint(fields=["queue", "id"], name="vtrr_merged_id")]
+        indexes = [models.Index(fields=["queue", "merged_into"], name="vtrr_merged_into")]

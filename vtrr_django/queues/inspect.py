@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -87,10 +87,18 @@ class InspectableQueue(BaseQueue):
     def find(self, job_id: Key) -> JobStatus | None:
         """Return whether a job is waiting, running, completed or failed, with its result.
 
-        Return None if the job is unknown, was cancelled or discarded, or has been pruned.
+        Return None if the job is unknown, was cancelled or discarded, or has been pruned. If a
+        unique job was merged into an identical one, return that.
         """
-        job = self.engine.find(checks.check_lookup_id(job_id, "job_id"))
+        job = self.engine.find(job_id := checks.check_lookup_id(job_id, "job_id"))
+        if job is None and (other := self._merged_into([job_id]).get(job_id)):
+            job = self.engine.find(other)
         return job and replace(job, progress_source=_LazyProgress(self.config.database, job))
+
+    def _merged_into(self, ids: Sequence[str]) -> dict[str, str]:
+        from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
+
+        return RunningJobs(self.engine, self._database()).merged_into(ids)
 
     async def afind(self, job_id: Key) -> JobStatus | None:
         """Asynchronous version of :meth:`find`. It also reads the job's ``progress``."""

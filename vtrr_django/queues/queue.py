@@ -122,6 +122,7 @@ class Queue(InspectableQueue, FinishMixin):
             ValidationError: An item is invalid. Nothing was stored.
             QuotaExceeded: A tenant's jobs were skipped. Those of all tenants within their limits
                 were stored, and the exception's ``done`` is their number.
+            ConfigurationError: The same, because a function in the settings failed for a tenant.
             StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
@@ -154,7 +155,7 @@ class Queue(InspectableQueue, FinishMixin):
         If that job has no unfinished batch, they become ordinary jobs.
         """
         job = current_job()
-        return BatchBlock(self, (job and job.batch_id) or "", None)
+        return BatchBlock(self, (job and job.batch_id) or "", None, job)
 
     def find_batch(self, batch_id: Key) -> BatchStatus | None:
         """Return a batch with its counts, or None if it is unknown or has been pruned."""
@@ -477,9 +478,13 @@ class Queue(InspectableQueue, FinishMixin):
 
     def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
         """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
-        cancelled = self.engine.cancel(checked_ids(ids))
+        wanted = checked_ids(ids)
+        cancelled = set(self.engine.cancel(wanted))
+        if merged := self._merged_into([one for one in wanted if one not in cancelled]):
+            deleted = cancelled.union(self.engine.cancel(list(set(merged.values()))))
+            cancelled.update(one for one in merged if merged[one] in deleted)
         self._finish_changed_batches()
-        return cancelled
+        return [job_id for job_id in wanted if job_id in cancelled]
 
     def purge(self, partition_key: Key | None = None) -> int:
         """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
@@ -496,10 +501,12 @@ class Queue(InspectableQueue, FinishMixin):
             ValidationError: The id is invalid, or the job is a running task of ``make_fair()``.
         """
         job_id = checks.check_lookup_id(job_id, "job_id")
-        if self.cancel(job_id):
+        if self.engine.cancel([job_id]):
+            self._finish_changed_batches()
             return "cancelled"
         if not self.engine.live_ids([job_id]):
-            return None
+            other = self._merged_into([job_id]).get(job_id, job_id)
+            return self.stop(other) if other != job_id and self.engine.live_ids([other]) else None
         if self.holds_for:
             raise ValidationError("job_id", "Celery is running this task. Use Celery's revoke().")
         self.source.running_jobs().stop(job_id)
@@ -533,9 +540,10 @@ class Queue(InspectableQueue, FinishMixin):
     ) -> list[str]:
         """Requeue failed jobs with their retry counts reset, and return their ids.
 
-        Jobs keep their ids. A job loses its ``msg_id`` if a waiting or running job has the same
-        one. If a job with the same id is already waiting or running, the failed job is deleted
-        and its id is not returned. Jobs that another process is requeuing are skipped.
+        Jobs keep their ids, but identical unique jobs are merged. Any other job loses its
+        ``msg_id`` if a waiting or running job has the same one. If a job with the same id is
+        already waiting or running, the failed job is deleted and its id is not returned. Jobs that
+        another process is requeuing are skipped.
 
         Args:
             ids: The failed jobs to requeue. Other ids are ignored. By default, the oldest failed
@@ -544,8 +552,7 @@ class Queue(InspectableQueue, FinishMixin):
             partition_key: Requeue only this tenant's jobs. Cannot be combined with ``ids``.
 
         Raises:
-            ValidationError: An argument is invalid, or ``SHARES`` returned an invalid share.
-            ConfigurationError: The ``SHARES`` function raised an exception.
+            ValidationError: An argument is invalid.
             StoreUnavailable: The database or Redis is unavailable. The exception's ``done`` is
                 the number of jobs already requeued.
         """
@@ -570,8 +577,8 @@ class Queue(InspectableQueue, FinishMixin):
         """Enqueue copies of failed jobs and return the new ids. The failed jobs are kept.
 
         A copy has the original's task, arguments, tenant, weight and priority. Its
-        ``parent_id`` is the original's id, and it has no ``msg_id``. Transactions work as for
-        any enqueue.
+        ``parent_id`` is the original's id, and it has no ``msg_id``. Transactions and unique jobs
+        work as for any enqueue.
 
         Args:
             ids: The failed jobs to copy. Other ids are ignored, and so are jobs that are waiting
@@ -591,4 +598,4 @@ class Queue(InspectableQueue, FinishMixin):
             copy_failed_job(job, fresh_id, once)
             for job, fresh_id in zip(failed, new_job_ids(len(failed)), strict=True)
         ]
-        return store(self, copies, exempt=Exempt.BACKLOG | Exempt.RERUN)
+        return store(self, copies, exempt=Exempt.BACKLOG | Exempt.RERUN | Exempt.SETTINGS)

@@ -12,10 +12,11 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.keys import is_unique, request_key
+from vtrr_django.domain.job.merging import revived
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
-from vtrr_django.limits.plans import declared_shares
 
 _CHUNK: Final = 1000
 
@@ -38,7 +39,7 @@ def requeue_failed(
         else:
             batches = (engine.dead_letters(batch) for batch in batched(ids, _CHUNK))
         for jobs in filter(None, batches):
-            declared = declared_shares(shares, {job.partition_key for job in jobs})
+            declared = engine.shares_of({job.partition_key for job in jobs})
             requeued += engine.requeue([job.id for job in jobs], shares=declared)
     return requeued
 
@@ -94,4 +95,6 @@ def copy_failed_job(failed: NewJob, fresh_id: str, once: checks.Key | None = Non
         ) from error
     if once is not None:
         fresh_id = str(uuid.uuid5(uuid.NAMESPACE_OID, f"vtrr_django/{once}/{failed.id}"))
-    return failed._replace(id=fresh_id, parent_id=failed.id, msg_id=None, given_id=once is not None)
+    key = request_key(str(failed.msg_id)) if is_unique(failed.msg_id) else None
+    job = revived(failed)
+    return job._replace(id=fresh_id, parent_id=failed.id, msg_id=key, given_id=once is not None)

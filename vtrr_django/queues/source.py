@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from itertools import compress
 from typing import TYPE_CHECKING, cast
 
+from django.db import Error
+
 from vtrr_django.core import events, integrations, lost_replies, scope
 from vtrr_django.core.atomic import Call
 from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.unique import start_unique
+from vtrr_django.core.unique.merging import set_options
+from vtrr_django.core.unique.starting import settle_postponed, start_unique
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
+from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing.contact import Contact
@@ -23,6 +29,7 @@ from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.waits import wait_of, with_wait
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
+from vtrr_django.exceptions import Snooze, StoreUnavailable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.source import JobSource, Maintained
 from vtrr_django.limits.throttles import apply_deferred_throttles
@@ -116,26 +123,41 @@ class LocalSource(JobSource):
         """Save outcomes and lease up to ``n`` more jobs in one transaction."""
         seconds = self.lease_seconds(lease_seconds)
         engine = self.queue.engine
-        source = (engine.config.rate and self.queue.limits.limiter) or engine
+        limiter = engine.config.rate and self.queue.limits.limiter
         unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
-        done, jobs = source.finish_and_lease(
-            outcomes, n, worker_id=worker_id, lease_seconds=seconds
+        send = partial(
+            (limiter or engine).finish_and_lease, worker_id=worker_id, lease_seconds=seconds
         )
+        # The lease must not wait for tokens that are about to be refunded.
+        refunds_first = bool(limiter and n) and any(one.is_unstarted for one in outcomes)
+        done, jobs = send(outcomes, 0 if refunds_first else n)
         if not all(done):
             done = lost_replies.confirm(self.queue, outcomes, done, worker_id)
         ended = self._record(outcomes, done)
+        if refunds_first:
+            with self._report_errors():
+                _, jobs = send([], n)
         self.queue.recorder.leased(jobs, worker_id, seconds)
         events.finished(self.queue, outcomes, done, ended, unknown, worker_id=worker_id)
         return done, jobs
 
     def _record(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
-        """Count saved outcomes. Jobs that were released unstarted don't use up the ``RATE``."""
+        """Count saved outcomes. Jobs that never started don't use up the ``RATE``."""
         recorder = self.queue.recorder
-        if self.config.rate is not None and (limiter := self.queue.limits.limiter) is not None:
-            unstarted = [one for one in compress(outcomes, done) if one.is_unstarted]
-            if unstarted:
-                limiter.refund([recorder.age(one.token) for one in unstarted])
+        if unstarted := [one for one in compress(outcomes, done) if one.is_unstarted]:
+            if (limiter := self.queue.limits.limiter) is not None:
+                limiter.refund({one.token: recorder.age(one.token) for one in unstarted})
+            with self._report_errors():
+                settle_postponed(self.queue.engine, unstarted)
         return recorder.finished(outcomes, done)
+
+    @contextmanager
+    def _report_errors(self) -> Iterator[None]:
+        """Log an outage after the caller's work is done, because it must still get its result."""
+        try:
+            yield
+        except (StoreUnavailable, Error) as error:
+            self.queue.engine.on_left_undone(error)
 
     def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
         """Send Celery triggers for jobs that can run now that these leases have ended.
@@ -177,6 +199,9 @@ class LocalSource(JobSource):
             return scope.call_in_scope(self.queue, lease, call, atomic=atomic)
         finally:
             apply_deferred_throttles(lease.job)
+            if is_fan_out(lease.job, has_snoozed=isinstance(sys.exception(), Snooze)):
+                with self._report_errors():
+                    set_options(self.queue.engine, lease.job.id, {FAN_OUT_OPTION: True})
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:
         events.started(self.queue, job, worker_id)

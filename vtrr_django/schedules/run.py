@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Any, Final
 from vtrr_django.core.enqueue import Exempt, Insertion
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
+from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
-from vtrr_django.limits.backlog import backlog_errors
-from vtrr_django.limits.plans import Declared
+from vtrr_django.limits.backlog import compare_backlogs, read_limits
+from vtrr_django.limits.settings import read_each
 from vtrr_django.schedules.schedule import Schedule
 from vtrr_django.schedules.tenants import Tenant, load_tenants
 
@@ -121,19 +121,19 @@ class Run:
 
         A tenant whose share or backlog limit cannot be read must not stop the others' jobs.
         """
-        engine, errors = self.schedule.queue.engine, []
-        try:
-            errors = backlog_errors(engine, jobs)
-        except (ConfigurationError, ValidationError) as error:
-            message = "PARTITION_BACKLOG was not applied to jobs of schedule %s. Error: %s"
-            logger.exception(message, self.schedule.name, error, extra=self._extra)
+        engine, keys = self.schedule.queue.engine, {job.partition_key for job in jobs}
+        engine.lock_for_writing()
+        limits, unreadable = read_each(partial(read_limits, engine.config), keys)
+        if error := next(iter(unreadable.values()), None):
+            message = "PARTITION_BACKLOG was not applied to %s of schedule %s. Error: %s"
+            names = (pluralize(len(unreadable), "tenant"), self.schedule.name)
+            logger.error(message, *names, error, exc_info=error, extra=self._extra)
+        errors = compare_backlogs(engine, jobs, limits)
         if full := {error.partition_key for error in errors}:
             names = (self.schedule.name, pluralize(len(full), "tenant"))
             logger.warning("Schedule %s skipped %s. %s", *names, errors[0], extra=self._extra)
         jobs = [job for job in jobs if job.partition_key not in full]
-        # Workers look up unknown plans.
-        declared = Declared(engine.shares_of({job.partition_key for job in jobs}), {})
-        return Insertion(self.schedule.queue, jobs, declared, Exempt.RERUN)
+        return Insertion(self.schedule.queue, jobs, exempt=Exempt.RERUN | Exempt.SETTINGS)
 
     def _log_error(self, error: BaseException) -> None:
         names = (self.schedule.name, self.schedule.queue.name, error_text.reason(error))

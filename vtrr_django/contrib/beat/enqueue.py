@@ -25,6 +25,9 @@ from vtrr_django.tasks.unique import is_unique_call
 _OPTIONS: Final = options_without(Trait.ONE_JOB)
 KEYS: Final = ("queue", "task", "partition_key", "partitions", "args", "kwargs", *_OPTIONS)
 
+_Tenants = tuple[list[str], list[ValidationError]]
+"""The valid keys, and an error for each other one."""
+
 
 def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
     """Validate and enqueue the jobs, and return their ids.
@@ -45,11 +48,16 @@ def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
     item = target.item | {key: options[key] for key in _OPTIONS if key in options}
     if is_unique_call(item, runnable):
         message_id = None
+    keys, invalid = _partition_keys(options, runnable)
     jobs = [
         (key, item if message_id is None else {**item, "msg_id": _msg_id(message_id, key)})
-        for key in _partition_keys(options, runnable)
+        for key in keys
     ]
-    return queue.put_each(runnable.name, jobs)
+    ids = queue.put_each(runnable.name, jobs)
+    if invalid:
+        invalid[0].add_note(f"Skipped tenants: {len(invalid):,}. Enqueued jobs: {len(ids):,}.")
+        raise invalid[0]
+    return ids
 
 
 def _required_string(options: Mapping[str, Any], key: str) -> str:
@@ -77,7 +85,7 @@ def _find_task(queue: Queue, name: str) -> Runnable:
     return found
 
 
-def _partition_keys(options: Mapping[str, Any], runnable: Runnable) -> list[str]:
+def _partition_keys(options: Mapping[str, Any], runnable: Runnable) -> _Tenants:
     if "partitions" in options:
         if "partition_key" in options:
             raise ValidationError(
@@ -92,10 +100,10 @@ def _partition_keys(options: Mapping[str, Any], runnable: Runnable) -> list[str]
         )
     key = options.get("partition_key", "")
     required = not isinstance(runnable, Handler)
-    return [checks.check_partition_key(key, "partition_key", required=required)]
+    return [checks.check_partition_key(key, "partition_key", required=required)], []
 
 
-def _load_tenants(path: str) -> list[str]:
+def _load_tenants(path: str) -> _Tenants:
     """Call a function that returns tenant keys, validate them and remove duplicates."""
     keys = _import_function(path)()
     if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
@@ -104,10 +112,14 @@ def _load_tenants(path: str) -> list[str]:
             f"{path}() must return an iterable of tenant keys, not {checks.describe(keys)}.",
         )
     checked: dict[str, None] = {}
+    invalid = []
     for index, key in enumerate_limited(keys, "partitions"):
         where = f"{path}()[{index}], {checks.describe(key)}"
-        checked[checks.check_partition_key(key, where, required=True)] = None
-    return list(checked)
+        try:
+            checked[checks.check_partition_key(key, where, required=True)] = None
+        except ValidationError as error:
+            invalid.append(error.with_traceback(None))
+    return list(checked), invalid
 
 
 def _import_function(path: str) -> Any:

@@ -1,36 +1,16 @@
-"""The keys of unique jobs. They are ``msg_id`` values that never match a finished job.
-
-An ``until_started`` job exchanges its WAITING key for a RUNNING key before it starts. That lets one
-more job be enqueued, which cannot start while the first is running.
-"""
+"""Validate the options of unique jobs."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence, Set
 from inspect import Parameter, Signature
-from typing import Final, Literal, TypeAlias
+from typing import Literal, TypeAlias
 
+from vtrr_django.domain.job.keys import PREFIXES
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ValidationError
 
 Unique: TypeAlias = Literal["until_started", "until_finished", False]
-
-PREFIX: Final = "vtrr-unique/"
-WAITING: Final = PREFIX + "waiting/"
-RUNNING: Final = PREFIX + "running/"
-
-PREFIXES: Final = {"until_started": WAITING, "until_finished": PREFIX + "live/"}
-
-
-def is_unique(msg_id: str | None) -> bool:
-    """Return whether a ``msg_id`` is the key of a unique job."""
-    return msg_id is not None and msg_id.startswith(PREFIX)
-
-
-def start_keys(msg_id: str) -> tuple[str, str]:
-    """Return the RUNNING key for a WAITING key, and the start of the keys of waiting retries."""
-    digest = msg_id.removeprefix(WAITING).partition("/")[0]
-    return RUNNING + digest, f"{WAITING}{digest}/"
 
 
 def check_unique(value: object, path: str) -> str:

@@ -161,6 +161,12 @@ LEASE_TIMEOUT = "vtrr_django.LeaseTimeout"
 UNKNOWN_TASK = "unknown task name"
 """The reason recorded when a worker snoozes a job because its task is not registered."""
 
+_FAILURES_BEFORE_START = tuple(
+    f".exceptions.{name}"
+    for name in ("JobExpired", "JobStopped", "ValidationError", "TaskRevokedError", "NotRegistered")
+)
+"""Our and Celery's errors. With any other, a run time of 0 may only have been rounded."""
+
 
 class OutcomeKind(enum.Enum):
     """The ways in which a worker can end a lease."""
@@ -205,7 +211,9 @@ class Outcome:
 
     @property
     def is_unstarted(self) -> bool:
-        """Whether a worker is returning a job that it never started. Rates don't count those."""
+        """Whether the job never started. Rates don't count those."""
+        if self.kind is OutcomeKind.FAIL:
+            return self.runtime == 0 and self.error_class.endswith(_FAILURES_BEFORE_START)
         return self.kind in (OutcomeKind.RELEASE, OutcomeKind.SNOOZE) and self.runtime == 0
 
 

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final
+from typing import Any, Final
+
+from vtrr_django.domain.payloads.payload import load_options
 
 BATCH_OPTION: Final = "vtrr_batch"
 """The payload option that has the id of a member's or a callback's batch."""
 
 BATCH_MARK: Final = f'"{BATCH_OPTION}":"'
 """Stores find the option by this text, so that they don't parse every payload."""
+
+OWNERS_OPTION: Final = "vtrr_owners"
+"""The payload option of a job that several batches requested. "" stands for other requests."""
 
 BATCH_ID_LENGTH: Final = 36
 
@@ -43,6 +49,21 @@ class BatchStatus:
     finished_at: datetime | None
 
 
-def batch_of(payload: str) -> str:
-    """Return the id of the batch from a payload that contains ``BATCH_MARK``."""
-    return payload.rpartition(BATCH_MARK)[2][:BATCH_ID_LENGTH]
+def batches_of(payload: str) -> list[str]:
+    """Return the ids of the batches from a payload that contains ``BATCH_MARK``."""
+    if OWNERS_OPTION in payload:
+        return list(filter(None, owners(load_options(payload))))
+    return [payload.rpartition(BATCH_MARK)[2][:BATCH_ID_LENGTH]]
+
+
+def owners(options: Mapping[str, Any] | None) -> list[str]:
+    """Return the batches that requested a job, and "" if it was also requested outside any."""
+    options = options or {}
+    return options.get(OWNERS_OPTION) or [options.get(BATCH_OPTION, "")]
+
+
+def owner_options(names: Iterable[str]) -> dict[str, Any]:
+    """Reverse :func:`owners`. An option that the job doesn't need is None."""
+    unique = list(dict.fromkeys(names))
+    first = next(filter(None, unique), None)
+    return {BATCH_OPTION: first, OWNERS_OPTION: unique if len(unique) > 1 else None}

@@ -147,12 +147,14 @@ def read_metadata(payload: str) -> dict[str, Any] | None:
     return json.loads(payload).get("metadata") if '"metadata":' in payload else None
 
 
-def add_option(payload: str, name: str, value: str) -> str:
-    """Set one of the options of a stored payload."""
-    if '"options":' not in payload:
-        return f'{payload[:-1]},"options":{_encode({name: value})}}}'
-    body = json.loads(payload)
-    return _encode(body | {"options": body.get("options", {}) | {name: value}})
+def change_options(payload: str, changes: Mapping[str, Any]) -> str:
+    """Set options of a stored payload, and remove those that are None."""
+    body = json.loads(payload) if '"options":' in payload else None
+    options = {**(body or {}).pop("options", {}), **changes}
+    kept = {name: value for name, value in options.items() if value is not None}
+    if body is None:
+        return f'{payload[:-1]},"options":{_encode(kept)}}}' if kept else payload
+    return _encode(body | {"options": kept} if kept else body)
 
 
 def with_arguments(payload: str, args: list[Any]) -> str:

@@ -70,12 +70,12 @@ class Rate:
         """Return the bucket after ``count`` jobs have started."""
         return max(empty_at or 0, now - self.refill) + count * self.interval
 
-    def refund(self, empty_at: int, held: int) -> int:
-        """Return the bucket after a job that never started was released, ``held`` after its lease.
+    def refund(self, empty_at: int, held: int, count: int) -> int:
+        """Return the bucket after ``count`` jobs of one lease ended unstarted, ``held`` later.
 
-        That time is not refunded. Without the job, the bucket could have been full meanwhile.
+        That time is not refunded. Without the jobs, the bucket could have been full meanwhile.
         """
-        return empty_at - max(0, self.interval - held)
+        return empty_at - max(0, count * self.interval - held)
 
     def available_at(self, empty_at: int | None) -> int:
         """Return when the next job may start. That can be in the past."""

@@ -29,6 +29,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
@@ -39,7 +40,7 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.redis import codec, inspect
+from vtrr_django.engines.redis import codec, inspect, unique
 from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
@@ -70,6 +71,7 @@ class RedisEngine(Engine):
 
     limits_rates = True
     has_unique_jobs = True
+    merges_jobs = True
     has_batches = True
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
@@ -169,6 +171,12 @@ class RedisEngine(Engine):
 
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
         return bool(int(self.commands.run("take_msg_id", job_id, token, msg_id, spare)))
+
+    def read_jobs(self, ids: Sequence[str] = (), msg_ids: Sequence[str] = ()) -> list[StoredJob]:
+        return unique.read_jobs(self.commands, ids, msg_ids)
+
+    def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
+        return unique.change_jobs(self.commands, self._history.members, changes)
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []
@@ -357,6 +365,7 @@ class RedisEngine(Engine):
         with count_progress(lambda: len(requeued)):
             for jobs in requeue_in_batches(requeue, ids, limit, _CHUNK):
                 requeued += [job.id for job in jobs]
+                self.on_requeued(jobs)
         return requeued
 
     def discard(self, ids: Sequence[str]) -> list[str]:

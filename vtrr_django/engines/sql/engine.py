@@ -27,6 +27,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.leasing.listener import Listener
@@ -34,7 +35,7 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.sql import inspect
+from vtrr_django.engines.sql import inspect, unique
 from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals, read_unblocked
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
@@ -49,7 +50,6 @@ from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
-from vtrr_django.engines.sql.unique import take_msg_id
 from vtrr_django.exceptions import VTRRError, count_progress
 from vtrr_django.models.tables import JOB, SCHEDULED
 
@@ -77,6 +77,7 @@ class SQLEngine(Engine):
     counts_together = True
     limits_rates = True
     has_unique_jobs = True
+    merges_jobs = True
     has_batches = True
 
     def __init__(self, name: str, config: QueueConfig) -> None:
@@ -247,8 +248,21 @@ class SQLEngine(Engine):
         return open_listener(engines[0].config.database, [engine.name for engine in engines])
 
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
-        take = partial(take_msg_id, job_id=job_id, token=token, msg_id=msg_id, spare=spare)
+        take = partial(unique.take_msg_id, job_id=job_id, token=token, msg_id=msg_id, spare=spare)
         return self.store.transact(partial(take, queue=self.name))
+
+    def read_jobs(self, ids: Sequence[str] = (), msg_ids: Sequence[str] = ()) -> list[StoredJob]:
+        return self.store.call(partial(unique.read_jobs, queue=self.name, ids=ids, msg_ids=msg_ids))
+
+    def ids_with_prefix(self, prefix: str) -> list[str]:
+        return self.store.call(partial(unique.ids_with_prefix, queue=self.name, prefix=prefix))
+
+    def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
+        change = partial(unique.change_jobs, members=self._history.members, changes=changes)
+        done = self.store.transact(change)
+        with self._report_errors(done=True):
+            self._update_partitions({one.job.partition_key for one in changes if one.absorbs})
+        return done
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         # A Celery task waits for this renewal before it starts, so it avoids a transaction.
@@ -406,12 +420,14 @@ class SQLEngine(Engine):
         with count_progress(lambda: len(jobs)):
             for batch in requeue_in_batches(self._requeue, ids, limit, _BATCH_SIZE):
                 jobs += batch
+                self.on_requeued(batch)
             self._partitions.refresh({job.partition_key for job in jobs}, shares)
         return [job.id for job in jobs]
 
     def _requeue(self, ids: Sequence[str] | None, limit: int) -> tuple[list[NewJob], int]:
         def work(cursor: Cursor) -> tuple[list[NewJob], int]:
             failed = self._history.lock_failed(cursor, ids, limit)
+            self._history.members.reopen(cursor, failed.values())
             jobs = self._enqueuer.requeue(cursor, list(failed.values()))
             self._history.delete_failed(cursor, failed)
             return jobs, len(failed)

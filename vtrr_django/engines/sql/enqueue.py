@@ -20,8 +20,8 @@ from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.calls.unique import is_unique
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
+from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partitions import Partitions

@@ -65,7 +65,8 @@ class Finisher:
             accepted |= self.move_to_history(cursor, final)
         if others := {i: o for i, o in enumerate(outcomes) if i not in final}:
             accepted |= self._reschedule(cursor, others, result.returned)
-            self._refund(cursor, [job for i, job in accepted.items() if outcomes[i].is_unstarted])
+        if unstarted := [job for i, job in accepted.items() if outcomes[i].is_unstarted]:
+            self._refund(cursor, unstarted)
         for index, job in accepted.items():
             result.done[index] = True
             result.freed.add(job.partition_key)
@@ -165,11 +166,12 @@ class Finisher:
         """Return the tokens of unstarted jobs. Partitions without a rate are not locked."""
         spent = _HAS_BUCKET.rows(cursor, self.name, [job.partition_key for job in jobs])
         rows, _ = self.stuck.lock(cursor, [key for (key,) in spent])
+        now = max(job.ended_at for job in jobs)
         for row in rows:
             if (rate := row.effective_rate(self.config)) and (empty_at := row.empty_at):
-                for job in jobs:
-                    if job.partition_key == row.partition_key:
-                        empty_at = rate.refund(empty_at, job.ended_at - job.claimed_at)
+                own = [job for job in jobs if job.partition_key == row.partition_key]
+                for claimed_at, count in Counter(job.claimed_at for job in own).items():
+                    empty_at = rate.refund(empty_at, now - claimed_at, count)
                 sql = f"UPDATE {PARTITION} SET empty_at = %s WHERE id = %s"
                 cursor.run(sql, [empty_at, row.id])
 

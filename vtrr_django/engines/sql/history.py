@@ -16,7 +16,9 @@ from vtrr_django.db.limits import may_be_too_large
 from vtrr_django.db.store import Store, field_time
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
-from vtrr_django.domain.job.batch_status import BATCH_MARK, batch_of
+from vtrr_django.domain.job.batch_status import BATCH_MARK, batches_of
+from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.domain.job.merging import revived
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.lookups import Lookup
@@ -37,8 +39,8 @@ _RESULTS = Table(RESULT, [*_COMPLETED.columns, "result", "attempts"], overwrite=
 _FAILED = Table(
     FAILED, [*_HISTORY_COLUMNS, "failed_at", "reason", "error_class", "traceback", "attempts"]
 )
-_COPIED = ("id", "task_name", "payload", "partition_key", "weight", "priority")
-_REQUEUED = (*_COPIED, "msg_id", "parent_id")
+_COPIED = ("id", "task_name", "payload", "partition_key", "weight", "priority", "msg_id")
+_REQUEUED = (*_COPIED, "parent_id")
 
 _RECENT = 20
 
@@ -95,6 +97,11 @@ ENDED_COLUMNS = ", ".join(_ENDED_FIELDS[: _ENDED_FIELDS.index("ended_at")])
 
 def _new_job(columns: Sequence[str], row: Sequence[Any], **more: Any) -> NewJob:
     return NewJob(**dict(zip(columns, row, strict=True)), **more)
+
+
+def _to_copy(row: Sequence[Any]) -> NewJob:
+    job = _new_job(_COPIED, row)
+    return job if is_unique(job.msg_id) else job._replace(msg_id=None)
 
 
 def timeout_failure(timeouts: int, worker_id: str | None) -> Failure:
@@ -202,7 +209,7 @@ class History:
         completed, results, failed, members = [], [], [], []
         for job in jobs:
             if BATCH_MARK in job.payload:
-                members.append((job.id, batch_of(job.payload), job.failure is not None))
+                members.append((job.id, batches_of(job.payload), job.failure is not None))
             if job.failure:
                 reason, error_class, traceback = job.failure
                 failed.append([*values(job), reason, error_class[:255], traceback, job.attempts])
@@ -311,7 +318,7 @@ class History:
             f"WHERE queue = %s{where} ORDER BY failed_at, seq LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, *(ids or []), limit],
         )
-        return {seq: _new_job(_REQUEUED, row, given_id=True) for seq, *row in rows}
+        return {seq: revived(_new_job(_REQUEUED, row, given_id=True)) for seq, *row in rows}
 
     def delete_failed(self, cursor: Cursor, locked: dict[int, NewJob]) -> None:
         _delete(cursor, FAILED, list(locked))
@@ -327,9 +334,9 @@ class History:
         sql = f"SELECT {', '.join(_COPIED)} FROM {FAILED} WHERE queue = %s"
         if ids is None:
             rows = self.store.read(f"{sql} ORDER BY failed_at, seq LIMIT %s", [self.name, limit])
-            return [_new_job(_COPIED, row) for row in rows]
+            return list(map(_to_copy, rows))
         rows = self.store.call(lambda cursor: cursor.rows_in(f"{sql} AND id IN", [self.name], ids))
-        jobs = {job.id: job for job in (_new_job(_COPIED, row) for row in rows)}
+        jobs = {job.id: job for job in map(_to_copy, rows)}
         return [jobs[job_id] for job_id in ids if job_id in jobs]
 
     def add_stats(self, stats: QueueStats) -> QueueStats:

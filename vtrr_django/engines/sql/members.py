@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.batch_status import BATCH_MARK
+from vtrr_django.domain.job.merging import Change
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.models.batches import BATCH, CANCELLED, COMPLETED, FAILED, MEMBER, PENDING
+from vtrr_django.models.batches import BATCH, CANCELLED, COMPLETED, FAILED, MEMBER, PENDING, Batch
 
 MAX_CHANGED = 10_000
 """This limits memory in a process that does no maintenance."""
@@ -16,6 +19,14 @@ MAX_CHANGED = 10_000
 # "state + 0" keeps the planner from using the other index.
 _SET_STATE = f"UPDATE {MEMBER} SET state = %s WHERE queue = %s AND job_id = %s AND state + 0"
 _PENDING_BATCHES = Lookup(MEMBER, "job_id", "batch", f" AND state + 0 = {PENDING}")
+_FAILED_MEMBERS = Lookup(MEMBER, "job_id", "id, batch", f" AND state + 0 = {FAILED}")
+_BATCHES = Lookup(MEMBER, "job_id", "job_id, batch")
+
+
+def _absorbed_members(changes: Sequence[Change]) -> dict[str, str]:
+    """Map the ids of absorbed members to the ids of the jobs that replace them."""
+    pairs = ((job, change.job) for change in changes for job in change.absorbs)
+    return {job.id: target.id for job, target in pairs if BATCH_MARK in job.payload}
 
 
 @dataclass
@@ -26,20 +37,52 @@ class Members:
     alias: str
     changed: set[str]
 
-    def record(self, cursor: Cursor, jobs: Iterable[tuple[str, str, bool]]) -> None:
-        """Record ended jobs, given the id and batch of each and whether it failed."""
-        rows, batches = [], set()
-        for job_id, batch, failed in jobs:
-            if batch == job_id:
+    def record(self, cursor: Cursor, jobs: Iterable[tuple[str, list[str], bool]]) -> None:
+        """Record ended jobs, given the id and the batches of each and whether it failed."""
+        rows, changed = [], set()
+        for job_id, batches, failed in jobs:
+            if batches == [job_id]:
                 # On Redis, the process that enqueued this callback may have died before its commit.
                 sql = f"UPDATE {BATCH} SET finished_at = COALESCE(finished_at, %s) WHERE id = %s"
-                cursor.run(sql, [cursor.now(), batch])
+                cursor.run(sql, [cursor.now(), job_id])
             else:
                 rows.append((FAILED if failed else COMPLETED, self.queue, job_id))
-                batches.add(batch)
+                changed.update(batches)
         if rows:  # A failed member may have been requeued.
             cursor.run_each(f"{_SET_STATE} IN ({PENDING}, {FAILED})", rows)
-            self._report(batches)
+            self._report(changed)
+
+    def reopen(self, cursor: Cursor, jobs: Iterable[NewJob]) -> None:
+        """Make requeued jobs pending again, unless their batch has finished or was cancelled."""
+        ids = [job.id for job in jobs if BATCH_MARK in job.payload]
+        if not (failed := _FAILED_MEMBERS.rows(cursor, self.queue, ids)):
+            return
+        # The lock keeps a batch from finishing meanwhile.
+        batches = Batch.objects.using(self.alias).select_for_update().order_by("id")
+        wanted = batches.filter(id__in={batch for _, batch in failed})
+        is_open = set(wanted.filter(finished_at=None, cancel_requested_at=None).values_list("id"))
+        rows = [(pk,) for pk, batch in failed if (batch,) in is_open]
+        cursor.run_each(f"UPDATE {MEMBER} SET state = {PENDING} WHERE id = %s", rows)
+
+    def move(self, cursor: Cursor, changes: Sequence[Change]) -> None:
+        """Replace absorbed members with the jobs that absorbed them."""
+        targets = _absorbed_members(changes)
+        rows = self.lock_absorbed(cursor, changes)
+        present = set(_BATCHES.rows(cursor, self.queue, targets.values()))
+        moved, repeated = [], []
+        for pk, job_id, batch, state in rows:
+            if (targets[job_id], batch) not in present:
+                present.add((targets[job_id], batch))
+                moved.append((targets[job_id], pk))
+            elif state == PENDING:
+                repeated.append(pk)
+        cursor.run_each(f"UPDATE {MEMBER} SET job_id = %s WHERE id = %s", moved)
+        cursor.delete(MEMBER, "id", repeated)
+
+    def lock_absorbed(self, cursor: Cursor, changes: Sequence[Change]) -> list[Row]:
+        """Lock and return the rows that :meth:`move` would change."""
+        rows = Lookup(MEMBER, "job_id", "id, job_id, batch, state", lock=cursor.dialect.lock_wait)
+        return rows.rows(cursor, self.queue, _absorbed_members(changes))
 
     def remove(self, cursor: Cursor, ids: Sequence[str]) -> None:
         """Record that waiting jobs were deleted."""

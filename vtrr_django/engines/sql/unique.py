@@ -1,13 +1,20 @@
-"""Move a ``msg_id`` to a leased job. See :meth:`Engine.take_msg_id`."""
+"""Read and change the keys and payloads of live jobs. ``Engine`` describes each function."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from django.db import IntegrityError
 
 from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict
-from vtrr_django.engines.sql.lookups import Lookup, update_all
+from vtrr_django.domain.job.merging import Change, StoredJob
+from vtrr_django.engines.sql.lookups import Lookup, delete_jobs, update_all, update_each
+from vtrr_django.engines.sql.members import Members
 from vtrr_django.models.tables import JOB, LEASED
+
+_TAKEN = "Another job took the same msg_id."
 
 
 def take_msg_id(
@@ -27,5 +34,60 @@ def take_msg_id(
     try:
         update_all(cursor, "msg_id = %s", [msg_id], seqs)
     except IntegrityError as error:
-        raise Conflict("Another job took the same msg_id.") from error
+        raise Conflict(_TAKEN) from error
     return True
+
+
+def read_jobs(
+    cursor: Cursor, *, queue: str, ids: Sequence[str], msg_ids: Sequence[str]
+) -> list[StoredJob]:
+    """Return each job once."""
+    dialect, jobs = cursor.dialect, {}
+    columns = f"id, partition_key, task_name, payload, msg_id, state, created_at, {dialect.clock}"
+    for column, values in (("id", ids), ("msg_id", msg_ids)):
+        rows = Lookup(JOB, column, columns).rows(cursor, queue, values, dialect.clock_params())
+        for job_id, key, task, payload, msg_id, state, created, now in rows:
+            times = from_microseconds(created), from_microseconds(int(now))
+            jobs[job_id] = StoredJob(job_id, key, task, payload, msg_id, state == LEASED, *times)
+    return list(jobs.values())
+
+
+def ids_with_prefix(cursor: Cursor, *, queue: str, prefix: str) -> list[str]:
+    """Read a range of the index."""
+    rows = cursor.rows(
+        f"SELECT id FROM {JOB}{cursor.dialect.using('vtrr_job_msg_id')} "
+        "WHERE queue = %s AND msg_id BETWEEN %s AND %s ORDER BY msg_id LIMIT 1000",
+        [queue, prefix, prefix + "~"],
+    )
+    return [job_id for (job_id,) in rows]
+
+
+def change_jobs(cursor: Cursor, *, members: Members, changes: Sequence[Change]) -> list[bool]:
+    """Return whether each change was applied."""
+    queue, lock = members.queue, cursor.dialect.lock_skip
+    ids = [job.id for change in changes for job in (change.job, *change.absorbs)]
+    rows = Lookup(JOB, "id", "id, seq, payload, msg_id, state", lock=lock).rows(cursor, queue, ids)
+    seqs = {job_id: seq for job_id, seq, *_ in rows}
+    current = {(job_id, payload, key, state == LEASED) for job_id, _, payload, key, state in rows}
+    new_keys = [str(one.msg_id) for one in changes if one.msg_id != one.job.msg_id]
+    taken = {key for (key,) in Lookup(JOB, "msg_id", "msg_id").rows(cursor, queue, new_keys)}
+
+    def is_valid(change: Change) -> bool:
+        jobs = (change.job, *change.absorbs)
+        is_free = change.msg_id == change.job.msg_id or change.msg_id not in taken
+        return is_free and current >= {(j.id, j.payload, j.msg_id, j.is_leased) for j in jobs}
+
+    done = list(map(is_valid, changes))
+    valid = [change for change, ok in zip(changes, done, strict=True) if ok]
+    delete_jobs(cursor, [seqs[job.id] for change in valid for job in change.absorbs])
+    updates = [
+        (one.payload, one.msg_id, seqs[one.job.id])
+        for one in valid
+        if (one.payload, one.msg_id) != (one.job.payload, one.job.msg_id)
+    ]
+    try:
+        update_each(cursor, "payload = %s, msg_id = %s", updates)
+    except IntegrityError as error:
+        raise Conflict(_TAKEN) from error
+    members.move(cursor, valid)
+    return done

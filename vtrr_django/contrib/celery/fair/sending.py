@@ -31,7 +31,7 @@ from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
-from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
 from vtrr_django.limits.backlog import compare_backlogs, read_limits
@@ -156,7 +156,7 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
                 "retry", "It was requested in a transaction that has locked the queue."
             )
         engine.lock_for_writing()
-        _store(queue, job, *read())
+        _store(queue, job, current_job(), *read())
         events.enqueued(queue, [job], [job.id], engine.transaction_alias)
         return
     declared, limits = _call_as_sender(read)
@@ -165,7 +165,7 @@ def _hold(queue: Queue, job: NewJob, *, in_task: bool) -> None:
     # A task waits longer, because an error would lose its retry or the rest of its chain.
     deadline = time.monotonic() + (queue.config.lease_seconds if in_task else 0.0)
     while True:
-        store = partial(_store, queue, job, declared, limits)
+        store = partial(_store, queue, job, parent, declared, limits)
         try:
             _ = store() if engine.transaction_alias is None else call_apart(store)
         except StoreUnavailable as error:
@@ -186,7 +186,7 @@ def _read_settings(
     config = queue.config
     try:
         has_limit = config.partition_backlog is not None and not is_continuing
-        limits = read_limits(config, [job]) if has_limit else {}
+        limits = read_limits(config, [job.partition_key]) if has_limit else {}
         return read_declared(config, [job.partition_key]), limits
     except (ConfigurationError, ValidationError) as error:
         if not is_continuing:
@@ -196,8 +196,14 @@ def _read_settings(
         return Declared({}, {}), {}
 
 
-def _store(queue: Queue, job: NewJob, declared: Declared, limits: Mapping[str, int]) -> None:
-    if errors := compare_backlogs(queue.engine, [job], limits):
+def _store(
+    queue: Queue,
+    job: NewJob,
+    parent: LeasedJob | None,
+    declared: Declared,
+    limits: Mapping[str, int],
+) -> None:
+    if errors := compare_backlogs(queue.engine, [job], limits, parent):
         raise errors[0]
     Insertion(queue, [job], declared).write()
 

@@ -109,8 +109,8 @@ def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[
     queue, request = task.vtrr_queue, task.request
     schema, retries = schemas.of_request(request), request.retries or 0
     item: dict[str, Any] = {"task": name, "args": args, "kwargs": kwargs, "partition_key": schema}
-    if request.expires:  # Messages that were merged into this job would expire with it.
-        item |= {"expires": maybe_make_aware(maybe_iso8601(request.expires)), "unique": False}
+    if request.expires:
+        item["expires"] = maybe_make_aware(maybe_iso8601(request.expires))
     if is_unique_call(item, queue.resolve(name)):  # Its msg_id is taken, so its id finds repeats.
         item["id"] = str(uuid.uuid5(uuid.NAMESPACE_URL, f"celery/{request.id}"))
     else:

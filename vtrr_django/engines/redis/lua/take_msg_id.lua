@@ -8,20 +8,12 @@
 
 call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
 
-local function rename(id, msg_id)
-  local details = records().read_details(id)
-  records().release_ids(id, details, nil)
-  details.msg_id = msg_id
-  records().write_details(id, details)
-  call('HSET', key.msg_id, msg_id, id)
-end
-
 local id, msg_id = ARGV[2], ARGV[4]
 if call('HGET', key.lease, id) ~= ARGV[3] then return 0 end
 local other = call('HGET', key.msg_id, msg_id)
 if other and other ~= id and records().read_details(other).msg_id == msg_id then
   if call('HEXISTS', key.task, other) == 0 then return 0 end
-  rename(other, ARGV[5] .. other)
+  records().rename(other, ARGV[5] .. other)
 end
-rename(id, msg_id)
+records().rename(id, msg_id)
 return 1

@@ -125,8 +125,9 @@ end
 -- Apply one outcome, and return whether the job left the queue. An outcome has these values: kind
 -- (ack|fail|retry|snooze|release), id, token, delay in microseconds, runtime in seconds ("" to
 -- measure it), reason, error_class, traceback, JSON to keep (the result of an ack, the error of a
--- retry or snooze, or ""), and a new delivery count (or "").
-local function finish(job, kind, delay, runtime, reason, error_class, traceback, json, count)
+-- retry or snooze, or ""), a new delivery count (or ""), and "1" if the job never started.
+local function finish(job, kind, delay, runtime, reason, error_class, traceback, json, count,
+                      unstarted)
   local part, at_once = partition_of(job.name), kind == 'release'
   if count ~= '' and (job.has_details or count ~= '0') then count_attempts(job, tonumber(count)) end
   local ran = tonumber(runtime)
@@ -136,9 +137,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
     cost().charge(part, ran - charged)
     if kind ~= 'release' then cost().update_average(job, ran) end
   end
-  if part.limits and (kind == 'release' or kind == 'snooze') and tonumber(runtime) == 0 then
-    rates().refund(part, (lease_of(job)))
-  end
+  if part.limits and unstarted == '1' then rates().refund(part, (lease_of(job))) end
   if kind == 'ack' then
     end_job(job, ran, nil, json ~= '' and json or nil)
   elseif kind == 'fail' then
@@ -162,7 +161,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
   return kind == 'ack' or kind == 'fail'
 end
 
-local OUTCOME = 10
+local OUTCOME = 11
 
 -- Apply the outcomes starting at ARGV[from]. Return a string with "1" or "0" for each.
 local function finish_all(from, count)

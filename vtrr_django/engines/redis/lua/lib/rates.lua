@@ -64,11 +64,15 @@ local function spend(part)
   end
 end
 
--- Return the token of a job that was leased at `claimed` and never started.
+-- Return the token of a job that was leased at `claimed` and never started. The time since then is
+-- deducted once for all jobs of that lease.
 local function refund(part, claimed)
   local limits, interval = part.limits, rate_of(part.limits)
   if interval and limits.empty_at then
-    limits.empty_at = limits.empty_at - math.max(0, interval - (now - claimed))
+    part.held = part.held or {}
+    local held = part.held[claimed] or now - claimed
+    part.held[claimed] = math.max(0, held - interval)
+    limits.empty_at = limits.empty_at - math.max(0, interval - held)
     store(part)
   end
 end

@@ -78,6 +78,14 @@ local function release_ids(id, details, ended)
   end
 end
 
+local function rename(id, msg_id)
+  local details = read_details(id)
+  release_ids(id, details, nil)
+  details.msg_id = msg_id
+  write_details(id, details)
+  call('HSET', key.msg_id, msg_id, id)
+end
+
 -- Delete the records of a job that is no longer ready or scheduled.
 local function erase(id)
   release_ids(id, read_details(id), nil)
@@ -90,4 +98,4 @@ end
 
 return { write_meta = write_meta, join = join, restore_position = restore_position, leave = leave,
          read_details = read_details, write_details = write_details,
-         release_ids = release_ids, erase = erase }
+         release_ids = release_ids, rename = rename, erase = erase }

@@ -1,0 +1,451 @@
+"""Mix all features at random, and check the rules in docs/reliability.md.
+
+The machine only records what was requested and what has run. It doesn't predict the queue.
+"""
+
+import logging
+import os
+import sys
+from collections import Counter
+from contextlib import ExitStack, nullcontext, suppress
+from dataclasses import dataclass
+
+import pytest
+from django.db import transaction
+from hypothesis import HealthCheck, seed, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
+
+from tests.combined.attempts import Attempt, obey
+from tests.combined.clock import Clock
+from vtrr_django import Discard, QuotaExceeded, Snooze
+from vtrr_django.exceptions import Retry
+from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.health import check_health
+from vtrr_django.testing import fire_schedule
+
+LEASE, BACKLOG = 3000, 5
+INTERVAL, BURST = 1000, 2
+"""The rate of the tenant "slow". All times are far apart, so that real time doesn't matter."""
+
+TENANTS = ("a", "slow")
+tenants = st.sampled_from(("a", "a", "slow"))
+calls = st.fixed_dictionaries(
+    {
+        "partition_key": tenants,
+        "n": st.sampled_from((0, 0, 0, 1)),
+        "unique": st.sampled_from(("until_started", "until_finished", False)),
+        "expires": st.sampled_from((None, None, 500, 5000)),
+        "delay": st.sampled_from((None, None, None, 300)),
+    }
+)
+picks = st.integers(0, 20)
+ENDS = {
+    "complete": lambda: None,
+    "fail": Discard,
+    "retry": lambda: Retry(2000),
+    "retry now": lambda: Retry(0),
+    "snooze": lambda: Snooze(2000),
+    "crash": SystemExit,
+}
+
+
+@dataclass(eq=False)
+class Request:
+    """An accepted request. ``owners`` has its batches, and None if it was made outside any."""
+
+    job_id: str
+    work: tuple
+    deadline: float
+    owners: set
+    is_open: bool = True
+
+
+def work_of(partition_key, kwargs):
+    """Return what identical jobs have in common."""
+    return partition_key, kwargs.get("n"), kwargs.get("serial")
+
+
+def one_of(values, pick):
+    return list(values)[pick % len(values)]
+
+
+class Machine(RuleBasedStateMachine):
+    make_queue = None
+
+    def __init__(self):
+        super().__init__()
+        self.stack, self.rates = ExitStack(), {"a": None, "slow": f"1/{INTERVAL}s burst {BURST}"}
+        self.rates["gone"] = None
+        self.requests, self.prefetched, self.running, self.crashed = [], [], [], {}
+        self.batches, self.cancelled, self.finished, self.callbacks = [], set(), set(), Counter()
+        self.paused, self.fan_outs, self.leased_at = set(), set(), {}
+        self.empty_at, self.serial, self.has_failed = -INTERVAL * BURST, 0, False
+
+    @initialize(queue_rate=st.booleans())
+    def set_up(self, queue_rate):
+        self.queue = queue = type(self).make_queue(
+            PARTITION_RATE=lambda key: self.rates[key],
+            PARTITION_BACKLOG=BACKLOG,
+            LEASE_SECONDS=LEASE,
+            MAX_TIMEOUTS=2,
+            RETRY=None,
+            COMPLETED_RETENTION=None,
+            **({"RATE": "1000/s"} if queue_rate else {}),
+        )
+        self.clock = self.stack.enter_context(Clock().installed(queue.engine))
+        self.task = queue.task(lambda self, n, kind=False, serial=None: obey(), name="work")
+        self.then = queue.task(lambda _, batch: self.callbacks.update([batch["id"]]), name="then")
+        tick = queue.task(lambda self: None, name="tick")
+        queue.schedule("global", tick, every=10**6)
+        queue.schedule("each", tick, every=10**6, tenants=lambda: ["gone", "a"])
+        self.tracker = LeaseTracker(queue.source, "worker", NoHooks())
+
+    # Requests
+
+    def _enqueue(self, call):
+        """Return what :meth:`_accept` needs, or nothing if the backlog is full."""
+        options, self.serial = dict(call), self.serial + 1
+        kwargs = {"n": options.pop("n"), "kind": call["unique"]}
+        if call["unique"]:
+            options["unique_on"] = ["n"]
+        else:
+            kwargs["serial"] = self.serial
+        job_id = self.task.using(**options).enqueue(**kwargs)
+        return job_id, work_of(call["partition_key"], kwargs), call["expires"], call["unique"]
+
+    def _accept(self, job_id, work, expires, kind, owners=(None,)):
+        deadline = self.clock.offset + (expires or float("inf"))
+        self.requests.append(request := Request(job_id, work, deadline, set(owners)))
+        is_running = any(one.job.id == self._resolve(job_id) for one in self.running)
+        if kind == "until_finished" and (is_running or self._resolve(job_id) in self.crashed):
+            stopping = self.queue.find(job_id).stop_requested
+            assert not stopping, "Rule 1: A request has joined a job that is being stopped."
+            request.is_open = False
+
+    def _transaction(self, atomic):
+        return transaction.atomic(self.queue.config.database) if atomic else nullcontext()
+
+    @rule(calls=st.lists(calls, min_size=1, max_size=3), atomic=st.booleans())
+    def enqueue(self, calls, atomic):
+        accepted = []
+        with self._transaction(atomic):
+            for call in calls:
+                with suppress(QuotaExceeded):
+                    accepted.append(self._enqueue(call))
+        for one in accepted:
+            self._accept(*one)
+
+    @rule(calls=st.lists(calls, max_size=3), atomic=st.booleans())
+    def batch(self, calls, atomic):
+        with suppress(QuotaExceeded):
+            block = self.queue.batch(then=self.then, partition_key="a")
+            with self._transaction(atomic), block:
+                accepted = [self._enqueue(call) for call in calls]
+            self.batches.append(block.id)
+            for one in accepted:
+                self._accept(*one, [block.id])
+
+    @rule(name=st.sampled_from(("global", "each")))
+    def fire(self, name):
+        fire_schedule(name, self.queue)
+
+    @rule()
+    def delete_tenant(self):
+        self.rates.pop("gone", None)
+
+    # Workers
+
+    def _lease(self):
+        leases = self.tracker.finish_and_lease([], 1)
+        for lease in leases:
+            self.crashed.pop(lease.job.id, None)
+            if lease.job.partition_key == "slow":
+                now = self.leased_at[lease] = self.clock.offset
+                self.empty_at = max(self.empty_at, now - INTERVAL * BURST) + INTERVAL
+        if not leases:
+            self._check_idle()
+        return leases
+
+    def _check_idle(self):
+        for tenant in self.queue.partitions():
+            key = tenant.partition_key
+            if not tenant.ready or key in self.paused:
+                continue
+            if key == "slow" and self.rates[key]:
+                has_token = self.empty_at + INTERVAL + 60 < self.clock.offset
+                assert not has_token, "Rule 5: Jobs that never started have used the rate."
+            else:
+                [health] = check_health([self.queue]).queues
+                problems = [one.sentence for one in health.findings if one.status != "ok"]
+                is_known = key and any(repr(key) in one for one in problems)
+                assert is_known or key in self.rates and tenant.rate_limited, (
+                    f"Rule 7: The jobs of {key!r} are stuck."
+                )
+
+    def _refund(self, lease):
+        if lease in self.leased_at:
+            self.empty_at -= max(0, INTERVAL - (self.clock.offset - self.leased_at[lease]))
+
+    @rule()
+    def prefetch(self):
+        self.prefetched += self._lease()
+
+    @precondition(lambda self: self.prefetched)
+    @rule()
+    def release(self):
+        self._refund(lease := self.prefetched.pop())
+        self.tracker.finish_and_lease([lease], 0)
+
+    @rule(how=st.sampled_from((None, None, *ENDS)))
+    def run(self, how):
+        """Start a job, and leave it running unless ``how`` ends it."""
+        self._run(how)
+
+    def _run(self, how):
+        if not (leases := self.prefetched or self._lease()):
+            return False
+        attempt = Attempt(leases.pop(0))
+        if attempt.has_started:
+            self._check_start(attempt.job)
+            attempt.successors = 0
+            self.running.append(attempt)
+            if how is not None:
+                self.end(-1, how)
+        else:
+            if attempt.job.task_name == "work":
+                self._refund(attempt.lease)
+            self.tracker.finish_and_lease([attempt.lease], 0)
+            if self._status(attempt.job.id) == "failed":
+                self._check_none_lost(self._requests_of(attempt.job.id))
+        return True
+
+    def _check_start(self, job):
+        work = work_of(job.partition_key, job.kwargs)
+        others = [work_of(one.job.partition_key, one.job.kwargs) for one in self.running]
+        assert work not in others, "Rule 2: Identical jobs are running at the same time."
+        own = self._requests_of(job.id)
+        is_wanted = not own or any(one.owners - self.cancelled for one in own)
+        assert is_wanted, "Rule 4: A member of a cancelled batch has started."
+        for request in self.requests:
+            request.is_open &= request.work != work
+
+    @precondition(lambda self: self.running)
+    @rule(pick=picks, how=st.sampled_from(list(ENDS)))
+    def end(self, pick, how):
+        attempt = self.running.pop(pick % len(self.running))
+        attempt.end(ENDS[how]())
+        if how == "snooze" and attempt.successors:
+            self.fan_outs.add(attempt.job.id)
+        if how == "crash":
+            self.crashed[attempt.job.id] = attempt
+        else:
+            self.tracker.finish_and_lease([attempt.lease], 0)
+
+    @precondition(lambda self: self.running)
+    @rule(pick=picks, call=calls, extends=st.booleans())
+    def follow_up(self, pick, call, extends):
+        attempt, key = one_of(self.running, pick), call["partition_key"]
+        before, owners = self._waiting(key), {None}
+        if extends:
+            parents = self._requests_of(attempt.job.id)
+            owners = {owner for one in parents for owner in one.owners}
+            if len(owners) != 1 or owners & self.finished:
+                return  # Its batches may have changed since it started.
+
+        def enqueue():
+            with self.queue.extend_batch() if extends else nullcontext():
+                return self._enqueue(call)
+
+        try:
+            accepted = attempt.call(enqueue)
+        except QuotaExceeded:
+            may_refuse = attempt.successors or attempt.job.id in self.fan_outs
+            assert may_refuse, "Rule 6: A job could not enqueue its one successor."
+            self.fan_outs.add(attempt.job.id)
+            return
+        if not owners <= self.cancelled:
+            self._accept(*accepted, owners)
+        attempt.successors += before >= BACKLOG and self._waiting(key) > before
+        assert attempt.successors <= 1, "Rule 6: A fan-out has exceeded the limit."
+
+    @rule(seconds=st.sampled_from((110, 700, 2200, 3300)))
+    def wait(self, seconds):
+        self.clock.advance(seconds)
+        for lease in [*self.prefetched, *(one.lease for one in self.running)]:
+            assert self.queue.renew(lease.job)
+            lease.received_at -= seconds
+        self.queue.reclaim()
+        self.crashed = {i: one for i, one in self.crashed.items() if self._status(i) == "running"}
+
+    @rule()
+    def maintain(self):
+        self.queue.archive()
+        self.queue.finish_batches()
+
+    # Operators
+
+    def _failed(self):
+        return [job.id for job in self.queue.engine.dead_letters() if job.task_name == "work"]
+
+    def _accept_again(self, old, job_id, owners):
+        work, expires = work_of(old.partition_key, old.kwargs), '"expires"' in old.payload
+        self._accept(job_id, work, expires and 0.1, old.kwargs["kind"], owners)
+
+    @rule()
+    def requeue(self):
+        for old in list(map(self.queue.find, self.queue.requeue(self._failed()))):
+            self._accept_again(old, old.id, {None})
+
+    @rule()
+    def copy(self):
+        failed = self._failed()
+        for old, job_id in zip(map(self.queue.find, failed), self.queue.copy(failed), strict=True):
+            self._accept_again(old, job_id, {None})
+
+    def _withdraw(self, applies):
+        for request in self.requests:
+            request.is_open &= not applies(request)
+
+    @precondition(lambda self: self.requests)
+    @rule(pick=picks, action=st.sampled_from(("stop", "cancel")))
+    def stop(self, pick, action):
+        job_id = self._resolve(one_of(self.requests, pick).job_id)
+        joined = self._requests_of(job_id)
+        if getattr(self.queue, action)(job_id):
+            self._withdraw(lambda one: one in joined)
+
+    @precondition(lambda self: self.batches)
+    @rule(pick=picks, atomic=st.booleans())
+    def cancel_batch(self, pick, atomic):
+        with self._transaction(atomic):
+            batch = self.queue.cancel_batch(one_of(self.batches, pick))
+        if batch.cancel_requested_at:
+            self.cancelled.add(batch.id)
+            self._withdraw(lambda one: one.owners <= self.cancelled)
+
+    @rule(key=tenants, action=st.sampled_from(("pause", "resume", "resume", "purge", "erase")))
+    def control(self, key, action):
+        result = getattr(self.queue, action)(key)
+        if action in ("purge", "erase"):
+            self._withdraw(lambda one: one.work[0] == key and self._status(one.job_id) is None)
+        if action == "pause" or (action == "erase" and not result.done):
+            self.paused.add(key)
+        elif action != "purge":
+            self.paused.discard(key)
+        if action == "purge" and key == "a":
+            self.callbacks.update(i for i in self.batches if self._is_purged(i))
+        if action == "erase" and key == "a":
+            self.finished.update(self.batches)
+            self.batches.clear()
+
+    def _is_purged(self, batch_id):
+        return batch_id in self.finished and not (self.callbacks[batch_id] or self._status(batch_id))
+
+    # Checks
+
+    def _resolve(self, job_id):
+        return job.id if (job := self.queue.find(job_id)) else job_id
+
+    def _requests_of(self, job_id):
+        ids = {one.job_id for one in self.requests}
+        ids = {one for one in ids if self._resolve(one) == job_id}
+        return [one for one in self.requests if one.job_id in ids]
+
+    def _check_none_lost(self, requests):
+        lost = [one for one in requests if one.is_open and one.deadline > self.clock.offset + 60]
+        assert not lost, f"Rule 1: Requests were lost: {lost}"
+
+    def _status(self, job_id):
+        return (job := self.queue.find(job_id)) and job.status
+
+    def _waiting(self, key):
+        return sum(one.ready + one.scheduled for one in self.queue.partitions(key))
+
+    @invariant()
+    def unique_jobs_do_not_pile_up(self):
+        pages = [self.queue.jobs(state, limit=1000) for state in ("ready", "scheduled")]
+        jobs = [self.queue.find(one.id) for page in pages for one in page.jobs]
+        counts = Counter(
+            (job.partition_key, job.kwargs["n"], job.kwargs["kind"])
+            for job in jobs
+            if job.kwargs.get("kind") and not job.stop_requested
+        )
+        assert max(counts.values(), default=0) <= 2, f"Rule 2: Jobs have piled up: {counts}"
+
+    @invariant()
+    def batches_finish_after_their_work(self):
+        for batch in self.queue.batches(limit=1000):
+            if batch.finished_at is None or batch.id in self.finished:
+                continue
+            self.finished.add(batch.id)
+            if batch.id in self.cancelled:
+                continue
+            own = [one for one in self.requests if batch.id in one.owners]
+            states = {self._resolve(one.job_id): self._status(one.job_id) for one in own}
+            counts = Counter(states.values())
+            assert not counts["waiting"] + counts["running"], "Rule 4: A batch has finished early."
+            if not counts[None]:  # Otherwise, a job was deleted.
+                expected = (len(states), counts["completed"], counts["failed"])
+                assert (batch.total, batch.completed, batch.failed) == expected, "Rule 4: counts"
+
+    def _drain(self):
+        while self.running:
+            self.end(0, "complete")
+        self.rates |= {"slow": None, "gone": None}
+        for key in self.rates:
+            self.queue.resume(key)
+            self.queue.set_partition(key)
+        self.paused.clear()
+        for _ in range(30):
+            while self._run("complete"):
+                self.batches_finish_after_their_work()
+            self.maintain()
+            self.batches_finish_after_their_work()
+            if not any(one.ready or one.scheduled or one.leased for one in self.queue.partitions()):
+                return
+            self.wait(110 if self.queue.depth().scheduled and not self.crashed else LEASE + 300)
+        raise AssertionError(f"Jobs never end: {self.queue.partitions()}")
+
+    def teardown(self):
+        with self.stack:
+            try:
+                if hasattr(self, "queue") and sys.exception() is None:
+                    self._drain()
+                    self._check_end()
+            finally:
+                for attempt in self.running:
+                    attempt.end()
+
+    def _check_end(self):
+        self._check_none_lost(self.requests)
+        calls = {batch_id: self.callbacks[batch_id] for batch_id in self.batches}
+        assert set(calls.values()) <= {1}, f"Rule 4: Each batch must call back once: {calls}"
+
+
+@pytest.mark.extended
+@pytest.mark.stores("sqlite", "redis", "postgres", slow=["mariadb"])
+@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
+def test_features_work_together(store, make_queue, caplog):
+    caplog.set_level(logging.CRITICAL, "vtrr_django")
+    machine = type("Machine", (Machine,), {"make_queue": make_queue})
+    if settings().derandomize:
+        machine = seed(store.name)(machine)  # Otherwise every store gets the same steps.
+    run_state_machine_as_test(
+        machine,
+        settings=settings(
+            max_examples=int(os.environ.get("N") or settings().max_examples // 2),
+            stateful_step_count=40,
+            deadline=None,
+            suppress_health_check=list(HealthCheck),
+            phases=["generate"],
+        ),
+    )

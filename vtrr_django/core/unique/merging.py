@@ -1,0 +1,138 @@
+"""Make one job do the work of other requests and jobs.
+
+Each step reads jobs and then changes them only if they are still the same, so no lock outlasts it.
+A step that fails leaves a duplicate, and never loses a request.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Final
+
+from vtrr_django.db.store import Store
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.keys import draft_key, is_draft, is_unique, next_key, request_key
+from vtrr_django.domain.job.merging import Change, Request, StoredJob
+from vtrr_django.domain.payloads.payload import load_options
+from vtrr_django.engines.base import Engine
+from vtrr_django.limits.drafts import needs_drafts
+
+PAGE_SIZE: Final = 100
+
+_PAUSES: Final = (0.0, 0.0, 0.002, 0.01, 0.05)
+"""The seconds before each attempt to change jobs."""
+
+
+def apply(engine: Engine, plan: Callable[[], list[Change]]) -> bool:
+    """Apply the changes that ``plan`` finds necessary. Return False if some kept failing."""
+    for pause in _PAUSES:
+        if pause:
+            time.sleep(pause)
+        if not (changes := plan()) or all(engine.change_jobs(changes)):
+            return True
+    return False
+
+
+def set_options(engine: Engine, job_id: str, options: Mapping[str, object]) -> None:
+    """Change a live job's options, for its later leases."""
+    apply(engine, lambda: [job.change(options) for job in engine.read_jobs([job_id])])
+
+
+def join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str, bool]:
+    """Make the jobs with these ids also do the work of their requests.
+
+    Return the ids of those that won't, and for each whether that is because it is closed.
+    """
+    refused: dict[str, bool] = {}
+    for ids in batched(list(requests), PAGE_SIZE):
+        refused |= _join(engine, {job_id: requests[job_id] for job_id in ids})
+    return refused
+
+
+def _join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str, bool]:
+    refused: dict[str, bool] = {}
+    changes: list[Change] = []
+    made_at: datetime | None = None
+
+    def plan() -> list[Change]:
+        nonlocal made_at
+        refused.update(dict.fromkeys(requests, False))
+        changes.clear()
+        for job in engine.read_jobs(list(requests)):
+            made_at, key = made_at or job.read_at, requests[job.id][0].msg_id
+            if is_unique(key) and (key != job.msg_id or job.is_closed):
+                refused[job.id] = key == job.msg_id
+                continue
+            del refused[job.id]
+            new = [Request(load_options(one.payload), made_at) for one in requests[job.id]]
+            if options := job.serving(new):
+                changes.append(job.change(options))
+        return changes
+
+    if not apply(engine, plan):
+        refused.update((change.job.id, False) for change in changes)
+    return refused
+
+
+def settle(engine: Engine, drafts: Mapping[str, bool], *, starting: str = "") -> None:
+    """Give drafts their real keys, or merge them into the jobs that have those.
+
+    ``drafts`` specifies for each id whether a caller knows it. Leased drafts are left to their
+    workers, and ``starting`` is this one's.
+    """
+    for ids in batched(list(drafts), PAGE_SIZE):
+        apply(engine, partial(_settlements, engine, ids, drafts, starting))
+
+
+def settle_requeued(engine: Engine, jobs: Sequence[NewJob]) -> None:
+    """Handle ``Engine.on_requeued``."""
+    if drafts := {job.id: True for job in jobs if is_draft(job.msg_id)}:
+        alias = engine.transaction_alias if needs_drafts(engine) else None
+        after_commit(alias, lambda: settle(engine, drafts))
+
+
+def _settlements(
+    engine: Engine, ids: Sequence[str], is_known: Mapping[str, bool], starting: str
+) -> list[Change]:
+    groups = defaultdict(list)
+    for job in sorted(engine.read_jobs(ids), key=lambda job: (job.id != starting, job.enqueued_at)):
+        if is_draft(job.msg_id) and not job.is_closed and (job.id == starting or not job.is_leased):
+            groups[request_key(str(job.msg_id))].append(job)
+    holders = {
+        job.msg_id: job for job in engine.read_jobs(msg_ids=[*groups, *map(next_key, groups)])
+    }
+    changes = [one for key in groups for one in _settlement(key, groups[key], holders)]
+    remember(engine, [change for change in changes if change.absorbs], is_known)
+    return changes
+
+
+def _settlement(
+    key: str, drafts: Sequence[StoredJob], holders: Mapping[str | None, StoredJob]
+) -> Iterator[Change]:
+    holder = holders.get(key)
+    if holder is not None and holder.is_closed:
+        if holder.is_leased:
+            holder = holders.get(key := next_key(key))
+        else:  # It only waits to fail.
+            yield holder.change(msg_id=draft_key(key))
+            return
+    target = holder or drafts[0]
+    others = [job for job in drafts if job.id != target.id and not job.is_leased]
+    if not target.is_closed and (others or target.msg_id != key):
+        options = target.serving([job.request for job in others])
+        yield target.change(options, msg_id=key, absorbs=others)
+
+
+def remember(engine: Engine, changes: Sequence[Change], is_known: Mapping[str, bool]) -> None:
+    """Let ``find()`` follow the ids of jobs that are about to be absorbed."""
+    from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
+
+    merges = [(job, one.job.id) for one in changes for job in one.absorbs if is_known[job.id]]
+    if merges:
+        RunningJobs(engine, Store(engine.config.database)).record_merges(merges)

@@ -1,0 +1,132 @@
+"""Store requests for unique jobs, so that none is lost and none waits for another transaction.
+
+In a transaction that other connections could wait for, each request becomes a draft, even if an
+identical job is waiting. That job may start before the commit, or belong to a rolled-back request.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+from uuid import uuid4
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from vtrr_django.core.unique.merging import join, settle
+from vtrr_django.db.store import in_transaction, is_manual
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.keys import draft_key, is_unique, next_key
+from vtrr_django.engines.base import Engine
+from vtrr_django.limits.drafts import Drafts, needs_drafts, open_drafts
+
+_ATTEMPTS: Final = 3
+"""How many jobs a request tries to join before it becomes a draft."""
+
+
+def store_requests(
+    engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
+) -> tuple[list[str], list[str]]:
+    """Store jobs of which some are unique.
+
+    Return the ids for the caller, and the ids of the jobs that have the requests until the commit.
+    """
+    if not needs_drafts(engine):
+        ids = _store_or_join(engine, jobs, shares)
+        return ids, ids
+    drafts = open_drafts(engine) or Drafts(engine, settle)
+    keys = {str(job.msg_id) for job in jobs if is_unique(job.msg_id)}
+    own = {key: draft_key(key, drafts.name) for key in keys}
+    found = engine.read_jobs(msg_ids=[*keys, *own.values()])
+    holders = {job.msg_id: job.id for job in found if not job.is_closed}
+    existing = {key: holders.get(key) for key in keys}
+    if is_manual(connections[str(engine.transaction_alias)]):  # Own drafts may be committed.
+        name = uuid4().hex
+        for key in [key for key in keys if own[key] in holders]:
+            existing[key], own[key] = existing[key] or holders[own[key]], draft_key(key, name)
+    given = [job._replace(msg_id=None) for job in jobs if job.given_id and job.msg_id in keys]
+    repeated = set(engine.duplicates(given))
+    new = [job._replace(msg_id=own.get(str(job.msg_id), job.msg_id)) for job in jobs]
+    stored = _store_or_join(engine, new, shares)
+    ids = list(stored)
+    for index, job in enumerate(jobs):
+        if job.msg_id in keys and job.id not in repeated:
+            draft, other = stored[index], existing[str(job.msg_id)]
+            drafts.repeats[job.partition_key] += other is not None and draft not in drafts.ids
+            drafts.ids[draft] = other is None or drafts.ids.get(draft, False)
+            ids[index] = other or draft
+    return ids, stored
+
+
+def _store_or_join(
+    engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
+) -> list[str]:
+    """Store jobs, and make sure that those which the engine has merged will be done."""
+    ids, attempt = engine.enqueue(jobs, shares), 0
+    pending = dict(enumerate(jobs)) if engine.merges_jobs else {}
+    while pending := {i: j for i, j in pending.items() if ids[i] != j.id and is_unique(j.msg_id)}:
+        requests = defaultdict(list)
+        for index, job in pending.items():
+            requests[ids[index]].append(job)
+        refused, attempt, name = join(engine, requests), attempt + 1, uuid4().hex
+        pending = {index: job for index, job in pending.items() if ids[index] in refused}
+        for index, job in pending.items():
+            if attempt >= _ATTEMPTS:
+                pending[index] = job._replace(msg_id=draft_key(str(job.msg_id), name))
+            elif refused[ids[index]]:
+                pending[index] = job._replace(msg_id=next_key(str(job.msg_id)))
+        again = engine.enqueue(list(pending.values()), shares) if pending else []
+        for index, job_id in zip(pending, again, strict=True):
+            ids[index] = job_id
+    return ids
+
+
+class Commit:
+    """The unique jobs that a transaction's ``on_commit`` callbacks have handled.
+
+    A worker can start a job between two callbacks, and the second must not enqueue it again.
+    """
+
+    def __init__(self) -> None:
+        self._handled: set[tuple[str, str | None]] = set()
+
+    @classmethod
+    def of(cls, connection: BaseDatabaseWrapper) -> Commit:
+        """Return the object for a connection's open transaction."""
+        commit: Commit | None = vars(connection).get("vtrr_commit")
+        if commit is None or commit._handled:  # Only an earlier commit can have filled it.
+            commit = vars(connection)["vtrr_commit"] = cls()
+        return commit
+
+    def unhandled(self, queue: str, jobs: Sequence[NewJob]) -> list[NewJob]:
+        """Return the jobs, except unique ones that an earlier call has seen."""
+        rest = [job for job in jobs if (queue, job.msg_id) not in self._handled]
+        self._handled.update((queue, job.msg_id) for job in rest if is_unique(job.msg_id))
+        return rest
+
+
+def repeat_after_commit(
+    engine: Engine,
+    jobs: Sequence[NewJob],
+    ids: Sequence[str],
+    store: Callable[[Sequence[NewJob]], object],
+) -> None:
+    """Store duplicates after all if the existing job starts before the caller has committed."""
+    unique = [job for job in jobs if is_unique(job.msg_id)]
+    stored = {job.msg_id for job, job_id in zip(jobs, ids, strict=True) if job.id == job_id}
+
+    def repeat(commit: Commit) -> None:
+        merged = [job for job in commit.unhandled(engine.name, unique) if job.msg_id not in stored]
+        found = zip(merged, engine.duplicates(merged), strict=True) if merged else ()
+        if missing := [job for job, job_id in found if job_id is None]:
+            store(missing)
+
+    for connection in connections.all(initialized_only=True) if unique else ():
+        has_drafts = connection.alias == engine.transaction_alias and needs_drafts(engine)
+        if in_transaction(connection) and not has_drafts:
+            callback = partial(repeat, Commit.of(connection))
+            vars(callback)["__qualname__"] = "repeat_after_commit"  # Django logs it after an error.
+            after_commit(connection.alias, callback)

@@ -1,0 +1,149 @@
+"""Decide whether a leased unique job may start, so that identical jobs never overlap."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Final
+
+from vtrr_django.core.unique.merging import apply, remember, settle
+from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.job.batch_status import BATCH_OPTION, OWNERS_OPTION
+from vtrr_django.domain.job.keys import (
+    LIVE,
+    RUNNING,
+    WAITING,
+    digest_of,
+    draft_key,
+    is_draft,
+    is_unique,
+    request_key,
+)
+from vtrr_django.domain.job.merging import EXPIRED_OPTION, Change, StoredJob
+from vtrr_django.domain.job.progress import STOP_OPTION
+from vtrr_django.engines.base import Engine
+
+MIN_WAIT, MAX_WAIT = 0.5, 30.0
+"""How long a job is postponed while an identical one is running. It grows with the job's age."""
+
+_BUSY: Final = "The previous job with these arguments is still running."
+_DRAFT: Final = "An identical job is waiting or running."
+
+_CHANGING: Final = ("expires", BATCH_OPTION, OWNERS_OPTION, STOP_OPTION)
+"""The payload options that may have changed since the job was leased."""
+
+
+def start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
+    """Return the job with its current options if it may start, or else the outcome to save."""
+    if not is_unique(job.msg_id):
+        return job
+    start = _Start(engine, job)
+    if not engine.merges_jobs:
+        if not str(job.msg_id).startswith(WAITING):
+            return job
+        return replace(job, msg_id=start.running) if start.take_key() else start.postpone()
+    if is_draft(job.msg_id):
+        others = engine.ids_with_prefix(draft_key(str(job.msg_id), ""))
+        settle(engine, dict.fromkeys([job.id, *others], True), starting=job.id)
+    return start.decide()
+
+
+def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
+    """Merge the drafts among these jobs, which was impossible while they were leased."""
+    if drafts := {outcome.job_id: True for outcome in outcomes if outcome.reason == _DRAFT}:
+        settle(engine, drafts)
+
+
+class _Start:
+    """Each kind of unique job first has its own key, and then checks the other kind's."""
+
+    def __init__(self, engine: Engine, job: LeasedJob) -> None:
+        self.engine, self.job = engine, job
+        self.digest = digest = digest_of(str(job.msg_id))
+        self.running, self.live = RUNNING + digest, LIVE + digest
+        self.own: StoredJob | None = None
+        self.others: dict[str | None, StoredJob] = {}
+
+    def read(self, *more: str) -> StoredJob | None:
+        """Read the job and the identical ones. Return the job, unless it is gone."""
+        jobs = self.engine.read_jobs([self.job.id, *more], [self.running, self.live])
+        self.others = {job.msg_id: job for job in jobs if job.id != self.job.id}
+        self.own = next((job for job in jobs if job.id == self.job.id), None)
+        return self.own
+
+    @property
+    def is_busy(self) -> bool:
+        return any(
+            self.others[key].is_leased for key in self.others.keys() & {self.running, self.live}
+        )
+
+    def decide(self) -> LeasedJob | Outcome:
+        if (own := self.read()) is None or (is_draft(own.msg_id) and not own.is_closed):
+            return self.postpone(_DRAFT)
+        until_finished = request_key(str(own.msg_id)).startswith(LIVE)
+        if not (until_finished or self.is_busy or own.msg_id == self.running or self._begin()):
+            return self.postpone()
+        if self.is_busy and self.own is not None and self.own.msg_id == self.running:
+            apply(self.engine, self._give_up_key)
+            return self.postpone(_DRAFT)
+        if self.is_busy:
+            return self.postpone()
+        if until_finished and own.has_expired and not apply(self.engine, self._close):
+            return self.postpone()
+        return self.postpone() if self.own is None else self._started(self.own, until_finished)
+
+    def take_key(self) -> bool:
+        spare = f"{WAITING}{self.digest}/"
+        return self.engine.take_msg_id(self.job.id, self.job.token, self.running, spare)
+
+    def _begin(self) -> bool:
+        """Admit the next request, and replace the previous job if it is waiting for a retry."""
+        previous = [self.others[self.running].id] if self.running in self.others else []
+
+        def absorb() -> list[Change]:
+            own = self.read(*previous)
+            waiting = [job for job in self.others.values() if job.id in previous]
+            waiting = [job for job in waiting if not (job.is_leased or job.is_closed)]
+            if own is None or own.is_closed or not waiting:
+                return []
+            changes = [own.change(own.serving([waiting[0].request]), absorbs=waiting)]
+            remember(self.engine, changes, {waiting[0].id: True})
+            return changes
+
+        if not self.take_key():
+            return False
+        apply(self.engine, absorb)
+        if previous:
+            self.read()
+        return True
+
+    def _give_up_key(self) -> list[Change]:
+        """Let an ``until_finished`` job go first, or the two could postpone each other forever."""
+        if (own := self.read()) is None or own.msg_id != self.running:
+            return []
+        return [own.change(msg_id=draft_key(self.running))]
+
+    def _close(self) -> list[Change]:
+        """Keep requests from joining an expired job, unless one has just extended its deadline."""
+        own = self.read()
+        return [own.change({EXPIRED_OPTION: True})] if own and own.has_expired else []
+
+    def _started(self, own: StoredJob, until_finished: bool) -> LeasedJob:
+        current = {name: own.options.get(name) for name in _CHANGING}
+        if until_finished and not own.has_expired:
+            current["expires"] = None  # Requests can still join it, so it must not expire now.
+        options = {**(self.job.options or {}), **current}
+        kept = {name: value for name, value in options.items() if value is not None}
+        return replace(self.job, msg_id=own.msg_id, options=kept or None)
+
+    def postpone(self, reason: str = _BUSY) -> Outcome:
+        age = (datetime.now(UTC) - self.job.enqueued_at).total_seconds()
+        return Outcome(
+            kind=OutcomeKind.SNOOZE,
+            job_id=self.job.id,
+            token=self.job.token,
+            delay=min(max(MIN_WAIT, age / 4), MAX_WAIT),
+            reason=reason,
+            runtime=0.0,
+        )

@@ -1,0 +1,102 @@
+"""What changes when one job does the work of several requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cached_property
+from typing import Any, Final, NamedTuple
+
+from vtrr_django.domain.job import NewJob, expiry_time
+from vtrr_django.domain.job.batch_status import owner_options, owners
+from vtrr_django.domain.job.keys import draft_key, is_unique
+from vtrr_django.domain.job.progress import has_stop_option
+from vtrr_django.domain.payloads.payload import change_options, load_options
+
+EXPIRED_OPTION: Final = "expired"
+"""The payload option of a unique job that a worker is about to fail because it has expired."""
+
+
+class Request(NamedTuple):
+    """The payload options of a request, and when it was made by the store's clock."""
+
+    options: Mapping[str, Any]
+    made_at: datetime
+
+
+@dataclass(frozen=True)
+class StoredJob:
+    """A live job, as it was at ``read_at`` by the store's clock."""
+
+    id: str
+    partition_key: str
+    task_name: str
+    payload: str
+    msg_id: str | None
+    is_leased: bool
+    enqueued_at: datetime
+    read_at: datetime
+
+    @cached_property
+    def options(self) -> dict[str, Any]:
+        return load_options(self.payload)
+
+    @property
+    def request(self) -> Request:
+        return Request(self.options, self.enqueued_at)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether it will not start again, so that no request may join it."""
+        return EXPIRED_OPTION in self.options or has_stop_option(self.options, self.enqueued_at)
+
+    @property
+    def has_expired(self) -> bool:
+        return self._seconds_left(self.request) <= 0
+
+    def _seconds_left(self, request: Request) -> float:
+        if (deadline := expiry_time(request.options, request.made_at)) is None:
+            return float("inf")
+        now = datetime.now(UTC) if isinstance(request.options["expires"], str) else self.read_at
+        return (deadline - now).total_seconds()
+
+    def serving(self, requests: Sequence[Request]) -> dict[str, Any]:
+        """Return the options that must change so that it also does the work of these requests."""
+        requests = [self.request, *requests]
+        options = owner_options(owner for one in requests for owner in owners(one.options))
+        if is_unique(self.msg_id):
+            latest = max(requests, key=self._seconds_left)
+            options["expires"] = expires = latest.options.get("expires")
+            if isinstance(expires, int | float):
+                options["expires"] += (latest.made_at - self.enqueued_at).total_seconds()
+        return {name: new for name, new in options.items() if new != self.options.get(name)}
+
+    def change(
+        self,
+        options: Mapping[str, Any] | None = None,
+        *,
+        msg_id: str | None = None,
+        absorbs: Iterable[StoredJob] = (),
+    ) -> Change:
+        """Describe a change of its options or its key. An option that is None is removed."""
+        payload = change_options(self.payload, options) if options else self.payload
+        return Change(self, payload, msg_id or self.msg_id, tuple(absorbs))
+
+
+class Change(NamedTuple):
+    """A job's new payload and ``msg_id``, and the waiting jobs that it replaces."""
+
+    job: StoredJob
+    payload: str
+    msg_id: str | None
+    absorbs: tuple[StoredJob, ...]
+
+
+def revived(job: NewJob) -> NewJob:
+    """Return a failed job as it is requeued. If it is unique, it becomes a draft."""
+    if not is_unique(job.msg_id):
+        return job
+    if EXPIRED_OPTION in load_options(job.payload):
+        job = job._replace(payload=change_options(job.payload, {EXPIRED_OPTION: None}))
+    return job._replace(msg_id=draft_key(str(job.msg_id)))

@@ -1,0 +1,56 @@
+"""Find the tenants whose jobs cannot start, although they are not paused or limited."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from vtrr_django.domain.job import QueueStats
+from vtrr_django.health.probe import Probe
+from vtrr_django.health.report import Finding, finding
+from vtrr_django.limits.plans import read_plans
+from vtrr_django.limits.settings import read_each
+
+STARVING_SECONDS: Final = 5.0
+"""Tenants are only checked for locks if their jobs have waited this long."""
+
+_MAX_CHECKED, _MAX_NAMES = 50, 3
+
+
+def starving_finding(probe: Probe, depth: QueueStats) -> Finding | None:
+    """Name the tenants that workers skip. They fall behind, so they are soon the next ones."""
+    engine = probe.queue.engine
+    if depth.oldest_wait_seconds < STARVING_SECONDS or depth.paused or not engine.transaction_alias:
+        return None
+    late = [t for t in probe.waiting if t.may_run and probe.wait_seconds(t) >= STARVING_SECONDS]
+    keys = [tenant.partition_key for tenant in sorted(late, key=lambda one: one.virtual_time)]
+    query = partial(engine.stuck_partitions, keys[:_MAX_CHECKED])
+    if not (stuck := probe.query_store(query, "checking tenants for locks")):
+        return None
+    message = (
+        f"An open database transaction has locked these tenants, so their jobs cannot start: "
+        f"{_names(stuck)}. If this continues, end that transaction."
+    )
+    return finding("starving", "warning", message, tenants=len(stuck), partition_key=stuck[0])
+
+
+def limits_finding(probe: Probe) -> Finding | None:
+    """Name the tenants whose limits cannot be read. Workers throttle them after each attempt."""
+    if not (config := probe.queue.config).has_plans:
+        return None
+    throttled = [t for t in probe.waiting if t.throttled_until or (t.available_at and not t.rate)]
+    keys = [tenant.partition_key for tenant in throttled[:_MAX_CHECKED]]
+    _, errors = read_each(partial(read_plans, config), keys)
+    if not (stuck := list(errors)):
+        return None
+    message = (
+        f"The limits of these tenants cannot be read, so their jobs may never start: "
+        f"{_names(stuck)}. Fix the function, or purge their jobs. {errors[stuck[0]]}"
+    )
+    return finding("limits", "warning", message, tenants=len(stuck), partition_key=stuck[0])
+
+
+def _names(keys: Sequence[str]) -> str:
+    names = ", ".join(map(repr, keys[:_MAX_NAMES]))
+    return f"{names} and {len(keys) - _MAX_NAMES} more" if keys[_MAX_NAMES:] else names

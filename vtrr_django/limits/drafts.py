@@ -1,0 +1,68 @@
+"""The drafts of unique jobs in the open transaction, which a backlog must not count twice."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import cast
+from uuid import uuid4
+
+from django.db import connections
+
+from vtrr_django.db.store import in_transaction
+from vtrr_django.db.transactions import after_commit_once, named_callback
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.keys import draft_key, is_unique
+from vtrr_django.engines.base import Engine
+
+Settle = Callable[[Engine, Mapping[str, bool]], object]
+
+
+class Drafts:
+    """One queue's drafts, and the ``on_commit`` callback that settles them.
+
+    Attributes:
+        name: The end of their keys.
+        ids: Whether each draft's id was returned to the caller.
+        repeats: How many of each tenant's drafts duplicate a job that was already there.
+    """
+
+    def __init__(self, engine: Engine, settle: Settle) -> None:
+        self._engine, self._settle = engine, settle
+        self.name = uuid4().hex
+        self.ids: dict[str, bool] = {}
+        self.repeats: Counter[str] = Counter()
+        self.__qualname__ = "Drafts"  # Django logs it after an error.
+        after_commit_once(str(engine.transaction_alias), engine, self)
+
+    def __call__(self) -> None:
+        self._settle(self._engine, self.ids)
+
+
+def needs_drafts(engine: Engine) -> bool:
+    """Return whether a key that is stored now would stay locked, and block other connections."""
+    if engine.transaction_alias is None or not engine.merges_jobs:
+        return False
+    connection = connections[engine.transaction_alias]
+    in_test = any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+    return in_transaction(connection) and connection.vendor != "sqlite" and not in_test
+
+
+def open_drafts(engine: Engine) -> Drafts | None:
+    """Return the transaction's drafts, if it has any."""
+    alias = engine.transaction_alias
+    return None if alias is None else cast("Drafts | None", named_callback(alias, engine))
+
+
+def duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
+    """Like :meth:`Engine.duplicates`, but also find the transaction's drafts."""
+    found = engine.duplicates(jobs)
+    if (drafts := open_drafts(engine)) is not None:
+        own = {
+            index: job._replace(msg_id=draft_key(str(job.msg_id), drafts.name))
+            for index, job in enumerate(jobs)
+            if found[index] is None and is_unique(job.msg_id)
+        }
+        for index, job_id in zip(own, engine.duplicates(list(own.values())), strict=True):
+            found[index] = job_id
+    return found
