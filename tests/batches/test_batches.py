@@ -139,19 +139,6 @@ def test_a_crash_after_enqueuing_the_callback_does_not_repeat_it(make_queue, ran
 
 
 @one_sql_store
-def test_duplicates_are_not_members(tasks):
-    queue, work = tasks.queue, tasks.work
-    old = [work.enqueue(partition_key="a", **key) for key in ({"id": "x"}, {"msg_id": "m"})]
-    with queue.batch(then=tasks.then, partition_key="a") as batch:
-        assert [work.enqueue(id="x"), work.enqueue(msg_id="m")] == old
-        unique = work.using(unique="until_finished")
-        assert unique.enqueue() == unique.enqueue()
-        work.enqueue(id="y"), work.enqueue(id="y")
-    assert queue.cancel_batch(batch.id).cancelled == 2
-    assert [job.id for job in queue.lease(5)] == [batch.id, *old]
-
-
-@one_sql_store
 def test_a_member_adds_members_unless_the_batch_has_been_cancelled_or_finished(tasks):
     queue = tasks.queue
 

@@ -20,7 +20,7 @@ def obey():
             return function()
         try:
             attempt.replies.put(function())
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - the test's thread raises it
             attempt.replies.put(error)
 
 

@@ -1,10 +1,13 @@
-"""A clock that a test can move forward, for every store and for the process."""
+"""A clock that a test can move forward, for every store."""
 
+import hashlib
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
+from dataclasses import replace
 from unittest import mock
 
 from vtrr_django.db import dialect
+from vtrr_django.engines.redis import commands, scripts
 from vtrr_django.engines.sql import arrivals
 
 
@@ -21,26 +24,30 @@ class Clock:
     def advance(self, seconds):
         self.offset += seconds
         for one, sql in self._sql.items():
-            object.__setattr__(one, "clock", f"({sql} + {self.offset}000000)" if self.offset else sql)
+            shifted = f"({sql} + {self.offset}000000)" if self.offset else sql
+            object.__setattr__(one, "clock", shifted)
         arrivals._statements.cache_clear()
 
     @contextmanager
-    def installed(self, engine):
-        with ExitStack() as stack:
-            stack.callback(lambda: self.advance(-self.offset))
-            stack.enter_context(mock.patch.object(dialect, "time", self))
-            if engine.transaction_alias is None:
-                stack.enter_context(self._in_scripts())
-            yield self
+    def installed(self):
+        cached = commands.Commands._script
 
-    def _in_scripts(self):
-        from vtrr_django.engines.redis import commands, scripts
+        def uncached(own, name):
+            own._scripts.clear()
+            return cached(own, name)
 
-        def load(name, **options):
-            script = scripts.load(name, **options)
-            assert "local now = " in script.source
-            source = script.source.replace("local now = ", f"local now = {self.offset}e6 + ", 1)
-            digest = scripts.hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest()
-            return scripts.Script(source, script.keys, digest)
+        with (
+            mock.patch.object(dialect, "time", self),
+            mock.patch.object(commands, "load", self._load),
+            mock.patch.object(commands.Commands, "_script", uncached),
+        ):
+            try:
+                yield self
+            finally:
+                self.advance(-self.offset)
 
-        return mock.patch.object(commands, "load", load)
+    def _load(self, name, **options):
+        script = scripts.load(name, **options)
+        source = script.source.replace("local now = ", f"local now = {self.offset}e6 + ", 1)
+        digest = hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest()
+        return replace(script, source=source, digest=digest)

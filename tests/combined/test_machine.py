@@ -101,7 +101,7 @@ class Machine(RuleBasedStateMachine):
             COMPLETED_RETENTION=None,
             **({"RATE": "1000/s"} if queue_rate else {}),
         )
-        self.clock = self.stack.enter_context(Clock().installed(queue.engine))
+        self.clock = self.stack.enter_context(Clock().installed())
         self.task = queue.task(lambda self, n, kind=False, serial=None: obey(), name="work")
         self.then = queue.task(lambda _, batch: self.callbacks.update([batch["id"]]), name="then")
         tick = queue.task(lambda self: None, name="tick")
@@ -187,7 +187,7 @@ class Machine(RuleBasedStateMachine):
                 [health] = check_health([self.queue]).queues
                 problems = [one.sentence for one in health.findings if one.status != "ok"]
                 is_known = key and any(repr(key) in one for one in problems)
-                assert is_known or key in self.rates and tenant.rate_limited, (
+                assert is_known or (key in self.rates and tenant.rate_limited), (
                     f"Rule 7: The jobs of {key!r} are stuck."
                 )
 
@@ -348,7 +348,9 @@ class Machine(RuleBasedStateMachine):
             self.batches.clear()
 
     def _is_purged(self, batch_id):
-        return batch_id in self.finished and not (self.callbacks[batch_id] or self._status(batch_id))
+        return batch_id in self.finished and not (
+            self.callbacks[batch_id] or self._status(batch_id)
+        )
 
     # Checks
 
@@ -433,7 +435,6 @@ class Machine(RuleBasedStateMachine):
 
 @pytest.mark.extended
 @pytest.mark.stores("sqlite", "redis", "postgres", slow=["mariadb"])
-@pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
 def test_features_work_together(store, make_queue, caplog):
     caplog.set_level(logging.CRITICAL, "vtrr_django")
     machine = type("Machine", (Machine,), {"make_queue": make_queue})

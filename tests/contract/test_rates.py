@@ -4,7 +4,7 @@ import pytest
 from django.db import connections
 from django.test.utils import CaptureQueriesContext
 
-from tests.contract.jobs import drain, end, put, take
+from tests.contract.jobs import drain, end, outcome, put, take
 from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from vtrr_django.domain.job import Due, OutcomeKind
 from vtrr_django.domain.leasing.waits import wait_of
@@ -71,13 +71,20 @@ def test_a_job_that_comes_back_needs_another_token(store, kind):
 
 
 @every_store
-def test_an_unstarted_job_returns_its_token_except_for_the_time_it_was_held(store):
+@pytest.mark.parametrize("together", [False, True])
+def test_an_unstarted_job_returns_its_token_except_for_the_time_it_was_held(store, together):
     engine = store.engine(partition_rate=rate("1/40s burst 3"))
     put(engine, *["a"] * 10)
     _, *prefetched = take(engine, 3)
     store.advance(engine.name, 25)
-    assert all(end(engine, job, OutcomeKind.RELEASE, runtime=0.0) for job in prefetched)
-    assert len(take(engine, 3)) == 1  # 25 s have passed, and 2 * 15 s were refunded.
+    if together:
+        assert all(
+            engine.finish([outcome(OutcomeKind.RELEASE, j, runtime=0.0) for j in prefetched])
+        )
+    else:
+        assert all(end(engine, job, OutcomeKind.RELEASE, runtime=0.0) for job in prefetched)
+    store.advance(engine.name, 1)
+    assert len(take(engine, 3)) == 1 + together  # 26 s have passed, and 30 or 55 s were refunded.
 
 
 def test_a_new_rate_applies_to_a_tenant_that_is_waiting(store):

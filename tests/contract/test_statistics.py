@@ -101,6 +101,10 @@ def use(store, engine):
     for batch in (1, 5):
         first, *others = take(engine, batch)
         assert engine.take_msg_id(first.id, first.token, "running", "spare")
+        [own] = engine.read_jobs([first.id], ["running", "other"])
+        assert engine.ids_with_prefix("run") == [first.id]
+        absorbs = engine.read_jobs(put(engine, "c", "c", payload=member))
+        assert engine.change_jobs([own.change(msg_id="changed", absorbs=absorbs)]) == [True]
         assert engine.lease_tokens([one.id for one in (first, *others)])
         assert engine.replace_payload(engine.job(first.id), member)
         for runtime in (None, 0.0):

@@ -80,19 +80,10 @@ def test_requests_during_a_run_give_one_more_run_after_it(store, make_queue):
 
 
 @every_store
-def test_a_pending_retry_neither_absorbs_nor_delays_nor_overlaps_a_new_job(store, make_queue):
-    queue = make_queue(LEASE_SECONDS=3600)
-    task = declare(queue, unique="until_started")
-    first = task.enqueue(7)
-    assert queue.retry(queue.lease()[0], delay=60)
-    second = task.enqueue(7)
-    [running] = queue.lease()
-    store.advance(queue.name, 61)
-    assert (running.id, queue.lease()) == (second, [])
-    third = task.using(delay=600).enqueue(7)
-    assert queue.ack(running)
-    store.advance(queue.name, 31)
-    assert ([job.id for job in queue.lease()], task.enqueue(7)) == ([first], third)
+def test_a_lost_lease_takes_no_key(make_queue):
+    queue = make_queue()
+    first = declare(queue, unique="until_started").enqueue(7)
+    assert queue.lease()
     assert not queue.engine.take_msg_id(first, "old token", "key", "spare")
 
 
@@ -115,7 +106,7 @@ def test_a_job_that_runs_before_the_commit_absorbs_nothing(make_queue, kind, on_
     with transaction.atomic(using=queue.engine.transaction_alias):
         assert task.enqueue(7) == first
         Background(lambda: queue.ack(queue.lease()[0])).result()
-        assert queue.depth().ready == 0
+        assert Background(queue.lease).result() == []
     assert queue.depth().ready == 1
 
 

@@ -57,6 +57,16 @@ def test_the_total_size_is_limited(queue, bulk):
     assert enqueue(["x" * 6000]), "MAX_PAYLOAD_BYTES alone limits a single job"
 
 
+@pytest.mark.parametrize(("text", "most"), [("", 20), ("x" * 1000, 4)])
+def test_a_batch_block_has_the_limits_of_one_call(queue, task, text, most):
+    with queue.batch(partition_key="a") as batch:
+        for _ in range(most):
+            task.enqueue(text)
+        with invalid("batch"):
+            task.enqueue(text)
+    assert queue.find_batch(batch.id).total == most
+
+
 def test_reading_stops_at_an_oversized_job(task):
     with invalid("tasks[0]"):
         task.queue("a", endless({"args": ["x" * 2_000_000]}))

@@ -99,6 +99,9 @@ def use_everything(store, queue, key, admin):
         run(admin, "copy", f"?queue={queue.name}&{name}={key}")
     queue.purge(key)
     finish_jobs("recent-")
+    for _ in range(2):
+        queue.publish(Note(), partition_key=key, unique="until_started")
+        assert queue.retry(queue.lease()[0], delay=3600)
     add("running")
     queue.lease(1, "dead")
     store.lapse(queue.name, "dead")

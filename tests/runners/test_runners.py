@@ -168,8 +168,15 @@ def test_a_retry_waits_for_its_tenants_rate(runner, key):
     assert seen(runner, key, "retries", 2) == [0, 1]
 
 
+def test_a_job_can_exceed_a_backlog_limit_with_one_successor(runner, key):
+    job = runner.run(key, *[["fan out", successor := f"after {key}"]] * 2)
+    assert job.error_class == "vtrr_django.exceptions.QuotaExceeded"
+    assert seen(runner, successor, "tenant", 1) == ["full"]
+
+
 @supported("Expiry")
-def test_an_expired_job_fails_without_running(runner, key):
+def test_an_expired_job_fails_without_running_or_using_the_rate(runner, key):
+    runner.queue.set_partition(key, rate="1/h")
     runner.queue.pause(key)
     late = runner.enqueue(key, expires=0.01)
     in_time = runner.enqueue(f"in time {key}", expires=600)

@@ -284,7 +284,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
     "Finding": _object(
         id=doc(
             _TEXT,
-            "The check: store, database, workers, backlog, age, reclaim, outbox, beat or settings.",
+            "The check, such as store, database, workers, backlog, age, limits or reclaim.",
         ),
         status=doc(_STATUS, "The result of the check."),
         sentence=doc(_TEXT, "A description of the result. The wording may change."),

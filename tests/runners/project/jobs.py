@@ -14,7 +14,7 @@ from celery import Celery
 
 from tests.races.journal import Journal
 from tests.races.waiting import until
-from vtrr_django import Discard, Snooze, current_job, current_tenant, get_queue, signals
+from vtrr_django import Discard, Snooze, current_job, current_tenant, get_queue, signals, tenant
 from vtrr_django.contrib.celery import make_fair
 
 RETRY = {"max_retries": 1, "base_delay": 0, "jitter": False}
@@ -31,6 +31,7 @@ KINDS = {
 
 request_id = ContextVar("request_id", default=None)
 scope = ContextVar("scope", default=None)
+_TASKS = {}
 
 
 def lease_seconds(kind):
@@ -76,7 +77,9 @@ class Plan:
         if self.column == "Celery, several tasks":
             queue.task(name=f"{queue.name}.other")(act)
         function = act_async if kind == "async" else act
-        return queue.task(name=queue.name, store_result=True, **KINDS[kind])(function)
+        task = queue.task(name=queue.name, store_result=True, **KINDS[kind])(function)
+        _TASKS[queue.name] = task
+        return task
 
 
 def tenants():
@@ -154,6 +157,16 @@ def _write(self, fails):
         raise Discard("This undoes the write.")
 
 
+def _fan_out(self, label):
+    """Enqueue two jobs for a tenant whose backlog is full."""
+    with tenant("full"):
+        for _ in range(2):
+            if task := _TASKS.get(current_job().queue):
+                task.enqueue(label)
+            else:
+                self.apply_async([label], queue=self.name)
+
+
 def _stop(self):
     get_queue(current_job().queue).stop(current_job().id)
     until(lambda: self.stopping, "the request to stop")
@@ -168,4 +181,5 @@ STEPS = {
     "report once": lambda self: current_job().progress(1),
     "write": _write,
     "stop": _stop,
+    "fan out": _fan_out,
 }

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from typing import Final
@@ -107,26 +107,25 @@ def _settlements(
     holders = {
         job.msg_id: job for job in engine.read_jobs(msg_ids=[*groups, *map(next_key, groups)])
     }
-    changes = [one for key in groups for one in _settlement(key, groups[key], holders)]
-    remember(engine, [change for change in changes if change.absorbs], is_known)
+    for key in groups:
+        if (holder := holders.get(key)) and holder.is_closed and not holder.is_leased:
+            engine.change_jobs([holders.pop(key).change(msg_id=draft_key(key))])  # It will fail.
+    changes = [one for key in groups if (one := _settlement(key, groups[key], holders))]
+    remember(engine, changes, is_known)
     return changes
 
 
 def _settlement(
     key: str, drafts: Sequence[StoredJob], holders: Mapping[str | None, StoredJob]
-) -> Iterator[Change]:
-    holder = holders.get(key)
-    if holder is not None and holder.is_closed:
-        if holder.is_leased:
-            holder = holders.get(key := next_key(key))
-        else:  # It only waits to fail.
-            yield holder.change(msg_id=draft_key(key))
-            return
-    target = holder or drafts[0]
+) -> Change | None:
+    if key in holders and holders[key].is_closed:
+        key = next_key(key)
+    target = holders.get(key, drafts[0])
     others = [job for job in drafts if job.id != target.id and not job.is_leased]
-    if not target.is_closed and (others or target.msg_id != key):
-        options = target.serving([job.request for job in others])
-        yield target.change(options, msg_id=key, absorbs=others)
+    if target.is_closed or (target.msg_id == key and not others):
+        return None
+    options = target.serving([job.request for job in others])
+    return target.change(options, msg_id=key, absorbs=others)
 
 
 def remember(engine: Engine, changes: Sequence[Change], is_known: Mapping[str, bool]) -> None:

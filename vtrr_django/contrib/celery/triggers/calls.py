@@ -123,7 +123,7 @@ def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[
             [item],
             on_commit=False,
             adjust=lambda job: job._replace(delivery_count=retries),
-            exempt=Exempt.CONTEXT | Exempt.BACKLOG | Exempt.RERUN,
+            exempt=Exempt.CONTEXT | Exempt.BACKLOG | Exempt.RERUN | Exempt.SETTINGS,
         )
     except StoreUnavailable as error:
         if request.is_eager:

@@ -1,0 +1,17 @@
+import pytest
+
+from tests.batches.helpers import Tasks
+from tests.combined.clock import Clock
+
+pytestmark = [pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")]
+
+
+@pytest.fixture
+def tasks(make_queue):
+    return Tasks(make_queue(RETRY=None, LEASE_SECONDS=3600))
+
+
+@pytest.fixture
+def clock():
+    with Clock().installed() as clock:
+        yield clock
