@@ -84,14 +84,14 @@ class Machine(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
         self.stack, self.rates = ExitStack(), {"a": None, "slow": f"1/{INTERVAL}s burst {BURST}"}
-        self.rates["gone"] = None
         self.requests, self.prefetched, self.running, self.crashed = [], [], [], {}
         self.batches, self.cancelled, self.finished, self.callbacks = [], set(), set(), Counter()
-        self.paused, self.fan_outs, self.leased_at = set(), set(), {}
-        self.empty_at, self.serial, self.has_failed = -INTERVAL * BURST, 0, False
+        self.paused, self.fan_outs, self.leased_at, self.calls = set(), set(), {}, []
+        self.cancelled_before = {}
+        self.empty_at, self.serial = -INTERVAL * BURST, 0
 
-    @initialize(queue_rate=st.booleans())
-    def set_up(self, queue_rate):
+    @initialize(queue_rate=st.booleans(), first=st.lists(calls, min_size=2, max_size=4))
+    def set_up(self, queue_rate, first):
         self.queue = queue = type(self).make_queue(
             PARTITION_RATE=lambda key: self.rates[key],
             PARTITION_BACKLOG=BACKLOG,
@@ -108,11 +108,13 @@ class Machine(RuleBasedStateMachine):
         queue.schedule("global", tick, every=10**6)
         queue.schedule("each", tick, every=10**6, tenants=lambda: ["gone", "a"])
         self.tracker = LeaseTracker(queue.source, "worker", NoHooks())
+        self.enqueue(first, atomic=False)
 
     # Requests
 
     def _enqueue(self, call):
-        """Return what :meth:`_accept` needs, or nothing if the backlog is full."""
+        """Return the arguments of :meth:`_accept`."""
+        self.calls.append(call)
         options, self.serial = dict(call), self.serial + 1
         kwargs = {"n": options.pop("n"), "kind": call["unique"]}
         if call["unique"]:
@@ -158,16 +160,13 @@ class Machine(RuleBasedStateMachine):
     def fire(self, name):
         fire_schedule(name, self.queue)
 
-    @rule()
-    def delete_tenant(self):
-        self.rates.pop("gone", None)
-
     # Workers
 
     def _lease(self):
         leases = self.tracker.finish_and_lease([], 1)
         for lease in leases:
             self.crashed.pop(lease.job.id, None)
+            self.cancelled_before[lease.job.token] = self.cancelled.copy()
             if lease.job.partition_key == "slow":
                 now = self.leased_at[lease] = self.clock.offset
                 self.empty_at = max(self.empty_at, now - INTERVAL * BURST) + INTERVAL
@@ -210,6 +209,14 @@ class Machine(RuleBasedStateMachine):
         """Start a job, and leave it running unless ``how`` ends it."""
         self._run(how)
 
+    @precondition(lambda self: self.requests)
+    @rule(pick=picks, how=st.sampled_from(list(ENDS)), times=st.integers(1, 4))
+    def repeat(self, pick, how, times):
+        """Request the same work several times, while its runs keep ending in the same way."""
+        for _ in range(times):
+            self.enqueue([one_of(self.calls, pick)], atomic=False)
+            self._run(how)
+
     def _run(self, how):
         if not (leases := self.prefetched or self._lease()):
             return False
@@ -231,9 +238,12 @@ class Machine(RuleBasedStateMachine):
     def _check_start(self, job):
         work = work_of(job.partition_key, job.kwargs)
         others = [work_of(one.job.partition_key, one.job.kwargs) for one in self.running]
-        assert work not in others, "Rule 2: Identical jobs are running at the same time."
+        assert not (job.kwargs["kind"] and work in others), (
+            "Rule 2: Identical jobs are running at the same time."
+        )
         own = self._requests_of(job.id)
-        is_wanted = not own or any(one.owners - self.cancelled for one in own)
+        cancelled = self.cancelled_before[job.token]  # A leased job only gets a request to stop.
+        is_wanted = not own or any(one.owners - cancelled for one in own)
         assert is_wanted, "Rule 4: A member of a cancelled batch has started."
         for request in self.requests:
             request.is_open &= request.work != work
@@ -286,6 +296,7 @@ class Machine(RuleBasedStateMachine):
         self.queue.reclaim()
         self.crashed = {i: one for i, one in self.crashed.items() if self._status(i) == "running"}
 
+    @precondition(lambda self: set(self.batches) - self.finished)
     @rule()
     def maintain(self):
         self.queue.archive()
@@ -300,11 +311,13 @@ class Machine(RuleBasedStateMachine):
         work, expires = work_of(old.partition_key, old.kwargs), '"expires"' in old.payload
         self._accept(job_id, work, expires and 0.1, old.kwargs["kind"], owners)
 
+    @precondition(_failed)
     @rule()
     def requeue(self):
         for old in list(map(self.queue.find, self.queue.requeue(self._failed()))):
             self._accept_again(old, old.id, {None})
 
+    @precondition(_failed)
     @rule()
     def copy(self):
         failed = self._failed()

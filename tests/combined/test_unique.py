@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from django.db import transaction
 
 from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.execution.hooks import NoHooks
@@ -70,7 +71,11 @@ def test_a_job_that_is_being_stopped_absorbs_no_request(tasks, clock, end):
     first = task.enqueue()
     [running] = queue.lease()
     assert queue.stop(first) == "requested"
-    [second] = {task.enqueue() for _ in range(3)}
+    with queue.batch(partition_key="a"):
+        second = task.enqueue()
+    with transaction.atomic(queue.config.database):
+        assert task.enqueue() == task.enqueue() == second
+    assert task.enqueue() == second
     assert (queue.lease(), waiting(queue)) == ([], 1)
     assert queue.fail(running, "Stopped") if end == "fail" else queue.retry(running, delay=9999)
     clock.advance(31)

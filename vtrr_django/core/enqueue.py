@@ -29,6 +29,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, VTRRError
 from vtrr_django.execution.logs import job_label
 from vtrr_django.limits.backlog import check_backlog, compare_backlogs, read_limits
+from vtrr_django.limits.drafts import duplicates
 from vtrr_django.limits.pending import PendingEnqueue
 from vtrr_django.limits.plans import Declared, read_declared
 from vtrr_django.limits.settings import read_each
@@ -190,7 +191,7 @@ class Insertion:
         pending = PendingEnqueue(
             name, self.jobs, lambda: self._run_for(commit.unhandled(name, self.jobs))
         )
-        ids = pending.ids(self.engine.duplicates(self.jobs))
+        ids = pending.ids(duplicates(self.engine, self.jobs))
         # Don't pass robust=True, because the caller must learn that the jobs were not stored.
         transaction.on_commit(pending)
         return list(map(str, ids))

@@ -12,7 +12,7 @@ from django.db import connections
 from vtrr_django.db.store import in_transaction
 from vtrr_django.db.transactions import after_commit_once, named_callback
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.keys import draft_key, is_unique
+from vtrr_django.domain.job.keys import draft_key, is_unique, next_key
 from vtrr_django.engines.base import Engine
 
 Settle = Callable[[Engine, Mapping[str, bool]], object]
@@ -55,14 +55,17 @@ def open_drafts(engine: Engine) -> Drafts | None:
 
 
 def duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
-    """Like :meth:`Engine.duplicates`, but also find the transaction's drafts."""
-    found = engine.duplicates(jobs)
-    if (drafts := open_drafts(engine)) is not None:
-        own = {
-            index: job._replace(msg_id=draft_key(str(job.msg_id), drafts.name))
-            for index, job in enumerate(jobs)
-            if found[index] is None and is_unique(job.msg_id)
+    """Like :meth:`Engine.duplicates`, but with the jobs that unique requests would really join."""
+    found, drafts = engine.duplicates(jobs), open_drafts(engine)
+    choices: dict[int, list[str]] = {}
+    for index, job in enumerate(jobs if engine.merges_jobs else ()):
+        if is_unique(key := str(job.msg_id)) and found[index] != job.id:
+            choices[index] = [] if found[index] is None else [key, next_key(key)]
+            choices[index] += [] if drafts is None else [draft_key(key, drafts.name)]
+    if keys := [key for keys in choices.values() for key in keys]:
+        holders = {
+            job.msg_id: job.id for job in engine.read_jobs(msg_ids=keys) if not job.is_closed
         }
-        for index, job_id in zip(own, engine.duplicates(list(own.values())), strict=True):
-            found[index] = job_id
+        for index, keys in choices.items():
+            found[index] = next(filter(None, map(holders.get, keys)), None)
     return found

@@ -21,7 +21,7 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.keys import draft_key, is_unique, next_key
 from vtrr_django.engines.base import Engine
-from vtrr_django.limits.drafts import Drafts, needs_drafts, open_drafts
+from vtrr_django.limits.drafts import Drafts, duplicates, needs_drafts, open_drafts
 
 _ATTEMPTS: Final = 3
 """How many jobs a request tries to join before it becomes a draft."""
@@ -40,9 +40,9 @@ def store_requests(
     drafts = open_drafts(engine) or Drafts(engine, settle)
     keys = {str(job.msg_id) for job in jobs if is_unique(job.msg_id)}
     own = {key: draft_key(key, drafts.name) for key in keys}
-    found = engine.read_jobs(msg_ids=[*keys, *own.values()])
+    found = engine.read_jobs(msg_ids=[*keys, *map(next_key, keys), *own.values()])
     holders = {job.msg_id: job.id for job in found if not job.is_closed}
-    existing = {key: holders.get(key) for key in keys}
+    existing = {key: holders.get(key) or holders.get(next_key(key)) for key in keys}
     if is_manual(connections[str(engine.transaction_alias)]):  # Own drafts may be committed.
         name = uuid4().hex
         for key in [key for key in keys if own[key] in holders]:
@@ -120,7 +120,7 @@ def repeat_after_commit(
 
     def repeat(commit: Commit) -> None:
         merged = [job for job in commit.unhandled(engine.name, unique) if job.msg_id not in stored]
-        found = zip(merged, engine.duplicates(merged), strict=True) if merged else ()
+        found = zip(merged, duplicates(engine, merged), strict=True) if merged else ()
         if missing := [job for job, job_id in found if job_id is None]:
             store(missing)
 
