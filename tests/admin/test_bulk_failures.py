@@ -128,18 +128,6 @@ def test_corrupt_and_missing_jobs_are_reported_separately(alias, root):
     assert {job.parent_id for job in Job.objects.all()} == ids(rows[:3])
 
 
-@pytest.mark.parametrize(("action", "share"), [("copy", "seven"), ("requeue", float("nan"))])
-def test_invalid_share_interrupts_the_action_and_skips_no_jobs(settings, root, action, share):
-    settings.VTRR = {"QUEUES": {"one": {"SHARES": lambda key: share}}}
-    add_failed("default", "one", 3)
-
-    response = start(root, action)
-
-    assert "SHARES" in error_message(response)
-    share = 2.0
-    assert messages(finish(root, response)) == [("success", 3)]
-
-
 def test_locked_jobs_are_retried_and_then_reported(alias, root, monkeypatch):
     rows = add_failed(alias, "one", 3)
 

@@ -28,7 +28,7 @@ def test_expired_jobs_use_no_rate(make_queue, clock, setting):
         clock.advance(3700)
         tasks.work.queue("a", [{"expires": 7200}] * 6)
         run_jobs(queue)
-        clock.advance(60)  # The time for which the expired jobs were leased is not refunded.
+        clock.advance(2)  # The time for which the expired jobs were leased is not refunded.
         run_jobs(queue)
     assert len(tasks.ran) == 20
 
@@ -39,8 +39,6 @@ def test_a_job_that_was_stopped_before_its_retry_uses_no_rate(make_queue, clock)
     [running] = queue.lease()
     assert (queue.stop(first), queue.retry(running)) == ("requested", True)
     tasks.work.enqueue("next", partition_key="a")
-    run_jobs(queue)
-    clock.advance(60)
     run_jobs(queue)
     assert tasks.ran == ["next"]
 

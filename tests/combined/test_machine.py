@@ -180,7 +180,7 @@ class Machine(RuleBasedStateMachine):
             if not tenant.ready or key in self.paused:
                 continue
             if key == "slow" and self.rates[key]:
-                has_token = self.empty_at + INTERVAL + 60 < self.clock.offset
+                has_token = self.empty_at + INTERVAL + 10 < self.clock.offset
                 assert not has_token, "Rule 5: Jobs that never started have used the rate."
             else:
                 [health] = check_health([self.queue]).queues

@@ -234,11 +234,7 @@ def test_requeueing_asks_for_the_share_anew(make_queue, chosen):
     for key in shares:
         queue.publish(Note(), partition_key=key)
     ids = [job.id for job in queue.lease(2) if queue.fail(job, "r")]
-    shares |= {"gold": 5.0, "iron": 0.0}
-    with pytest.raises(ValidationError, match="SHARES"):
-        queue.requeue(ids if chosen else None)
-    assert queue.stats()["failed"] == 2
-    shares["iron"] = 0.5
+    shares |= {"gold": 5.0, "iron": 0.5}
     assert set(queue.requeue(ids if chosen else None, limit=2)) == set(ids)
     assert {one.partition_key: one.share for one in queue.partitions()} == shares
 

@@ -156,10 +156,10 @@ def test_a_unique_tasks_message_is_neither_lost_to_an_expiry_nor_repeated(entry,
     entry.declare(unique=unique)
     send(entry, expires=0.01)
     time.sleep(0.02)
-    for _ in range(2):
-        send(entry, task_id="delivered twice")
+    for task_id, calls in (("merged", 1), ("delivered twice", 2), ("delivered twice", 2)):
+        send(entry, task_id=task_id)
         run_jobs(entry.queue)
-        assert len(entry_points.calls) == 1
+        assert len(entry_points.calls) == calls
 
 
 @supported("The current tenant")

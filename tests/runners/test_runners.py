@@ -169,7 +169,7 @@ def test_a_retry_waits_for_its_tenants_rate(runner, key):
 
 
 def test_a_job_can_exceed_a_backlog_limit_with_one_successor(runner, key):
-    job = runner.run(key, *[["fan out", successor := f"after {key}"]] * 2)
+    job = runner.run(key, *[["fan out", successor := f"after {key}"]] * 3)
     assert job.error_class == "vtrr_django.exceptions.QuotaExceeded"
     assert seen(runner, successor, "tenant", 1) == ["full"]
 

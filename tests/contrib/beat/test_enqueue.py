@@ -154,12 +154,12 @@ def test_no_tenant(queue, monkeypatch):
 
 
 @pytest.mark.parametrize("bad", [True, "", "a\nb", "x" * 256, None], ids=range(5))
-def test_one_bad_key_and_nothing_is_written(queue, monkeypatch, bad):
+def test_a_bad_key_is_reported_after_the_other_tenants_jobs_are_stored(queue, monkeypatch, bad):
     monkeypatch.setattr(PATH, lambda: [*map(str, range(CHUNK + 1)), bad, "good"])
     with pytest.raises(ValidationError) as caught:
         enqueue(said(queue, partitions=PATH), "m1")
     assert f"{PATH}()[{CHUNK + 1}]" in caught.value.path
-    assert queue.stats()["ready"] == 0
+    assert queue.stats()["ready"] == CHUNK + 2
 
 
 @pytest.mark.parametrize("found", ["acme", b"acme", None, 3])

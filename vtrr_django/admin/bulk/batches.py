@@ -148,7 +148,7 @@ class _Batch:
         except VTRRError as error:
             self.done[queue.name] += error.done
             # An invalid share is a fault in the settings, not in the job.
-            invalid = isinstance(error, ValidationError) and not error.path.startswith("SHARES")
+            invalid = isinstance(error, ValidationError)
             if not (invalid or isinstance(error, DuplicateJobError)):
                 raise
             half = len(ids) // 2

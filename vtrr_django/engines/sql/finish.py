@@ -38,7 +38,7 @@ class SwappedTokens(Exception):
 
 @dataclass(slots=True)
 class FinishResult:
-    """Which outcomes were accepted, which partitions had a lease end, and which got a ready job.
+    """Which outcomes were accepted, which partitions had a lease end, and which can start more.
 
     ``refunds`` has the weight of each partition's jobs that were released without starting.
     """
@@ -66,7 +66,7 @@ class Finisher:
         if others := {i: o for i, o in enumerate(outcomes) if i not in final}:
             accepted |= self._reschedule(cursor, others, result.returned)
         if unstarted := [job for i, job in accepted.items() if outcomes[i].is_unstarted]:
-            self._refund(cursor, unstarted)
+            result.returned |= self._refund(cursor, unstarted)
         for index, job in accepted.items():
             result.done[index] = True
             result.freed.add(job.partition_key)
@@ -162,8 +162,8 @@ class Finisher:
         update_each(cursor, assignments, updates)
         return accepted
 
-    def _refund(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
-        """Return the tokens of unstarted jobs. Partitions without a rate are not locked."""
+    def _refund(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> set[str]:
+        """Refund the tokens of unstarted jobs. Lock and return only the partitions with a rate."""
         spent = _HAS_BUCKET.rows(cursor, self.name, [job.partition_key for job in jobs])
         rows, _ = self.stuck.lock(cursor, [key for (key,) in spent])
         now = max(job.ended_at for job in jobs)
@@ -174,6 +174,7 @@ class Finisher:
                     empty_at = rate.refund(empty_at, now - claimed_at, count)
                 sql = f"UPDATE {PARTITION} SET empty_at = %s WHERE id = %s"
                 cursor.run(sql, [empty_at, row.id])
+        return {row.partition_key for row in rows}
 
     def renew_one(self, cursor: Cursor, renewal: Renewal, lease_seconds: float) -> bool:
         """Renew a lease in one statement, without a charge. If it fails, call :meth:`renew`."""

@@ -11,12 +11,9 @@ call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. 
 
 local JOB = 4
 
-local function tasks_of(at)
-  return ARGV[at + 1] == '1' and key.inflight_task or key.task
-end
-
 local function is_unchanged(at)
-  return call('HGET', tasks_of(at), ARGV[at]) == ARGV[at + 2]
+  local where = ARGV[at + 1] == '1' and key.inflight_task or key.task
+  return call('HGET', where, ARGV[at]) == ARGV[at + 2]
     and records().read_details(ARGV[at]).msg_id == ARGV[at + 3]
 end
 
@@ -40,7 +37,8 @@ while from <= #ARGV do
   local valid = not renames or is_free(msg_id)
   for at = first, from - 1, JOB do valid = valid and is_unchanged(at) end
   if valid then
-    call('HSET', tasks_of(first), ARGV[first], task)
+    local where = ARGV[first + 1] == '1' and key.inflight_task or key.task
+    call('HSET', where, ARGV[first], task)
     if renames then records().rename(ARGV[first], msg_id) end
     for at = first + JOB, from - 1, JOB do remove(ARGV[at]) end
   end
