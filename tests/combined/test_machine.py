@@ -4,7 +4,6 @@ The machine only records what was requested and what has run. It doesn't predict
 """
 
 import logging
-import os
 import sys
 from collections import Counter
 from contextlib import ExitStack, nullcontext, suppress
@@ -12,7 +11,7 @@ from dataclasses import dataclass
 
 import pytest
 from django.db import transaction
-from hypothesis import HealthCheck, seed, settings
+from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -456,10 +455,10 @@ def test_features_work_together(store, make_queue, caplog):
     run_state_machine_as_test(
         machine,
         settings=settings(
-            max_examples=int(os.environ.get("N") or settings().max_examples // 2),
+            max_examples=min(80, settings().max_examples),
             stateful_step_count=40,
             deadline=None,
             suppress_health_check=list(HealthCheck),
-            phases=["generate"],
+            phases=[Phase.generate],  # Shrinking would take many minutes.
         ),
     )

@@ -80,6 +80,15 @@ def test_a_worker_merges_the_drafts_that_killed_processes_left(store, tasks, kin
     assert {tasks.queue.find(one).status for one in ids} == {"completed"}
 
 
+def test_a_repeated_request_in_a_transaction_extends_the_expiry(store, tasks, clock):
+    task = tasks.work.using(partition_key="a", unique="until_started")
+    with transaction.atomic(store.alias):
+        assert task.using(expires=10).enqueue() == task.enqueue() == task.using(expires=5).enqueue()
+    clock.advance(60)
+    run_jobs(tasks.queue)
+    assert tasks.ran == ["ok"]
+
+
 def test_manual_transactions_lose_no_request(store, tasks):
     task, connection = (
         tasks.work.using(partition_key="a", unique="until_started"),

@@ -1,11 +1,13 @@
 """Unique jobs with expiry, stopping, retries, requeuing and each other."""
 
 from datetime import UTC, datetime, timedelta
+from unittest import mock
 
 import pytest
 from django.db import transaction
 
 from tests.contract.stores import every_store, one_sql_store
+from vtrr_django.core.unique import starting
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.run import Runner
@@ -113,6 +115,18 @@ def test_requests_while_a_job_keeps_retrying_leave_one_job(tasks):
     assert merged.update(updated_at=0) == 11
     queue.prune()
     assert not merged.exists()
+
+
+def test_a_job_is_not_postponed_beyond_its_deadline(tasks, monkeypatch):
+    queue, task = tasks.queue, unique(tasks, "until_started", expires=20)
+    task.enqueue()
+    assert queue.lease()
+    second = task.enqueue()
+    later = mock.Mock(now=lambda zone: datetime.now(zone) + timedelta(hours=1))
+    monkeypatch.setattr(starting, "datetime", later)  # Its age alone would postpone it by 30 s.
+    assert queue.lease() == []
+    job = queue.job(second)
+    assert job.enqueued_at < job.ready_at < job.enqueued_at + timedelta(seconds=20)
 
 
 @pytest.mark.parametrize("order", [1, -1])

@@ -88,7 +88,8 @@ def test_a_lost_lease_takes_no_key(make_queue):
 
 
 def test_leasing_returns_although_postponed_jobs_keep_becoming_ready(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.unique.starting.MAX_WAIT", 0)
+    for name in ("MIN_WAIT", "MAX_WAIT"):
+        monkeypatch.setattr(f"vtrr_django.core.unique.starting.{name}", 0)
     queue = make_queue()
     task = declare(queue, unique="until_started")
     for expected in (1, 0):

@@ -224,6 +224,14 @@ def test_requests_for_a_unique_job_are_merged_until_it_has_run(runner, key):
 
 
 @supported("Unique jobs")
+def test_a_new_unique_job_replaces_a_pending_retry(runner, key):
+    first = runner.enqueue(key, ["retry later"], kind="unique")
+    runner.attempts(key, 1)
+    second = runner.run(key, ["retry later"], kind="unique")
+    assert runner.queues["unique"].find(first).id == second.id
+
+
+@supported("Unique jobs")
 @supported("Concurrency limits")
 def test_requests_during_a_unique_job_give_one_more_run(runner, key):
     options = {"unique": "until_started", "unique_on": ["label"]}

@@ -14,6 +14,7 @@ from typing import TypeVar
 
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.leasing.tokens import PREFIX
 from vtrr_django.domain.leasing.waits import Wait, wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
@@ -251,7 +252,8 @@ class LeaseTracker:
                     rejected.append(lease)
         if self.monitor.has_run_members:
             # On Redis, a process that does no maintenance may be the one to archive these jobs.
-            self.source.members_ended(filter(None, (one.job.batch_id for one in finished)))
+            batches = (owner for one in finished for owner in owners(one.job.options))
+            self.source.members_ended(filter(None, batches))
         for lease in rejected:
             if not lease.lost:
                 in_doubt = lease.unanswered or (lease.committing and not lease.saved)

@@ -175,6 +175,7 @@ def _stop(self):
 STEPS = {
     "raise": _raise,
     "retry": lambda self: self.retry(countdown=0),
+    "retry later": lambda self: self.retry(countdown=600),
     "wait": lambda self, path: until(Path(path).exists, "the test"),
     "sleep": lambda self, seconds: time.sleep(seconds),
     "report": lambda self: until(lambda: self.progress(1, 2, "Half\ud800"), "JobStopped"),

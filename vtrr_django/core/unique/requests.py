@@ -37,16 +37,26 @@ def store_requests(
     if not needs_drafts(engine):
         ids = _store_or_join(engine, jobs, shares)
         return ids, ids
+    return _store_drafts(engine, jobs, shares)
+
+
+def _store_drafts(
+    engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
+) -> tuple[list[str], list[str]]:
     drafts = open_drafts(engine) or Drafts(engine, settle)
     keys = {str(job.msg_id) for job in jobs if is_unique(job.msg_id)}
     own = {key: draft_key(key, drafts.name) for key in keys}
     found = engine.read_jobs(msg_ids=[*keys, *map(next_key, keys), *own.values()])
-    holders = {job.msg_id: job.id for job in found if not job.is_closed}
+    holders = {job.msg_id: job for job in found if not job.is_closed}
     existing = {key: holders.get(key) or holders.get(next_key(key)) for key in keys}
     if is_manual(connections[str(engine.transaction_alias)]):  # Own drafts may be committed.
         name = uuid4().hex
         for key in [key for key in keys if own[key] in holders]:
             existing[key], own[key] = existing[key] or holders[own[key]], draft_key(key, name)
+    elif len(jobs) == 1 and not jobs[0].given_id:  # An import repeats such a call for each row.
+        [key] = keys
+        if (earlier := holders.get(own[key])) and earlier.covers(jobs[0]):
+            return [(existing[key] or earlier).id], [earlier.id]
     given = [job._replace(msg_id=None) for job in jobs if job.given_id and job.msg_id in keys]
     repeated = set(engine.duplicates(given))
     new = [job._replace(msg_id=own.get(str(job.msg_id), job.msg_id)) for job in jobs]
@@ -57,7 +67,7 @@ def store_requests(
             draft, other = stored[index], existing[str(job.msg_id)]
             drafts.repeats[job.partition_key] += other is not None and draft not in drafts.ids
             drafts.ids[draft] = other is None or drafts.ids.get(draft, False)
-            ids[index] = other or draft
+            ids[index] = draft if other is None else other.id
     return ids, stored
 
 

@@ -139,11 +139,14 @@ class _Start:
 
     def postpone(self, reason: str = _BUSY) -> Outcome:
         age = (datetime.now(UTC) - self.job.enqueued_at).total_seconds()
+        wait = min(age / 4, MAX_WAIT)
+        if self.own is not None and not self.own.has_expired:
+            wait = min(wait, self.own.seconds_left / 2)
         return Outcome(
             kind=OutcomeKind.SNOOZE,
             job_id=self.job.id,
             token=self.job.token,
-            delay=min(max(MIN_WAIT, age / 4), MAX_WAIT),
+            delay=max(MIN_WAIT, wait),
             reason=reason,
             runtime=0.0,
         )

@@ -58,7 +58,7 @@ def batches_of(payload: str) -> list[str]:
 
 def owners(options: Mapping[str, Any] | None) -> list[str]:
     """Return the batches that requested a job, and "" if it was also requested outside any."""
-    options = options or {}
+    options = options if isinstance(options, Mapping) else {}
     return options.get(OWNERS_OPTION) or [options.get(BATCH_OPTION, "")]
 
 

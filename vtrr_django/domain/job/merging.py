@@ -53,7 +53,12 @@ class StoredJob:
 
     @property
     def has_expired(self) -> bool:
-        return self._seconds_left(self.request) <= 0
+        return self.seconds_left <= 0
+
+    @property
+    def seconds_left(self) -> float:
+        """The time until it expires, which can be infinite or negative."""
+        return self._seconds_left(self.request)
 
     def _seconds_left(self, request: Request) -> float:
         if (deadline := expiry_time(request.options, request.made_at)) is None:
@@ -71,6 +76,10 @@ class StoredJob:
             if isinstance(expires, int | float):
                 options["expires"] += (latest.made_at - self.enqueued_at).total_seconds()
         return {name: new for name, new in options.items() if new != self.options.get(name)}
+
+    def covers(self, job: NewJob) -> bool:
+        """Return whether it does the work of a new request without any change."""
+        return not self.serving([Request(load_options(job.payload), self.read_at)])
 
     def change(
         self,

@@ -2,8 +2,8 @@
 
 The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
 queue instead if the tenant has a concurrency limit, the queue has several tasks, the delay
-approaches the broker's visibility timeout, the broker is unavailable, the job reports progress or
-is in a batch, or it is a suspect that shares its process.
+approaches the broker's visibility timeout, the broker is unavailable, the job reports progress, is
+in a batch or is unique until it starts, or it is a suspect that shares its process.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from vtrr_django.contrib.celery.triggers.consumer import get_consumer
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, Attempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job.keys import RUNNING as RUNNING_KEY
 from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, StoreUnavailable
@@ -162,6 +163,8 @@ def _send(
         or attempt.task.shares_queue
         # A job that waits in the queue can be cancelled.
         or attempt.job.token in attempt.lease.tracker.monitor.watches
+        # There, the next identical job can also replace it.
+        or str(attempt.job.msg_id).startswith(RUNNING_KEY)
         or _has_limit(attempt)
     )
     if not attempt.retry_in_queue:
