@@ -63,6 +63,7 @@ class _Start:
         self.digest = digest = digest_of(str(job.msg_id))
         self.running, self.live = RUNNING + digest, LIVE + digest
         self.own: StoredJob | None = None
+        self.has_expired = False
         self.others: dict[str | None, StoredJob] = {}
 
     def read(self, *more: str) -> StoredJob | None:
@@ -74,9 +75,8 @@ class _Start:
 
     @property
     def is_busy(self) -> bool:
-        return any(
-            self.others[key].is_leased for key in self.others.keys() & {self.running, self.live}
-        )
+        keys = self.others.keys() & {self.running, self.live}
+        return any(self.others[key].is_leased for key in keys)
 
     def decide(self) -> LeasedJob | Outcome:
         if (own := self.read()) is None or (is_draft(own.msg_id) and not own.is_closed):
@@ -127,11 +127,12 @@ class _Start:
     def _close(self) -> list[Change]:
         """Keep requests from joining an expired job, unless one has just extended its deadline."""
         own = self.read()
-        return [own.change({EXPIRED_OPTION: True})] if own and own.has_expired else []
+        self.has_expired = own is not None and own.has_expired
+        return [own.change({EXPIRED_OPTION: True})] if own and self.has_expired else []
 
     def _started(self, own: StoredJob, until_finished: bool) -> LeasedJob:
         current = {name: own.options.get(name) for name in _CHANGING}
-        if until_finished and not own.has_expired:
+        if until_finished and not self.has_expired:
             current["expires"] = None  # Requests can still join it, so it must not expire now.
         options = {**(self.job.options or {}), **current}
         kept = {name: value for name, value in options.items() if value is not None}
