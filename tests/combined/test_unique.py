@@ -1,5 +1,6 @@
 """Unique jobs with expiry, stopping, retries, requeuing and each other."""
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
@@ -7,8 +8,10 @@ import pytest
 from django.db import transaction
 
 from tests.contract.stores import every_store, one_sql_store
+from vtrr_django import JobExpired
 from vtrr_django.core.unique import starting
 from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.job_options import check_expiry
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.run import Runner
 from vtrr_django.models import MergedJob
@@ -65,6 +68,19 @@ def test_a_request_is_done_although_a_worker_already_has_the_expired_job(tasks, 
     tracker.finish_and_lease([lease], 0)
     run_jobs(tasks.queue)
     assert (tasks.ran, tasks.queue.find(job_id).status) == (["ok"], "completed")
+
+
+def test_a_job_that_was_leased_in_time_keeps_its_expiry_but_serves_later_requests(tasks):
+    """A remote worker checks the expiry itself, after the server has started the job."""
+    first = unique(tasks, "until_finished", expires=10).enqueue()
+    [job] = tasks.queue.lease()
+    assert (job.options["expires"], unique(tasks, "until_finished").enqueue()) == (10, first)
+    lease = LeaseTracker(tasks.queue.source, "w", NoHooks()).adopt(job)
+    lease.received_at -= 60
+    check_expiry(lease)
+    lease.job = replace(job, options={"expires": 10})
+    with pytest.raises(JobExpired):
+        check_expiry(lease)
 
 
 @pytest.mark.parametrize("end", ["fail", "retry"])

@@ -272,6 +272,11 @@ def in_transaction(connection: BaseDatabaseWrapper) -> bool:
     return connection.in_atomic_block or is_manual(connection)
 
 
+def in_test_case(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the transaction is a ``TestCase``'s, which never commits."""
+    return any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+
+
 @contextlib.contextmanager
 def lock_timeout(seconds: float) -> Iterator[None]:
     """Make each statement or transaction in this context give up after ``seconds`` of contention.

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 from vtrr_django.domain.context import propagation
 from vtrr_django.domain.job import expiry_time
+from vtrr_django.domain.job.merging import EXPIRED_OPTION
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.exceptions import JobExpired, Retry, Snooze
 from vtrr_django.execution.celery_exceptions import is_celery
@@ -24,6 +25,8 @@ def check_expiry(lease: Lease) -> None:
     """
     job = lease.job
     if job.options is None or (deadline := expiry_time(job.options, job.enqueued_at)) is None:
+        return
+    if job.options.get(EXPIRED_OPTION) is False:
         return
     lease_left = lease.tracker.config.lease_seconds - (time.monotonic() - lease.received_at)
     store_time = job.lease_expires_at - timedelta(seconds=lease_left)

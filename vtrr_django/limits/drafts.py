@@ -9,7 +9,7 @@ from uuid import uuid4
 
 from django.db import connections
 
-from vtrr_django.db.store import in_transaction
+from vtrr_django.db.store import in_test_case, in_transaction
 from vtrr_django.db.transactions import after_commit_once, named_callback
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.keys import draft_key, is_unique, next_key
@@ -44,8 +44,8 @@ def needs_drafts(engine: Engine) -> bool:
     if engine.transaction_alias is None or not engine.merges_jobs:
         return False
     connection = connections[engine.transaction_alias]
-    in_test = any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
-    return in_transaction(connection) and connection.vendor != "sqlite" and not in_test
+    is_alone = connection.vendor == "sqlite" or in_test_case(connection)
+    return in_transaction(connection) and not is_alone
 
 
 def open_drafts(engine: Engine) -> Drafts | None:

@@ -147,9 +147,7 @@ class _Batch:
             affected = self.action.apply(queue, ids, f"{self.run.key}/{queue.name}")
         except VTRRError as error:
             self.done[queue.name] += error.done
-            # An invalid share is a fault in the settings, not in the job.
-            invalid = isinstance(error, ValidationError)
-            if not (invalid or isinstance(error, DuplicateJobError)):
+            if not isinstance(error, ValidationError | DuplicateJobError):
                 raise
             half = len(ids) // 2
             return self._apply(queue, ids[:half]) + self._apply(queue, ids[half:]) if half else ids

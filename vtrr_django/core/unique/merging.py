@@ -111,7 +111,7 @@ def _settlements(
         if (holder := holders.get(key)) and holder.is_closed and not holder.is_leased:
             engine.change_jobs([holders.pop(key).change(msg_id=draft_key(key))])  # It will fail.
     changes = [one for key in groups if (one := _settlement(key, groups[key], holders))]
-    remember(engine, changes, is_known)
+    record_merged_ids(engine, changes, is_known)
     return changes
 
 
@@ -128,7 +128,9 @@ def _settlement(
     return target.change(options, msg_id=key, absorbs=others)
 
 
-def remember(engine: Engine, changes: Sequence[Change], is_known: Mapping[str, bool]) -> None:
+def record_merged_ids(
+    engine: Engine, changes: Sequence[Change], is_known: Mapping[str, bool]
+) -> None:
     """Let ``find()`` follow the ids of jobs that are about to be absorbed."""
     from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
 

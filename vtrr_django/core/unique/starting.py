@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
-from vtrr_django.core.unique.merging import apply, remember, settle
+from vtrr_django.core.unique.merging import apply, record_merged_ids, settle
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, OWNERS_OPTION
 from vtrr_django.domain.job.keys import (
@@ -108,7 +108,7 @@ class _Start:
             if own is None or own.is_closed or not waiting:
                 return []
             changes = [own.change(own.serving([waiting[0].request]), absorbs=waiting)]
-            remember(self.engine, changes, {waiting[0].id: True})
+            record_merged_ids(self.engine, changes, {waiting[0].id: True})
             return changes
 
         if not self.take_key():
@@ -132,8 +132,10 @@ class _Start:
 
     def _started(self, own: StoredJob, until_finished: bool) -> LeasedJob:
         current = {name: own.options.get(name) for name in _CHANGING}
-        if until_finished and not self.has_expired:
-            current["expires"] = None  # Requests can still join it, so it must not expire now.
+        # Requests can still join an until_finished job, so it must not expire before it starts.
+        current[EXPIRED_OPTION] = (
+            self.has_expired if until_finished and current["expires"] else None
+        )
         options = {**(self.job.options or {}), **current}
         kept = {name: value for name, value in options.items() if value is not None}
         return replace(self.job, msg_id=own.msg_id, options=kept or None)

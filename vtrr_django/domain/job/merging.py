@@ -15,7 +15,10 @@ from vtrr_django.domain.job.progress import has_stop_option
 from vtrr_django.domain.payloads.payload import change_options, load_options
 
 EXPIRED_OPTION: Final = "expired"
-"""The payload option of a unique job that a worker is about to fail because it has expired."""
+"""The payload option of a unique job that a worker is about to fail because it has expired.
+
+A leased job that was found to be in time has False, which is never stored.
+"""
 
 
 class Request(NamedTuple):

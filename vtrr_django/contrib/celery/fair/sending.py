@@ -26,7 +26,7 @@ from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.core import events
 from vtrr_django.core.enqueue import Insertion
-from vtrr_django.db.store import in_transaction
+from vtrr_django.db.store import in_test_case, in_transaction
 from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
@@ -212,8 +212,9 @@ def _must_join_transaction(alias: str | None) -> bool:
     """Return whether a second connection would wait for the caller, or outlive a TestCase."""
     if alias is None or not in_transaction(connection := connections[alias]):
         return False
-    in_test = any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
-    return in_test or connection.vendor == "sqlite" or has_partition_locks(connection)
+    return (
+        in_test_case(connection) or connection.vendor == "sqlite" or has_partition_locks(connection)
+    )
 
 
 def _call_as_sender(call: Callable[[], T]) -> T:
