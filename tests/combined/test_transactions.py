@@ -1,8 +1,7 @@
 """Unique jobs in concurrent transactions."""
 
 import threading
-from contextlib import nullcontext
-from unittest import mock
+from contextlib import contextmanager, nullcontext
 
 import pytest
 from django.db import connections, transaction
@@ -11,15 +10,19 @@ from tests.batches.helpers import Tasks, summary
 from tests.races.threads import Background, together
 from tests.races.waiting import PATIENCE
 from vtrr_django import QuotaExceeded
-from vtrr_django.limits.drafts import Drafts
+from vtrr_django.db.transactions import take_callbacks
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("postgres", "mariadb")
 both_kinds = pytest.mark.parametrize("kind", ["until_started", "until_finished"])
 
 
-def killed_after_the_commit():
-    return mock.patch.object(Drafts, "__call__")
+@contextmanager
+def killed_after_the_commit(alias):
+    """Commit a transaction, but run none of its callbacks."""
+    with transaction.atomic(alias):
+        yield
+        take_callbacks(connections[alias])
 
 
 @both_kinds
@@ -60,7 +63,7 @@ def test_requests_in_opposite_orders_do_not_deadlock(store, tasks, kind):
 def test_a_request_commits_with_its_transaction_although_it_found_a_job(store, tasks, kind):
     task = tasks.work.using(partition_key="a", unique=kind)
     first = task.enqueue()
-    with killed_after_the_commit(), transaction.atomic(store.alias):
+    with killed_after_the_commit(store.alias):
         assert task.enqueue() == first
         Background(lambda: run_jobs(tasks.queue)).result()
     run_jobs(tasks.queue)
@@ -73,7 +76,7 @@ def test_a_worker_merges_the_drafts_that_killed_processes_left(store, tasks, kin
     task = tasks.work.using(partition_key="a", unique=kind)
     ids = [task.enqueue()] if found else []
     for _ in range(3):
-        with killed_after_the_commit(), transaction.atomic(store.alias):
+        with killed_after_the_commit(store.alias):
             ids.append(task.using(priority=1).enqueue())
     run_jobs(tasks.queue)
     assert (tasks.ran, tasks.queue.partitions()) == (["ok"], [])
